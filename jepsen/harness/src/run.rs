@@ -131,7 +131,7 @@ async fn find_out(cluster: &mut Cluster, settings: &Settings) -> anyhow::Result<
     evidence.served = nodes.served().await?;
     evidence.listed = nodes.listed().await?;
     evidence.prints = nodes.prints().await?;
-    evidence.blames = nodes.blames(&evidence.expectations.lost, within).await;
+    evidence.blames = nodes.blames(&evidence.expectations.hold_back(), within).await;
     evidence.deaths = cluster.deaths();
     evidence.history = ledger.history();
     let verdicts = checks::all(&evidence);

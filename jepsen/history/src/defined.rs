@@ -105,11 +105,11 @@ impl Declared {
 
     /// Computes the aggregates of the category, by stream, from the set of events alone.
     ///
-    /// Events in `settled` are final in the global order.
+    /// `settled` has the position of each event that is final in the global order.
     pub fn fold<'a>(
         self,
         seen: impl Iterator<Item = &'a Seen>,
-        settled: &BTreeSet<&Dot>,
+        settled: &BTreeMap<&Dot, u64>,
     ) -> BTreeMap<&'a str, Map<String, Json>> {
         let mut streams: BTreeMap<&str, Vec<&Seen>> = BTreeMap::new();
         for seen in seen.filter(|seen| category(&seen.stream) == self.category) {
@@ -120,7 +120,7 @@ impl Declared {
         streams.into_iter().map(folded).collect()
     }
 
-    fn fold_stream(self, events: &[&Seen], settled: &BTreeSet<&Dot>) -> Map<String, Json> {
+    fn fold_stream(self, events: &[&Seen], settled: &BTreeMap<&Dot, u64>) -> Map<String, Json> {
         // A retry that reached a second region is a second event, but counts only once.
         let ids: BTreeSet<_> = events.iter().map(|seen| seen.id).collect();
         let mut by: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
@@ -134,9 +134,15 @@ impl Declared {
         fields.insert("last".into(), last.map(|seen| seen.dot.origin.region.as_str()).into());
         fields.insert("latest".into(), last.map(|seen| seen.stamp.unix_ms()).into());
         fields.insert("home".into(), json!([self.home]));
-        let is_settled = |seen: &&&Seen| settled.contains(&seen.dot);
-        let now = turns(events.iter());
-        let then = turns(events.iter().filter(is_settled));
+        // Events that are not final yet follow, in the order of their stamps.
+        let place = |seen: &&Seen| {
+            let position = settled.get(&seen.dot).copied().unwrap_or(u64::MAX);
+            (position, seen.stamp, seen.dot.clone())
+        };
+        let mut ordered = events.to_vec();
+        ordered.sort_by_cached_key(place);
+        let now = turns(ordered.iter().copied());
+        let then = turns(ordered.into_iter().filter(|seen| settled.contains_key(&seen.dot)));
         for (name, settled, tentative) in [("turns", then.0, now.0), ("before", then.1, now.1)] {
             let both = json!({ "settled": settled, "tentative": tentative });
             fields.insert(name.into(), both);
@@ -165,15 +171,13 @@ impl Declared {
     }
 }
 
-/// Counts how often the region changes from one event to the next in the global order. Also returns the last
-/// region. A request that was written twice counts once, at its first place.
-fn turns<'a>(events: impl Iterator<Item = &'a &'a Seen>) -> (Json, Json) {
-    let mut events: Vec<&Seen> = events.copied().collect();
-    events.sort_by_key(|seen| (seen.stamp, &seen.dot));
+/// Counts how often the region changes from one event to the next. Also returns the last region. A request that
+/// was written twice counts once, at its first place.
+fn turns<'a>(events: impl Iterator<Item = &'a Seen>) -> (Json, Json) {
     let mut ids = BTreeSet::new();
     let mut turns = 0;
     let mut before = None;
-    for seen in events.into_iter().filter(|seen| ids.insert(seen.id)) {
+    for seen in events.filter(|seen| ids.insert(seen.id)) {
         let region = seen.dot.origin.region.as_str();
         turns += u64::from(before != Some(region));
         before = Some(region);

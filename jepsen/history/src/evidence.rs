@@ -203,6 +203,10 @@ pub struct Expectations {
     pub lost: BTreeSet<String>,
     /// Regions that lost every disk and started again under the same name.
     pub rebuilt: BTreeSet<String>,
+    /// Regions that the others parked. Those that were not lost have returned, and the events that they wrote
+    /// meanwhile have a late place in the global order.
+    #[serde(default)]
+    pub parked: BTreeSet<String>,
     /// True if the regions remember so few requests that they forget producers completely, including the
     /// newest epoch of a producer.
     pub forgets_producers: bool,
@@ -220,6 +224,10 @@ pub struct RightClocks {
 }
 
 impl Expectations {
+    /// Returns the regions that hold the global order back: those that are lost, but not parked.
+    pub fn hold_back(&self) -> BTreeSet<String> {
+        self.lost.difference(&self.parked).cloned().collect()
+    }
     /// Returns the regions that forgot what they held.
     pub fn forgetful(&self) -> BTreeSet<&str> {
         self.lost.iter().chain(&self.rebuilt).map(String::as_str).collect()
@@ -238,15 +246,15 @@ pub struct Blame {
 }
 
 impl Blame {
-    /// Returns true if the node blames the right regions while the regions `lost` are lost.
+    /// Returns true if the node blames the right regions while the regions `hold_back` hold the order back.
     ///
-    /// A node whose events are not all final must name at least one region, and lost regions only. A node
+    /// A node whose events are not all final must name at least one region, and only such regions. A node
     /// whose events are all final must name none.
-    pub fn is_just(&self, lost: &BTreeSet<String>) -> bool {
+    pub fn is_just(&self, hold_back: &BTreeSet<String>) -> bool {
         if self.ordered >= self.events {
             self.blocked_by.is_empty()
         } else {
-            !self.blocked_by.is_empty() && self.blocked_by.is_subset(lost)
+            !self.blocked_by.is_empty() && self.blocked_by.is_subset(hold_back)
         }
     }
 }

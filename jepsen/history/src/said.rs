@@ -1,9 +1,10 @@
-//! Events that the store itself reads: changes of class, operations, and changes of rights.
+//! Events that the store itself reads: changes of class, operations, changes of rights, and votes.
 //!
 //! The content of these events does not follow from their ids. The ledger records it in full.
 
 use anabranch_client::EventId;
 use anabranch_core::aggregate::{self, Action, Operation, Operations};
+use anabranch_core::atlas::members;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::category;
 use anabranch_core::{RegionName, rights};
@@ -18,6 +19,9 @@ pub const HOMED: [&str; 2] = ["deed", "lease"];
 pub const SEATS: &str = "seats";
 /// Name of the bounded counter of these streams.
 pub const LEFT: &str = "left";
+
+/// Types of the events by which regions decide which of them are members.
+const VOTES: [&str; 4] = [members::CALLED, members::PROMISED, members::PROPOSED, members::AGREED];
 
 /// Returns true if the stream gets a home region during a run.
 pub fn is_homed(stream: &str) -> bool {
@@ -38,9 +42,10 @@ impl Said {
     ///
     /// Returns `None` for definitions too: their content follows from the event's name.
     pub fn of(id: EventId, kind: &str, payload: &[u8]) -> Option<Self> {
-        // A region that is asked for rights writes the event that passes them on by itself.
+        // Regions write votes by themselves. One that is asked for rights also writes the event that passes
+        // them on.
         let read = match Class::of(Name::of(id).writer) {
-            _ if kind == rights::EVENT_TYPE => true,
+            _ if kind == rights::EVENT_TYPE || VOTES.contains(&kind) => true,
             Some(Class::Resident) => {
                 [class::DECLARED, class::RELEASED, class::ENDED].contains(&kind)
             }
@@ -70,8 +75,12 @@ impl Said {
         Self { kind: rights::EVENT_TYPE.to_owned(), payload }
     }
 
+    /// Returns true if a region may have written the event by itself, without a client.
+    pub fn is_of_the_store(&self) -> bool {
+        VOTES.contains(&&*self.kind) || self.passes_on()
+    }
     /// Returns true if the event only passes rights on to other regions.
-    pub fn passes_on(&self) -> bool {
+    fn passes_on(&self) -> bool {
         let operations = Operations::from_json(self.payload.as_bytes()).map(|all| all.operations);
         let is_pass = |operation: &Operation| matches!(operation.action, Action::Pass { .. });
         self.kind == rights::EVENT_TYPE && operations.is_ok_and(|all| all.iter().all(is_pass))

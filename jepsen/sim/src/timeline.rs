@@ -102,7 +102,9 @@ fn colour(kind: Kind) -> &'static str {
         Kind::ClockJump | Kind::ClockDrift | Kind::ClockSkew => "#b08900",
         Kind::Membership | Kind::EmptyNode => "#3d8f7c",
         Kind::Overload => "#555",
-        Kind::LostRegion | Kind::RebuiltRegion | Kind::RestoredRegion => "#111",
+        Kind::LostRegion | Kind::RebuiltRegion | Kind::RestoredRegion | Kind::ParkedRegion => {
+            "#111"
+        }
     }
 }
 
@@ -116,7 +118,7 @@ fn legend() -> String {
         (Kind::Delay, "weather, delay"),
         (Kind::ClockJump, "clock"),
         (Kind::Membership, "membership"),
-        (Kind::LostRegion, "region lost, rebuilt, restored"),
+        (Kind::LostRegion, "region lost, rebuilt, restored, parked"),
     ];
     let mut legend =
         "<p class=legend><span><i style=\"background:#cfe3d4\"></i>serves</span>".to_owned();

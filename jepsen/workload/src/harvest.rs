@@ -121,11 +121,11 @@ impl Nodes {
 
     /// Asks every node how far its global order has come and which regions it waits for.
     ///
-    /// Repeats this until all answers are right while the regions `lost` are lost, or until `within` has
-    /// passed. Nodes that do not answer are skipped.
+    /// Repeats this until all answers are right while the regions `hold_back` hold the order back, or until
+    /// `within` has passed. Nodes that do not answer are skipped.
     pub async fn blames(
         &self,
-        lost: &BTreeSet<String>,
+        hold_back: &BTreeSet<String>,
         within: Duration,
     ) -> BTreeMap<String, Blame> {
         let deadline = Instant::now() + within;
@@ -141,7 +141,7 @@ impl Nodes {
                     blames.insert(node.name.clone(), blame);
                 }
             }
-            if blames.values().all(|blame| blame.is_just(lost)) || Instant::now() >= deadline {
+            if blames.values().all(|blame| blame.is_just(hold_back)) || Instant::now() >= deadline {
                 return blames;
             }
             sleep(LOOK_EVERY).await;

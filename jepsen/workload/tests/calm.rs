@@ -114,7 +114,7 @@ async fn every_kind_of_client_succeeds_and_every_law_holds() {
     evidence.served = nodes.served().await.unwrap();
     evidence.listed = nodes.listed().await.unwrap();
     evidence.prints = nodes.prints().await.unwrap();
-    evidence.blames = nodes.blames(&evidence.expectations.lost, WITHIN).await;
+    evidence.blames = nodes.blames(&evidence.expectations.hold_back(), WITHIN).await;
     evidence.history = ledger.history();
     cluster.kill().await;
 

@@ -15,7 +15,7 @@
 //! It cannot see: aggregates that were served while there were faults, and events that do not belong to the
 //! workload.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
@@ -50,7 +50,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
             });
             continue;
         };
-        let settled: BTreeSet<_> = read.global.iter().map(|seen| &seen.dot).collect();
+        let settled = read.global.iter().map(|seen| (&seen.dot, seen.place)).collect();
         let expected = declared.fold(read.regional.iter(), &settled);
         let streams: BTreeMap<&str, _> = aggregates.iter().map(|one| (&*one.stream, one)).collect();
         for stream in streams.keys().filter(|stream| !expected.contains_key(**stream)) {
@@ -104,7 +104,7 @@ mod tests {
         let read = &evidence.regions["eu"];
         let declared = Declared::that_counts("set", read.regional.iter()).unwrap();
         assert_eq!(declared.home, 1, "the later definition is in force");
-        let settled: BTreeSet<_> = read.global.iter().map(|seen| &seen.dot).collect();
+        let settled = read.global.iter().map(|seen| (&seen.dot, seen.place)).collect();
         let folded = declared.fold(read.regional.iter(), &settled);
         let turns = &folded["set-1"]["turns"];
         assert_eq!(turns["tentative"], 1, "the retry does not count as a change of region");

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use anabranch_client::{Dot, Order, Origin};
 use anabranch_core::Seq;
+use anabranch_core::atlas::members;
 
 use super::{Broken, Verdict};
 use crate::case::Case;
@@ -29,7 +30,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
     );
     let evidence = case.evidence;
     let known = Known::of(evidence);
-    let waits = !evidence.expectations.lost.is_empty();
+    let waits = !evidence.expectations.hold_back().is_empty();
     for listed in &evidence.listed {
         let name = format!("{} in {:?} order", listed.node, listed.order);
         let told = known.told(&mut verdict, &name, listed);
@@ -75,7 +76,7 @@ fn compare(verdict: &mut Verdict, evidence: &Evidence) {
                 first.node, other.node
             )
         });
-        let complete = one.len() == two.len() || !evidence.expectations.lost.is_empty();
+        let complete = one.len() == two.len() || !evidence.expectations.hold_back().is_empty();
         verdict.check(complete, || {
             format!(
                 "{} lists {} conflicts, but {} lists {}",
@@ -134,7 +135,8 @@ impl<'a> Known<'a> {
             let mut held = vec![0; origins];
             for seen in *log {
                 let Some(origin) = known.origin(&seen.dot.origin) else { continue };
-                if origin == at {
+                // Regions vote at the same time on purpose. Votes are not conflicts.
+                if origin == at && seen.stream != members::STREAM {
                     let stream = known.streams.entry(&seen.stream);
                     let of_origin = &mut stream.or_insert_with(|| of_each(origins))[at];
                     of_origin.push(Event { seq: seen.dot.seq.0, held: held.clone() });

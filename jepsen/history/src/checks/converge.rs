@@ -5,8 +5,8 @@
 //! show. It also compares the nodes' hashes: those of the streams, bucket by bucket, and that of the global
 //! order.
 //!
-//! If a region was lost for good, the global order waits. It is then compared only as far as it goes
-//! (`global_order.rs`), and need not be complete.
+//! If a region was lost for good and not parked, the global order waits. It is then compared only as far as it
+//! goes (`global_order.rs`), and need not be complete.
 //!
 //! It cannot see: aggregates and conflicts, which have checks of their own, and differences with the same
 //! hash of 16 bytes.
@@ -28,7 +28,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
 }
 
 fn compare_sets(verdict: &mut Verdict, case: &Case<'_>) {
-    let waits = !case.evidence.expectations.lost.is_empty();
+    let waits = !case.evidence.expectations.hold_back().is_empty();
     let sets = case.evidence.regions.iter().flat_map(|(region, read)| {
         let wanted = read.orders().into_iter().filter(|(order, _)| !(waits && *order == "global"));
         let set = |(order, events): (&'static str, &[Seen])| {
@@ -81,7 +81,7 @@ fn compare_prints(verdict: &mut Verdict, case: &Case<'_>) {
                     one.global_position
                 )
             });
-        } else if case.evidence.expectations.lost.is_empty() {
+        } else if case.evidence.expectations.hold_back().is_empty() {
             let one = one.global_position;
             let other = other.global_position;
             verdict.check(false, || {

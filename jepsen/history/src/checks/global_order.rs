@@ -5,6 +5,9 @@
 //! belongs to one event for ever. The check compares the final reads, the events that regions showed before
 //! they were lost, and the events that subscribers received at any time.
 //!
+//! Events of a region that was parked may stand later than their stamps, since other regions had delivered
+//! what stood there. They never stand earlier, and keep their order among each other.
+//!
 //! During the run, two nodes that have ordered the same number of events must have the same hash over them.
 //! Within one life of a node, its watermark, its frontier and its global position never go back.
 //!
@@ -57,16 +60,30 @@ pub fn check(case: &Case<'_>) -> Verdict {
 }
 
 fn sorted(verdict: &mut Verdict, case: &Case<'_>, region: &str, order: &[Seen]) {
-    for pair in order.windows(2) {
-        verdict.check(key(&pair[0]) < key(&pair[1]), || {
+    let parked = &case.evidence.expectations.parked;
+    let mut latest: Option<&Seen> = None;
+    let mut last_of: BTreeMap<&Origin, &Seen> = BTreeMap::new();
+    let mut late = 0;
+    for seen in order {
+        let last = last_of.insert(&seen.dot.origin, seen);
+        let may_be_late = parked.contains(seen.dot.origin.region.as_str());
+        let before = if may_be_late { last } else { latest };
+        verdict.check(before.is_none_or(|before| key(before) < key(seen)), || {
+            let before = before.expect("only an event before this one can be in the wrong order");
             let words = format!(
                 "{region} shows {} before {} in global order, but their stamps say otherwise",
-                pair[0].dot, pair[1].dot
+                before.dot, seen.dot
             );
-            let ops = pair.iter().filter_map(|seen| case.op_of(&seen.dot));
-            Broken::new(words).dot(&pair[0].dot).dot(&pair[1].dot).ops(ops)
+            let ops = [before, seen].into_iter().filter_map(|seen| case.op_of(&seen.dot));
+            Broken::new(words).dot(&before.dot).dot(&seen.dot).ops(ops)
         });
+        if latest.is_none_or(|latest| key(latest) < key(seen)) {
+            latest = Some(seen);
+        } else {
+            late += 1;
+        }
     }
+    verdict.reach("a late event of a region that returned", late);
 }
 
 fn key(seen: &Seen) -> (Stamp, &Origin, u64) {
@@ -138,6 +155,27 @@ mod tests {
             2 + 1,
             "two positions differ, and one pair is in the wrong order"
         );
+    }
+
+    #[test]
+    fn events_of_a_region_that_was_parked_may_stand_late_but_never_early() {
+        let mut evidence = sound();
+        let us = |seen: &Seen| seen.dot.origin.region.as_str() == "us";
+        let mut late = |move_us_to_the_end: bool| {
+            for read in evidence.regions.values_mut() {
+                read.global.sort_by_key(|seen| (us(seen) == move_us_to_the_end, seen.place));
+                renumber(&mut read.global);
+            }
+            evidence.subscribed.clear();
+            evidence.prints.clear();
+            let before = judge(check, &evidence).broken;
+            evidence.expectations.parked = ["us".to_owned()].into();
+            let after = judge(check, &evidence).broken;
+            evidence.expectations.parked.clear();
+            (before > 0, after > 0)
+        };
+        assert_eq!(late(true), (true, false));
+        assert_eq!(late(false), (true, true), "events of eu now stand after later ones of us");
     }
 
     #[test]

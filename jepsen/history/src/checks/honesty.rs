@@ -66,10 +66,9 @@ fn as_written(verdict: &mut Verdict, case: &Case<'_>, log: &Log<'_>, seen: &Seen
         Broken::new(words).dot(&seen.dot).ops(case.op_of(&seen.dot))
     };
     let asked = case.asked(seen.id);
-    // When a region lacks rights, it asks another region for some. The event that passes them on is written
-    // by the store and has no client's id.
-    let of_the_store =
-        seen.id == EventId::of_dot(&seen.dot) && seen.says.as_ref().is_some_and(Said::passes_on);
+    // Events that the store writes have no client's id.
+    let of_the_store = seen.id == EventId::of_dot(&seen.dot)
+        && seen.says.as_ref().is_some_and(Said::is_of_the_store);
     verdict.check(asked.is_some() || of_the_store, || broken("but no client wrote it"));
     let Some((at, nth)) = asked else { return };
     let op = case.op(at);

@@ -1,6 +1,6 @@
 //! After the last fault is healed, every remaining region finds a leader and serves, and all regions agree in
-//! time. While a region is lost for good, it holds the global order back. All nodes must then say so and name
-//! that region.
+//! time. A region that is lost for good holds the global order back until it is parked. All nodes must then say so
+//! and name that region.
 //!
 //! Source: facts of the fault matrix (leader in 30 s, converged in 60 s); DESIGN.md section 1 ("waits at the
 //! last stable point; says who blocks it").
@@ -46,13 +46,13 @@ pub fn check(case: &Case<'_>) -> Verdict {
 /// Checks that a node with events that are not final names the regions that it waits for, and that these are
 /// lost regions.
 fn check_blame(verdict: &mut Verdict, case: &Case<'_>) {
-    let lost = &case.evidence.expectations.lost;
+    let hold_back = &case.evidence.expectations.hold_back();
     for (node, blame) in &case.evidence.blames {
         let Blame { events, ordered, blocked_by } = blame;
-        verdict.check(blame.is_just(lost), || {
+        verdict.check(blame.is_just(hold_back), || {
             format!(
                 "{node} has {ordered} of {events} events in final order and says that it waits \
-                 for {blocked_by:?}, but the lost regions are {lost:?}"
+                 for {blocked_by:?}, but the regions that hold it back are {hold_back:?}"
             )
         });
     }
@@ -98,5 +98,9 @@ mod tests {
         assert_eq!(says(2, &["asia", "eu"]), 1);
         assert_eq!(says(3, &[]), 0);
         assert_eq!(says(3, &["asia"]), 1, "all of its events are final");
+        evidence.expectations.parked.insert("asia".into());
+        let blocked_by = ["asia".to_owned()].into();
+        evidence.blames.insert("us-1".into(), Blame { events: 3, ordered: 2, blocked_by });
+        assert_eq!(judge(check, &evidence).broken, 1, "nobody waits for a parked region");
     }
 }

@@ -6,11 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::RegionName;
+use anabranch_core::atlas::members::Status;
 use anabranch_server::config::ValidConfig;
 use anabranch_server::node::{Environment, Node};
 use anabranch_server::raft::Node as Member;
+use anabranch_server::regions;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout};
 
 use super::shape::NodeAt;
 use crate::journal::Journal;
@@ -18,6 +22,8 @@ use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds,
 
 /// Longest wait for a change of members. After that the change is requested again.
 const CHANGE_WAIT: Duration = Duration::from_secs(3);
+/// Pause before an operator asks again for the wanted status of regions.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Order to the process from outside.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +46,8 @@ pub struct Seat {
     pub clock: SimClock,
     /// Gate that is closed while the node is paused.
     pub gate: Gate,
+    /// Status that an operator at this node wants for other regions. Nothing is asked for while it is empty.
+    pub regions: watch::Sender<BTreeMap<RegionName, Status>>,
     seed: u64,
     weather: Weather,
     journal: Journal,
@@ -83,7 +91,8 @@ impl Seat {
         let gate = storage.gate.clone();
         let clock = SimClock::new();
         let sitting = Mutex::default();
-        Self { at, ip, storage, clock, gate, seed, weather, journal, sitting }
+        let regions = watch::Sender::default();
+        Self { at, ip, storage, clock, gate, regions, seed, weather, journal, sitting }
     }
 
     /// Sets the configuration for the next start.
@@ -170,6 +179,7 @@ impl Seat {
                 node.drain().await;
                 self.journal.note(format!("{} drained", self.at));
             }
+            () = self.operate(&node) => {}
         }
         self.vacate();
         Ok(())
@@ -190,6 +200,39 @@ impl Seat {
             }
         }
         std::future::pending().await
+    }
+
+    /// Asks for the status of regions that the operator wants, while this node is the leader. Never returns.
+    async fn operate(&self, node: &Node) {
+        let mut wanted = self.regions.subscribe();
+        loop {
+            let regions = wanted.borrow_and_update().clone();
+            for (region, to) in &regions {
+                self.change_region(node, region, *to).await;
+            }
+            if regions.is_empty() {
+                // The sender lives as long as the seat, so this is always a change.
+                let _ = wanted.changed().await;
+            } else {
+                // Either the operator wants something else, or it is time to ask again.
+                let _ = timeout(ASK_EVERY, wanted.changed()).await;
+            }
+        }
+    }
+
+    async fn change_region(&self, node: &Node, region: &RegionName, to: Status) {
+        for shard in node.shards().values() {
+            let has_it =
+                shard.state().region(|state| state.membership().status(region) == Some(to));
+            if has_it || !shard.raft().leadership().borrow().ready {
+                continue;
+            }
+            let links = || node.gossip().links(shard.id());
+            let until = Instant::now() + CHANGE_WAIT;
+            let changed = regions::change(shard, region, to, links, until).await;
+            let said = changed.map_or_else(|error| error.to_string(), |done| format!("{done:?}"));
+            self.journal.note(format!("{} asks for {region} to be {to:?}: {said}", self.at));
+        }
     }
 
     fn begin(&self) -> Option<(ValidConfig, u32)> {

@@ -43,6 +43,7 @@ pub enum Kind {
     LeaderPause,
     LeaderCut,
     LostDisk,
+    ParkedRegion,
 }
 
 impl Kind {
@@ -81,7 +82,8 @@ impl Kind {
     ];
 
     /// Kinds that only scenes use.
-    const SCENES: [Self; 3] = [Self::LeaderPause, Self::LeaderCut, Self::LostDisk];
+    const SCENES: [Self; 4] =
+        [Self::LeaderPause, Self::LeaderCut, Self::LostDisk, Self::ParkedRegion];
 
     /// Returns all kinds.
     pub fn all() -> impl Iterator<Item = Self> {
@@ -134,6 +136,7 @@ impl Kind {
             Self::LeaderPause => "leader paused",
             Self::LeaderCut => "leader cut off",
             Self::LostDisk => "disk lost, node back under its old id",
+            Self::ParkedRegion => "region parked by the others",
         }
     }
 }
@@ -226,6 +229,14 @@ pub enum What {
     /// Deletes a node's disk. The node comes back under its old id, and the region's spare node then replaces
     /// it.
     LostDisk(NodeAt),
+    /// Makes an operator in one region ask the members to park another one. At the end, the operator asks
+    /// them to let the region return, unless it is lost for good.
+    ParkedRegion {
+        /// Number of the region to park.
+        region: usize,
+        /// Number of the region where the operator asks.
+        by: usize,
+    },
 }
 
 impl What {
@@ -253,6 +264,17 @@ impl What {
             Self::RebuiltRegion(_) => Kind::RebuiltRegion,
             Self::RestoredRegion(_) => Kind::RestoredRegion,
             Self::LostDisk(_) => Kind::LostDisk,
+            Self::ParkedRegion { .. } => Kind::ParkedRegion,
+        }
+    }
+
+    /// Returns the region that the others continue without after this fault, if there is one.
+    pub fn gives_up(&self) -> Option<usize> {
+        match self {
+            Self::LostRegion(region)
+            | Self::RebuiltRegion(region)
+            | Self::RestoredRegion(region) => Some(*region),
+            _ => None,
         }
     }
 
@@ -278,6 +300,7 @@ impl What {
             | Self::LostRegion(_)
             | Self::RebuiltRegion(_)
             | Self::RestoredRegion(_)
+            | Self::ParkedRegion { .. }
             | Self::Leader { .. } => Vec::new(),
         }
     }
@@ -345,6 +368,9 @@ impl fmt::Display for What {
             | Self::RestoredRegion(region)
             | Self::Leader { region, .. } => {
                 write!(f, "{kind}: {}", region_name(*region))
+            }
+            Self::ParkedRegion { region, by } => {
+                write!(f, "{kind}: {}, asked in {}", region_name(*region), region_name(*by))
             }
         }
     }

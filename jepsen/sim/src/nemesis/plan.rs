@@ -71,7 +71,7 @@ impl Plan {
         }
         let mut faults = draw.faults;
         if from.only.is_empty() && !from.plain {
-            let for_good = swarm.iter().any(|kind| is_for_good(*kind));
+            let for_good = faults.iter().find(|fault| is_for_good(fault.what.kind())).cloned();
             faults.extend(scene::draw(seeds::rng(seed, "scenes"), shape, lasts, for_good));
         }
         faults.sort_by_key(|fault| (fault.at, fault.until));
@@ -93,11 +93,13 @@ fn is_for_good(kind: Kind) -> bool {
 }
 
 /// Returns true if this kind is possible in a cluster of this shape.
-fn is_possible(kind: Kind, shape: &Shape) -> bool {
+pub(super) fn is_possible(kind: Kind, shape: &Shape) -> bool {
     match kind {
         Kind::EmptyNode | Kind::RottenBit | Kind::LostDisk => shape.spare().is_some(),
         Kind::Membership | Kind::LeaderCut => shape.nodes.iter().any(|nodes| *nodes >= 3),
         Kind::NodeCut | Kind::OneWayNodeCut => shape.nodes.iter().any(|nodes| *nodes >= 2),
+        // Of two regions, both have to agree.
+        Kind::ParkedRegion => shape.regions() >= 3,
         _ => true,
     }
 }
@@ -265,6 +267,10 @@ impl Draw<'_> {
             Kind::LeaderCut => {
                 let region = self.region_with(3);
                 (What::Leader { kind, region }, self.millis(500, 6_000))
+            }
+            Kind::ParkedRegion => {
+                let (by, region) = self.two_regions();
+                (What::ParkedRegion { region, by }, self.millis(2_000, 12_000))
             }
             Kind::LostRegion
             | Kind::RebuiltRegion

@@ -8,6 +8,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::fault::{Fault, Kind, What};
+use super::plan;
 use crate::cluster::{NodeAt, Shape};
 
 /// Time before the first scene.
@@ -28,29 +29,40 @@ enum Scene {
     AloneAndAhead,
     /// A node loses its disk while another node of the region is behind.
     DiskLost,
+    /// The members park a region. Either it is lost, or it is cut off, writes on, and returns with events that
+    /// nobody has seen. Sometimes a second operator wants something else.
+    RegionParked,
 }
 
-/// Draws the faults of a scene, if this run has one. With `for_good`, the run already has a fault that cannot
-/// be undone, so the scene gets none.
+/// Draws the faults of a scene, if this run has one. `for_good` is the fault of the run that cannot be undone.
+/// If there is one, the scene adds no other.
 pub(super) fn draw(
     mut random: SmallRng,
     shape: &Shape,
     lasts: Duration,
-    for_good: bool,
+    for_good: Option<Fault>,
 ) -> Vec<Fault> {
     if !random.random_bool(PART) || lasts < CALM_BEFORE * 4 {
         return Vec::new();
     }
-    let scenes = [Scene::LeadersFall, Scene::CacheRelied, Scene::AloneAndAhead, Scene::DiskLost];
+    let scenes = [
+        Scene::LeadersFall,
+        Scene::CacheRelied,
+        Scene::AloneAndAhead,
+        Scene::DiskLost,
+        Scene::RegionParked,
+    ];
     let large: Vec<usize> = (0..shape.regions()).filter(|at| shape.nodes[*at] >= 3).collect();
     let possible = |scene: &Scene| match scene {
         Scene::LeadersFall => !large.is_empty(),
-        Scene::DiskLost => shape.spare().is_some() && !for_good,
+        Scene::DiskLost => shape.spare().is_some() && for_good.is_none(),
+        Scene::RegionParked => plan::is_possible(Kind::ParkedRegion, shape),
         Scene::CacheRelied | Scene::AloneAndAhead => true,
     };
-    // DiskLost is possible least often. AloneAndAhead has few runs in which it can show anything. So both are
-    // chosen more often.
+    // DiskLost is possible least often. AloneAndAhead has few runs in which it can show anything. RegionParked
+    // has the most rules to protect. So these are chosen more often.
     let weight = |scene: &Scene| match scene {
+        Scene::RegionParked => 4,
         Scene::DiskLost | Scene::AloneAndAhead => 2,
         Scene::LeadersFall | Scene::CacheRelied => 1,
     };
@@ -60,7 +72,9 @@ pub(super) fn draw(
     let region = match scene {
         Scene::LeadersFall => *large.choose(&mut random).expect("the scene is possible"),
         Scene::DiskLost => shape.spare().expect("the scene is possible"),
-        Scene::CacheRelied | Scene::AloneAndAhead => random.random_range(0..shape.regions()),
+        Scene::CacheRelied | Scene::AloneAndAhead | Scene::RegionParked => {
+            random.random_range(0..shape.regions())
+        }
     };
     let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
     match scene {
@@ -68,6 +82,7 @@ pub(super) fn draw(
         Scene::CacheRelied => stage.cache_relied(),
         Scene::AloneAndAhead => stage.alone_and_ahead(),
         Scene::DiskLost => stage.disk_lost(),
+        Scene::RegionParked => stage.region_parked(for_good),
     }
     let over_in_time = |fault: &Fault| fault.at < lasts && fault.until <= lasts;
     stage.faults.retain(over_in_time);
@@ -133,16 +148,22 @@ impl Stage<'_> {
         }
     }
 
+    /// Cuts the scene's region off from all others.
+    fn cut_off(&mut self, at: Duration, for_: Duration) {
+        let region = self.region;
+        let these = self.shape.nodes_of(region);
+        let others = || self.shape.all_nodes().filter(|at| at.0 != region);
+        let pairs =
+            these.flat_map(|this| others().flat_map(move |other| [(this, other), (other, this)]));
+        let pairs = pairs.collect();
+        self.put(at, for_, What::Cut { kind: Kind::RegionCut, pairs });
+    }
+
     fn alone_and_ahead(&mut self) {
         let at = self.begin();
-        let one = self.region;
         let cut = self.millis(5_500, 9_000);
-        let these: Vec<NodeAt> = self.shape.nodes_of(one).collect();
-        let others = self.shape.all_nodes().filter(|at| at.0 != one);
-        let pairs = others
-            .flat_map(|other| these.iter().flat_map(move |this| [(*this, other), (other, *this)]))
-            .collect();
-        self.put(at, cut, What::Cut { kind: Kind::RegionCut, pairs });
+        self.cut_off(at, cut);
+        let these: Vec<NodeAt> = self.shape.nodes_of(self.region).collect();
         // The cut lasts longer than the clock is ahead. So the region accepts the new time while it hears no
         // other region.
         let by_ms = self.random.random_range(600..=3_000);
@@ -150,6 +171,37 @@ impl Stage<'_> {
         let lasts = cut + self.millis(0, 2_000);
         let ahead = at + self.millis(100, 600);
         self.put(ahead, lasts, jump);
+    }
+
+    fn region_parked(&mut self, for_good: Option<Fault>) {
+        if let Some(lost) = for_good.filter(|fault| fault.what.gives_up().is_some()) {
+            self.region = lost.what.gives_up().expect("it was just checked");
+            // Sometimes the region is parked while it still works, and lost after that.
+            let at = (lost.at + self.millis(0, 5_000)).saturating_sub(Duration::from_secs(2));
+            return self.park(at, self.lasts.saturating_sub(at));
+        }
+        let at = self.begin();
+        let cut = self.millis(3_000, 10_000);
+        self.cut_off(at, cut);
+        let parked = at + self.millis(500, 3_000);
+        // The return is asked for during the cut, or after it.
+        let returns = (parked + self.millis(2_000, 12_000)).min(self.lasts);
+        self.park(parked, returns - parked);
+        if self.random.random_bool(0.5) {
+            let parked = parked + self.millis(0, 2_000);
+            let returns = (parked + self.millis(1_000, 8_000)).min(self.lasts);
+            // This may be the same region, or the one where the first operator is.
+            self.region = self.random.random_range(0..self.shape.regions());
+            self.park(parked, returns.saturating_sub(parked));
+        }
+    }
+
+    /// Makes an operator in some other region park the scene's region.
+    fn park(&mut self, at: Duration, for_: Duration) {
+        let region = self.region;
+        let step = self.random.random_range(1..self.shape.regions());
+        let by = (region + step) % self.shape.regions();
+        self.put(at, for_, What::ParkedRegion { region, by });
     }
 
     fn disk_lost(&mut self) {

@@ -63,8 +63,8 @@ pub struct Gathered {
 pub struct Judging {
     /// Remaining part of the cluster.
     pub sites: Arc<dyn Sites>,
-    /// Regions that are lost for good. If there are none, all events must become final.
-    pub lost: BTreeSet<String>,
+    /// Regions that hold the global order back. If there are none, all events must become final.
+    pub hold_back: BTreeSet<String>,
 }
 
 /// Results so far, shared by all hosts.
@@ -126,10 +126,10 @@ pub async fn judge(
     shared: Shared,
 ) -> turmoil::Result {
     stages.wait_for(|stage| *stage == Stage::Agree).await?;
-    let Judging { sites, lost } =
+    let Judging { sites, hold_back } =
         shared.lock().judging.clone().expect("set before the stage `Agree`");
     let nodes = Nodes::all(&*sites);
-    let agreed = nodes.converge(lost.is_empty(), patience).await;
+    let agreed = nodes.converge(hold_back.is_empty(), patience).await;
     shared.lock().agreed = Some(agreed);
     stages.wait_for(|stage| *stage == Stage::Read).await?;
     for (home, name) in sites.regions().iter().enumerate() {
@@ -162,7 +162,7 @@ pub async fn judge(
         Ok(Err(error)) => shared.lock().unread.push(format!("{error:#}")),
         Err(_) => shared.lock().unread.push("reading the conflicts took too long".into()),
     }
-    let blames = nodes.blames(&lost, patience).await;
+    let blames = nodes.blames(&hold_back, patience).await;
     shared.lock().blames = blames;
     Ok(())
 }

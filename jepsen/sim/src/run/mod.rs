@@ -258,7 +258,8 @@ impl Run {
         let sites: Arc<dyn Sites> = Arc::new(self.cluster.sites(&gone));
         let regions = 0..self.cluster.shape().regions();
         self.shared.lock().left = regions.filter(|region| !given_up.contains(region)).collect();
-        self.shared.lock().judging = Some(Judging { sites, lost: self.expectations().lost });
+        let hold_back = self.expectations().hold_back();
+        self.shared.lock().judging = Some(Judging { sites, hold_back });
         self.stage.send_replace(Stage::Agree);
         let limit = self.cluster.elapsed() + self.settings.patience * 2;
         self.until(limit, "the judge compares the regions", |run| {
@@ -337,6 +338,7 @@ impl Run {
         });
         Expectations {
             rebuilt: rebuilt.collect(),
+            parked: self.nemesis.parked().into_iter().map(region_name).collect(),
             lost,
             forgets_producers: self.cluster.shape().remembered < REMEMBERED_BYTES,
             right_clocks: self.right_clocks(),
