@@ -25,6 +25,7 @@ pub mod plan;
 pub mod question;
 #[cfg(test)]
 mod recorded;
+mod resolver;
 pub mod session;
 pub mod shaped;
 pub mod tls;
@@ -36,9 +37,10 @@ pub use driver::ask::AskError;
 pub use driver::links::{LinkState, LinkStatus};
 pub use driver::{Environment, Gossip, StartError};
 pub use question::Refusal;
+pub use resolver::SystemResolver;
 pub use shaped::{Cut, LinkRules, ShapedUdp};
 pub use tls::{TlsError, TlsIdentity, certified_region, region_server_name};
 pub use traits::{
     Answer, BoxFuture, ClockAnswer, ClockTrust, NotReady, OfferError, Resolve, Served, Sink,
-    Source, SourceError, SystemResolver, WallClock,
+    Source, SourceError, WallClock,
 };

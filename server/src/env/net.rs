@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use anabranch_gossip::{Resolve, SystemResolver};
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -51,7 +52,8 @@ impl Net for TokioNet {
         Ok(Box::new(TcpListener::bind(address).await?))
     }
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let stream = TcpStream::connect(address).await?;
+        let addresses = SystemResolver.resolve(address).await?;
+        let stream = TcpStream::connect(&*addresses).await?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }

@@ -8,17 +8,17 @@ use super::{Node, Serving};
 use crate::raft::TransferError;
 
 /// Longest wait for another node to become the leader.
-const TRANSFER_WAIT: Duration = Duration::from_secs(3);
-/// Longest wait for running requests. Subscriptions never end by themselves, so they are cut off then, and
-/// clients continue from their cursor on another node.
-const REQUESTS_WAIT: Duration = Duration::from_secs(5);
+const TRANSFER_WAIT: Duration = Duration::from_secs(1);
+/// Longest wait for running requests. If the whole region stops, appends on their way find no quorum and never
+/// end. Clients send what was cut off to another node.
+const REQUESTS_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the end of Raft's streams.
 const STREAMS_WAIT: Duration = Duration::from_millis(500);
 
 impl Node {
     /// Stops the node cleanly. It accepts no new requests, hands over leadership, and finishes running
-    /// requests or cuts them off after a few seconds. Then it writes a checkpoint and closes the log. This
-    /// takes at most 10 s, plus the time for the checkpoint. May be called more than once. The data folder is
+    /// requests or cuts them off after a second. Then it writes a checkpoint and closes the log. This
+    /// takes at most 4.5 s, plus the time for the checkpoint. May be called more than once. The data folder is
     /// free again once the last handle of the node and its shards is dropped.
     ///
     /// If the future is dropped half-way, the rest ends as in a crash, which loses no acknowledged data.

@@ -28,14 +28,13 @@ use self::ask::{AskError, Lines};
 use self::links::{Board, LinkStatus};
 use crate::config::GossipConfig;
 use crate::frame::{Hello, WIRE_VERSION};
+use crate::resolver::SystemResolver;
 use crate::session::SessionError;
 use crate::tls::{TlsError, TlsIdentity};
-use crate::traits::{
-    Answer, Resolve, Served, Sink, Source, SourceError, SystemResolver, WallClock,
-};
+use crate::traits::{Answer, Resolve, Served, Sink, Source, SourceError, WallClock};
 
 /// Longest time that a shutdown waits for open answers, and again for peers to notice.
-const DRAIN: Duration = Duration::from_secs(1);
+const DRAIN: Duration = Duration::from_millis(500);
 
 /// Codes for closing a session, for the other side's log, and for ending the stream of a question.
 mod code {

@@ -25,11 +25,15 @@ mod verify;
 use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anabranch_server::config::ConfigError;
 use clap::{Parser, Subcommand};
 use print::clean;
 use tokio::runtime::Builder;
+
+/// Longest wait for threads after a command is done.
+const THREADS_END_WITHIN: Duration = Duration::from_millis(200);
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -93,7 +97,12 @@ pub fn main() -> ExitCode {
     // Wrong usage ends here, with code 2.
     let command = Cli::parse().command;
     let runtime = Builder::new_multi_thread().worker_threads(workers()).enable_all().build();
-    let done = runtime.map_err(Into::into).and_then(|runtime| runtime.block_on(run(command)));
+    let done = runtime.map_err(Into::into).and_then(|runtime| {
+        let done = runtime.block_on(run(command));
+        // A client may still wait for a name server, in a thread of the runtime.
+        runtime.shutdown_timeout(THREADS_END_WITHIN);
+        done
+    });
     done.unwrap_or_else(|error| {
         eprintln!("error: {}", clean(&format!("{error:#}")));
         // An unusable value counts as wrong usage, in a flag, a variable or a file.
