@@ -50,7 +50,7 @@ const CONFIRM: Duration = Duration::from_secs(2);
 /// Time between two checks of the clocks while this node does not lead.
 const LOOK_IDLE: Duration = Duration::from_millis(500);
 /// Pause before a new start, after a refused command has ended a leadership.
-const RESTART_PAUSE: Duration = Duration::from_millis(20);
+const RESTART_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time that a new leader gives its first session with each other region to open. Regions that start together
 /// miss each other's first attempts.
@@ -129,9 +129,7 @@ impl Lead {
             let now = leadership.borrow_and_update().clone();
             if now.ready {
                 self.lead(now.term, &mut leadership).await;
-                if !*self.stop.borrow() && leadership.borrow().ready {
-                    tokio::time::sleep(RESTART_PAUSE).await;
-                }
+                self.await_quorum(now.term, &mut leadership).await;
             }
             if *self.stop.borrow() {
                 return;
@@ -147,6 +145,31 @@ impl Lead {
                 () = tokio::time::sleep(LOOK_IDLE) => {
                     self.watch.look(self.state.region(Region::last_stamp));
                 }
+            }
+        }
+    }
+
+    /// Waits until a quorum confirms that this node still leads in `term`, or until it no longer does.
+    ///
+    /// Raft keeps a node as the leader while no other node answers, but refuses its commands. Without this
+    /// wait, the node would begin and end a leadership many times a second.
+    async fn await_quorum(&mut self, term: u64, leadership: &mut watch::Receiver<Leadership>) {
+        let mut stop = self.stop.clone();
+        let mut confirmed = std::pin::pin!(async {
+            loop {
+                tokio::time::sleep(RESTART_PAUSE).await;
+                if self.raft.read_index(CONFIRM).await.is_ok() {
+                    return;
+                }
+            }
+        });
+        loop {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => return,
+                _ = leadership.wait_for(|now| !now.ready || now.term != term) => return,
+                () = &mut confirmed => return,
+                Some(job) = self.jobs.recv() => drop(job.reply.send(Err(AppendError::no_quorum()))),
             }
         }
     }
