@@ -314,6 +314,7 @@ impl Sending {
             session_token: client.session().to_send(),
             session_deadline_ms: client.session_wait_ms(),
             first_sent_ms_ago: 0,
+            traceparent: client.traceparent().unwrap_or_default().to_owned(),
         };
         let retry = AppendRetry::new(now, chosen.size(), policy, retry_key.clone(), doubt);
         let at = chosen.turn();

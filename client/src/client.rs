@@ -45,6 +45,7 @@ impl Options {
 pub struct Client {
     shared: Arc<Shared>,
     base: Arc<Base>,
+    traceparent: Option<Arc<str>>,
 }
 
 struct Shared {
@@ -76,14 +77,23 @@ impl Client {
     ) -> Self {
         let rng = Mutex::new(rng);
         let shared = Arc::new(Shared { regions, dialer, options, session, near, far, rng });
-        Self { shared, base: Arc::new(Base::new(0)) }
+        Self { shared, base: Arc::new(Base::new(0)), traceparent: None }
     }
 
     /// Returns a client that works in another of the configured regions and shares this client's session.
     /// `None` if the name is unknown.
     pub fn in_region(&self, name: &str) -> Option<Self> {
         let home = self.shared.regions.iter().position(|region| region.name == name)?;
-        Some(Self { shared: self.shared.clone(), base: Arc::new(Base::new(home)) })
+        Some(Self { base: Arc::new(Base::new(home)), ..self.clone() })
+    }
+
+    /// Returns a client whose appends, reads and subscriptions are part of a trace. It shares everything else
+    /// with this client, so making one for each request is cheap.
+    ///
+    /// `traceparent` has the format of the W3C; other text is ignored. Events keep it in their metadata, under
+    /// the key `traceparent`.
+    pub fn in_trace(&self, traceparent: &str) -> Self {
+        Self { traceparent: Some(traceparent.into()), ..self.clone() }
     }
 
     /// Appends one or more events to `stream`.
@@ -141,6 +151,9 @@ impl Client {
     }
     pub(crate) fn home(&self) -> &Region {
         &self.shared.regions[self.base.home()]
+    }
+    pub(crate) fn traceparent(&self) -> Option<&str> {
+        self.traceparent.as_deref()
     }
     pub(crate) fn base(&self) -> &Base {
         &self.base

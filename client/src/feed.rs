@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anabranch_core::{Cursor, ReadOrder};
 use anabranch_proto::convert::Problem;
+use anabranch_proto::convert::TRACEPARENT;
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target};
@@ -247,7 +248,10 @@ impl Feed {
 
     async fn connect(&mut self, silence: Duration) -> Result<Open, ReadFailure> {
         let portable = self.portable();
-        let request = Request::new(self.request());
+        let mut request = Request::new(self.request());
+        if let Some(Ok(parent)) = self.client.traceparent().map(str::parse) {
+            request.metadata_mut().insert(TRACEPARENT, parent);
+        }
         let client = &self.client;
         let patience = self.plan.patience;
         let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));

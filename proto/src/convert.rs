@@ -20,7 +20,7 @@ mod refusal;
 mod transport;
 
 pub use held::held;
-pub use outcome::{LEADER, REGION};
+pub use outcome::{LEADER, REGION, TRACEPARENT};
 pub use refusal::{
     REFUSAL_TYPE_URL, invalid, invalid_as, read_refusal, refusal_of, refusal_status, refused,
 };

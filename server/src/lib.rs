@@ -13,6 +13,7 @@ pub mod raft;
 pub mod regions;
 pub mod shard;
 pub mod telemetry;
+pub mod traces;
 pub mod utc;
 pub mod views;
 
@@ -21,15 +22,19 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     /// The rooms of the server, from the ground up, each with the rooms that it may import.
-    const ROOMS: [(&str, &[&str]); 8] = [
+    const ROOMS: [(&str, &[&str]); 9] = [
         ("env", &[]),
         ("admission", &["env"]),
+        ("traces", &["env"]),
         ("raft", &["env"]),
         ("views", &["env", "admission"]),
         ("shard", &["env", "raft", "views"]),
-        ("gateway", &["env", "admission", "raft", "views", "shard"]),
+        ("gateway", &["env", "admission", "raft", "views", "shard", "traces"]),
         ("regions", &["shard"]),
-        ("api", &["env", "admission", "raft", "views", "shard", "gateway", "regions", "utc"]),
+        (
+            "api",
+            &["env", "admission", "raft", "views", "shard", "gateway", "regions", "traces", "utc"],
+        ),
     ];
 
     /// Returns the files of a folder whose code is not for tests.

@@ -41,6 +41,7 @@ use crate::identity::{DataFolder, FolderError, Owner};
 use crate::raft::{self, Identity, RaftService, RaftTls};
 use crate::shard::{Shard, ShardConfig, ShardParts};
 use crate::telemetry::{ReadingParts, Readings};
+use crate::traces::Traces;
 use crate::views::states::SharedStates;
 
 /// Time that an earlier socket gets to release the gossip address, and the pause between two tries.
@@ -100,6 +101,7 @@ struct Inner {
     api: Serving,
     raft: Serving,
     console: Option<Serving>,
+    traces: Traces,
 }
 
 /// The task of a listener, and the signal that ends it.
@@ -134,6 +136,10 @@ impl Node {
         let (publish, gossip_known) = watch::channel(None);
         let identity = Identity::new(config.region.clone(), config.node);
         let identity = Arc::new(identity.of_cluster(&config.cluster));
+        let traces = match &config.collector {
+            Some(to) => Traces::to(to, &environment.net, config.region.as_str(), config.node.0)?,
+            None => Traces::default(),
+        };
         let known = gossip_known.clone();
         let parts = parts(&config, &environment, &identity, &certificates, known).await?;
         let shards = open_shards(&config, &folder, parts).await?;
@@ -145,6 +151,7 @@ impl Node {
             clock: Arc::clone(&environment.clock),
             tls: config.tls.api.then(|| api_tls(&config, &certificates.raft)),
             settings: api_settings(&config),
+            traces: traces.clone(),
         });
         let api = Api::new(gateway.clone());
         let served = |(id, shard): (&ShardId, &Shard)| {
@@ -188,8 +195,19 @@ impl Node {
             serve_console(listener, console::Parts { readings, services })
         });
         let api = serve_api(api_listener, api, &failed);
-        let inner =
-            Inner { config, folder, shards, gossip, service, failed, ended, api, raft, console };
+        let inner = Inner {
+            config,
+            folder,
+            shards,
+            gossip,
+            service,
+            failed,
+            ended,
+            api,
+            raft,
+            console,
+            traces,
+        };
         let node = Self { inner: Arc::new(inner) };
         node.watch_over();
         if let Err(error) = node.bootstrap().await {

@@ -7,6 +7,8 @@ use crate::v1::append_many_response::Failed;
 
 /// Metadata key of responses that names the leader by its gRPC address.
 pub const LEADER: &str = "anabranch-leader";
+/// Key of a trace context, in the metadata of requests and of events.
+pub const TRACEPARENT: &str = "traceparent";
 /// Metadata key of requests that names the region that answers.
 pub const REGION: &str = "anabranch-region";
 

@@ -162,6 +162,7 @@ fn an_append_within_the_limits_always_fits_into_a_message() {
         assert!(counted <= limits.append_bytes, "{counted}");
         let tag = ProducerTag { id: ProducerId([9; 16]), epoch: u32::MAX, sequence: u64::MAX };
         let message = v1::AppendRequest {
+            traceparent: "0".repeat(55),
             events: vec![event(payload, entries, value); events],
             expectations: (0..limits.append_streams).map(expectation).collect(),
             producer: Some(tag.into()),

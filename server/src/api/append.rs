@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_proto::convert::LEADER;
+use anabranch_proto::convert::{LEADER, TRACEPARENT};
 use anabranch_proto::v1;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
@@ -12,9 +12,7 @@ use super::Api;
 use crate::admission::Account;
 use crate::gateway::forward::{hops, was_forwarded};
 use crate::gateway::{Call, Failed, wire};
-
-/// Metadata of requests that holds the caller's trace context.
-const TRACE: &str = "traceparent";
+use crate::traces::TraceParent;
 
 impl Api {
     pub(super) async fn handle_append(
@@ -28,8 +26,7 @@ impl Api {
             is_forwarded: was_forwarded(&metadata),
             hops: hops(&metadata),
         };
-        let trace = metadata.get(TRACE).and_then(|trace| trace.to_str().ok()).map(str::to_owned);
-        let response = self.append(call, trace, message).await?;
+        let response = self.append(call, traceparent(&metadata), message).await?;
         let leader = AsciiMetadataValue::try_from(&*response.leader).ok();
         let mut response = Response::new(response);
         if let Some(leader) = leader.filter(|leader| !leader.is_empty()) {
@@ -51,13 +48,18 @@ impl Api {
     async fn append(
         &self,
         call: Call,
-        trace: Option<String>,
+        trace: Option<TraceParent>,
         message: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Failed> {
         let mut append = wire::read_append(message)?;
-        append.trace = trace;
+        append.trace = append.trace.or(trace);
         Ok(wire::appended(self.gateway.append(call, append).await?))
     }
+}
+
+/// Returns the trace context of a call, if it has one.
+pub(super) fn traceparent(metadata: &MetadataMap) -> Option<TraceParent> {
+    TraceParent::parse(metadata.get(TRACEPARENT)?.to_str().ok()?)
 }
 
 /// Returns the time that the caller gives, if it gives any.

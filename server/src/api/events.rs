@@ -5,6 +5,7 @@ use anabranch_proto::v1::events_server::Events;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
+use super::append::traceparent;
 use super::append_many::Answers;
 use super::read::Frames;
 
@@ -34,7 +35,8 @@ impl Events for Api {
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let account = self.account(request.extensions());
-        self.handle_read(account, request.into_inner()).await
+        let trace = traceparent(request.metadata());
+        self.handle_read(account, trace, request.into_inner()).await
     }
 
     async fn list_streams(

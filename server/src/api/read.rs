@@ -7,7 +7,8 @@ use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
 use anabranch_core::{Cursor, SessionToken};
-use anabranch_proto::convert::{Place, Problem, invalid, read_order, recorded_event};
+use anabranch_log::store::PlacedEvent;
+use anabranch_proto::convert::{Place, Problem, TRACEPARENT, invalid, read_order, recorded_event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
 use anabranch_proto::v1::read_response::{
@@ -25,6 +26,7 @@ use crate::gateway::of_shard;
 use crate::gateway::validate::check_name;
 use crate::gateway::{Failed, wire};
 use crate::shard::{Shard, ShardState};
+use crate::traces::{Span, TraceParent};
 use crate::views::read::{
     Content, Delivered, Direction, Filter, Frame, From, Reader, Run, Spec, Target,
 };
@@ -36,6 +38,7 @@ impl Api {
     pub(super) async fn handle_read(
         &self,
         account: Arc<Account>,
+        trace: Option<TraceParent>,
         request: v1::ReadRequest,
     ) -> Result<Response<Frames>, Status> {
         let with_conflicts = request.with_conflicts;
@@ -53,7 +56,7 @@ impl Api {
         let view = Arc::clone(shard.state());
         let tuning = self.gateway.settings().reading.clone();
         let reader = Reader::open(view, spec, tuning).await.map_err(of_read)?;
-        Ok(Response::new(self.frames(reader.on_account(account), shard, annotating)))
+        Ok(Response::new(self.frames(reader.on_account(account), shard, annotating, trace)))
     }
 
     /// Sends frames as fast as the caller takes them. The reader ends when the stream is dropped.
@@ -62,18 +65,23 @@ impl Api {
         reader: Reader<ShardState>,
         shard: Shard,
         annotating: Option<Annotating>,
+        trace: Option<TraceParent>,
     ) -> Frames {
         let api = self.clone();
         // The shard lives as long as the read.
         let open = Some((reader, shard));
         stream::unfold(open, move |open| {
-            let over = api.clone().over();
+            let api = api.clone();
             async move {
                 let (mut reader, shard) = open?;
                 let next = tokio::select! {
                     biased;
-                    status = over => return Some((Err(status), None)),
+                    status = api.clone().over() => return Some((Err(status), None)),
                     next = reader.next() => next,
+                };
+                let _span = match &next {
+                    Ok(Some(frame)) => api.trace_frame(trace, &frame.content),
+                    _ => None,
                 };
                 match next {
                     Ok(Some(frame)) => match answer(frame, &shard, annotating).await {
@@ -86,6 +94,26 @@ impl Api {
             }
         })
         .boxed()
+    }
+
+    /// Begins the span of a frame with events. It links to the traces in which they were appended.
+    fn trace_frame(&self, reader: Option<TraceParent>, content: &Content) -> Option<Span> {
+        let span = self.gateway.traces().begin("read", reader.filter(|_| content.events() > 0))?;
+        span.set("anabranch.events", content.events() as i64);
+        let writer = |placed: &PlacedEvent| {
+            let (_, text) =
+                placed.event.metadata().into_iter().find(|(key, _)| &**key == TRACEPARENT)?;
+            TraceParent::parse(&text)
+        };
+        match content {
+            Content::Batch(events) => span.link(events.iter().filter_map(|one| writer(&one.event))),
+            Content::Runs(runs) => {
+                let events = runs.iter().flat_map(|run| run.slice.events());
+                span.link(events.filter_map(|event| writer(&event)));
+            }
+            Content::CaughtUp | Content::FellBehind | Content::Heartbeat { .. } => {}
+        }
+        Some(span)
     }
 
     fn spec(&self, request: v1::ReadRequest) -> Result<Spec, Status> {

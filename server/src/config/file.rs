@@ -30,6 +30,11 @@ pub struct Config {
     pub bootstrap: Vec<u64>,
     /// Lowest level of log lines: `error`, `warn`, `info`, `debug` or `trace`.
     pub log_level: String,
+    /// Form of log lines.
+    pub log_format: LogFormat,
+    /// Collector that takes spans over OTLP (gRPC), `http://host:port`. Without it, no spans are made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traces_to: Option<String>,
     /// Addresses to listen on, if they differ from this node's own addresses in `nodes`.
     pub listen: Listen,
     /// Certificates.
@@ -51,6 +56,16 @@ pub struct Config {
     /// Other addresses for nodes of this region that cannot be reached directly.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
+}
+
+/// Form of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum LogFormat {
+    /// Text for people
+    Text,
+    /// One JSON object on each line
+    Json,
 }
 
 /// Addresses to listen on, `ip:port`.
@@ -196,6 +211,8 @@ impl Config {
         membership_on_api: false,
         bootstrap: Vec::new(),
         log_level: String::new(),
+        log_format: LogFormat::Text,
+        traces_to: None,
         listen: Listen { api: None, raft: None, gossip: None, console: None },
         tls: Tls {
             ca: PathBuf::new(),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::file::Config;
+use super::file::{Config, LogFormat};
 
 /// Keys of `node.toml` that can also be set on the command line or in the environment.
 ///
@@ -42,6 +42,12 @@ pub struct Overrides {
     /// Lowest level of log lines: error, warn, info, debug, trace
     #[arg(long, env = "ANABRANCH_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
+    /// Form of log lines
+    #[arg(long, env = "ANABRANCH_LOG_FORMAT", value_name = "FORMAT")]
+    pub log_format: Option<LogFormat>,
+    /// Collector that takes the spans of sampled calls over OTLP (gRPC)
+    #[arg(long, env = "ANABRANCH_TRACES_TO", value_name = "URL")]
+    pub traces_to: Option<String>,
 }
 
 impl Overrides {
@@ -53,12 +59,14 @@ impl Overrides {
         put(&mut config.data_dir, self.data_dir);
         put(&mut config.join, self.join);
         put(&mut config.log_level, self.log_level);
+        put(&mut config.log_format, self.log_format);
         let listen = &mut config.listen;
         for (held, given) in [
             (&mut listen.api, self.listen_api),
             (&mut listen.raft, self.listen_raft),
             (&mut listen.gossip, self.listen_gossip),
             (&mut listen.console, self.listen_console),
+            (&mut config.traces_to, self.traces_to),
         ] {
             if given.is_some() {
                 *held = given;

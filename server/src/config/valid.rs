@@ -13,6 +13,7 @@ use super::error::ConfigError;
 use super::file::{Config, Log, Member, Raft, RequestLimits, Route};
 use super::units::{Size, Span};
 use crate::raft::{Node, Timings};
+use crate::traces::Collector;
 
 /// A configuration that was checked. Only [`Config::validate`] creates one.
 #[derive(Debug, Clone)]
@@ -37,6 +38,7 @@ pub struct ValidConfig {
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
     pub(crate) remembered: usize,
     pub(crate) log_level: tracing::Level,
+    pub(crate) collector: Option<Collector>,
 }
 
 /// Addresses on which a node listens.
@@ -165,6 +167,7 @@ impl Config {
             admission_bytes: admission(&self)?,
             remembered: REMEMBERED_BYTES,
             log_level: log_level(&self.log_level)?,
+            collector: self.traces_to.as_deref().map(collector).transpose()?,
             log: log(self.log)?,
             data_dir: self.data_dir,
             region,
@@ -460,6 +463,13 @@ fn log(log: Log) -> Result<Log, ConfigError> {
         return Err(ConfigError::invalid("log.reserve-size", log.reserve_size, allowed));
     }
     Ok(log)
+}
+
+fn collector(address: &str) -> Result<Collector, ConfigError> {
+    let allowed =
+        "must be http://host:port of a collector that takes OTLP over gRPC, usually at port 4317";
+    Collector::parse(address)
+        .ok_or_else(|| ConfigError::invalid("traces-to", format!("{address:?}"), allowed))
 }
 
 fn log_level(level: &str) -> Result<tracing::Level, ConfigError> {

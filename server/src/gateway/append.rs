@@ -10,6 +10,7 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, Stamp};
+use anabranch_proto::convert::TRACEPARENT;
 use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
@@ -17,12 +18,9 @@ use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, of_shard};
 use crate::admission::{Account, Held};
+use crate::raft::Passage;
 use crate::shard::{self, Shard};
-
-/// Key under which events keep the trace context of their caller.
-const TRACE: &str = "traceparent";
-/// Bytes of the longest trace context that is kept; the W3C's has 55.
-const TRACE_BYTES_MAX: usize = 128;
+use crate::traces::{Span, TraceParent};
 
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;
@@ -43,7 +41,7 @@ pub struct Append {
     /// True to take from bounded counters only what this region may, without asking others for rights.
     pub own_rights_only: bool,
     /// Trace context of the caller. Events keep it if they have room.
-    pub trace: Option<String>,
+    pub trace: Option<TraceParent>,
 }
 
 impl From<Submission> for Append {
@@ -104,6 +102,14 @@ pub struct Appended {
     pub leader: String,
 }
 
+/// State of an append that this node works on as the leader.
+struct Admitted<'a> {
+    began: Instant,
+    deadline: Instant,
+    held: Held,
+    span: Option<&'a Span>,
+}
+
 impl Gateway {
     /// Appends events: through this node if it leads their shard, else through the leader, or in the region
     /// that is the streams' home.
@@ -111,21 +117,37 @@ impl Gateway {
     /// Dropped half-way, the outcome is unknown to the caller and certain in the log.
     /// # Errors
     /// [`Failed`]; [`AppendError`] tells whether something was written.
-    pub async fn append(&self, call: Call, mut append: Append) -> Result<Appended, Failed> {
+    pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
+        let span = self.traces().begin("append", append.trace);
+        let result = self.admit(call, append, span.as_ref()).await;
+        if let Some(span) = &span {
+            trace_outcome(span, &result);
+        }
+        result
+    }
+
+    async fn admit(
+        &self,
+        call: Call,
+        mut append: Append,
+        span: Option<&Span>,
+    ) -> Result<Appended, Failed> {
         let began = Instant::now();
         let settings = self.settings();
         let limits = &settings.limits;
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
         let checked = check(&append, limits, self.shards().count())?;
-        let mut held = call.account.take(checked.weight)?;
+        let held = call.account.take(checked.weight)?;
         keep_trace(&mut append, limits);
+        append.trace = span.map(Span::as_parent).or(append.trace);
         let shard = self.shards().get(checked.shard)?;
         check_regions(shard, append.regions)?;
         let leadership = shard.raft().leadership().borrow().clone();
         let leader = leadership.leader.map(|(_, node)| node.api_address);
         let result = match leader {
             _ if leadership.mine => {
-                self.append_here(shard, append, call.hops, began, deadline, &mut held).await
+                self.append_here(shard, append, call.hops, Admitted { began, deadline, held, span })
+                    .await
             }
             Some(leader) if !call.is_forwarded => {
                 self.append_there(shard, &leader, append, call.hops, deadline).await
@@ -147,10 +169,9 @@ impl Gateway {
         shard: &Shard,
         mut append: Append,
         hops: u32,
-        began: Instant,
-        deadline: Instant,
-        held: &mut Held,
+        mut admitted: Admitted<'_>,
     ) -> Result<Appended, Failed> {
+        let Admitted { began, deadline, .. } = admitted;
         self.await_seen(shard, &append, deadline).await?;
         let mut asked = Vec::new();
         loop {
@@ -158,7 +179,7 @@ impl Gateway {
             // what this region wrote itself.
             let has_more_to_try = (hops < HOPS_MAX && has_home(shard, &append)) || may_ask(&append);
             let again = has_more_to_try.then(|| append.clone());
-            let sequenced = self.sequence_here(shard, append, began, deadline, held).await;
+            let sequenced = self.sequence_here(shard, append, &mut admitted).await;
             let error = match sequenced {
                 Ok(appended) => return Ok(appended),
                 Err(error) => error,
@@ -214,13 +235,13 @@ impl Gateway {
         &self,
         shard: &Shard,
         append: Append,
-        began: Instant,
-        deadline: Instant,
-        held: &mut Held,
+        admitted: &mut Admitted<'_>,
     ) -> Result<Appended, AppendError> {
-        let Append { mut submission, seen, regions, regions_within, .. } = append;
+        let Admitted { began, deadline, span, .. } = *admitted;
+        let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
         let streams = streams_of(&submission.request.events);
-        let left = deadline.saturating_duration_since(Instant::now());
+        let queued = Instant::now();
+        let left = deadline.saturating_duration_since(queued);
         // Before the caller gives up: then it learns what was written.
         let for_regions = left.saturating_sub(left / 10);
         let for_regions = regions_within.map_or(for_regions, |asked| asked.min(for_regions));
@@ -238,15 +259,24 @@ impl Gateway {
         let appending = async {
             let appended = shard.append_here(Some(deadline), submission).await?;
             // The log has it: an append that waits for other regions takes no room from new ones.
-            held.set(WAITING_BYTES);
-            let left = deadline.saturating_duration_since(Instant::now());
-            shard.await_regions(appended, regions, for_regions.min(left)).await
+            admitted.held.set(WAITING_BYTES);
+            if let Some(span) = span {
+                span.step("admission", began..queued);
+                trace_entry(span, queued, appended.entry.and_then(|at| shard.raft().passage(at)));
+            }
+            let durable = Instant::now();
+            let left = deadline.saturating_duration_since(durable);
+            let spread = shard.await_regions(appended, regions, for_regions.min(left)).await;
+            if let Some(span) = span.filter(|_| regions > 1) {
+                span.step("regions", durable..Instant::now());
+            }
+            spread
         };
         let error = match appending.await {
             Ok(appended) => return Ok(describe(appended)),
             Err(error) => error,
         };
-        log(&error);
+        log(&error, trace);
         Err(match error {
             shard::AppendError::Refused(refusal) => refusal.into(),
             shard::AppendError::Forgotten { until } => {
@@ -269,13 +299,37 @@ pub(super) fn leader_of(shard: &Shard) -> Option<String> {
     leader.map(|(_, node)| node.api_address)
 }
 
-fn log(error: &shard::AppendError) {
+fn trace_outcome(span: &Span, result: &Result<Appended, Failed>) {
+    match result {
+        Ok(appended) => {
+            if let Some((stream, _)) = appended.revisions.first() {
+                span.set("anabranch.stream", stream.clone());
+            }
+            span.set("anabranch.events", i64::from(appended.events));
+            span.set("anabranch.first", appended.first.to_string());
+        }
+        Err(failed) => span.fail(&failed.error),
+    }
+}
+
+fn trace_entry(span: &Span, queued: Instant, passage: Option<Passage>) {
+    let Some(Passage { written, synced, applied }) = passage else { return };
+    span.step("sequencing", queued..written.max(queued));
+    if let Some(synced) = synced {
+        span.step("sync", written..synced);
+    }
+    span.step("quorum", written..applied.start);
+    span.step("apply", applied);
+}
+
+fn log(error: &shard::AppendError, trace: Option<TraceParent>) {
     use shard::AppendError::{Refused, Unknown};
+    let trace_id = trace.map(TraceParent::trace_id);
     match error {
         Unknown { .. } | Refused(Refusal::ClockWrong { .. } | Refusal::Forgetful { .. }) => {
-            tracing::warn!(%error, "an append failed");
+            tracing::warn!(%error, trace_id, "an append failed");
         }
-        _ => tracing::debug!(%error, "an append was refused"),
+        _ => tracing::debug!(%error, trace_id, "an append was refused"),
     }
 }
 
@@ -286,16 +340,13 @@ pub(crate) fn with_margin(within: Duration) -> Duration {
 
 /// Keeps the caller's trace context with its events.
 fn keep_trace(append: &mut Append, limits: &Limits) {
-    let Some(trace) = append.trace.take() else { return };
-    if trace.is_empty() || trace.len() > TRACE_BYTES_MAX {
-        return;
-    }
+    let Some(trace) = append.trace.map(|trace| trace.to_string()) else { return };
     for event in &mut append.submission.request.events {
         let held: usize = event.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let fits = held + TRACE.len() + trace.len() <= limits.metadata_bytes
+        let fits = held + TRACEPARENT.len() + trace.len() <= limits.metadata_bytes
             && event.metadata.len() < limits.metadata_entries;
-        if fits && !event.metadata.contains_key(TRACE) {
-            event.metadata.insert(TRACE.to_owned(), trace.clone());
+        if fits && !event.metadata.contains_key(TRACEPARENT) {
+            event.metadata.insert(TRACEPARENT.to_owned(), trace.clone());
         }
     }
 }
@@ -340,7 +391,7 @@ fn streams_of(events: &[Event]) -> Vec<String> {
 }
 
 fn described(appended: shard::Appended, streams: Vec<String>, leader: String) -> Appended {
-    let shard::Appended { receipt, repeated, regions, token } = appended;
+    let shard::Appended { receipt, repeated, regions, token, entry: _ } = appended;
     Appended {
         first: Dot { origin: receipt.origin.clone(), seq: receipt.first },
         events: receipt.events,
@@ -381,10 +432,10 @@ mod tests {
             };
             let request = Request { producer: None, events: vec![event] };
             let submission = Submission { request, expectations: Vec::new(), first_sent: None };
-            let mut append = Append { trace: Some(trace.to_owned()), ..submission.into() };
+            let mut append = Append { trace: TraceParent::parse(trace), ..submission.into() };
             keep_trace(&mut append, limits);
             let metadata = &append.submission.request.events[0].metadata;
-            let told = metadata.get(TRACE).map(String::as_str);
+            let told = metadata.get(TRACEPARENT).map(String::as_str);
             assert_eq!(told, kept.then_some(trace), "{held}");
         }
     }

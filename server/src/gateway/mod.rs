@@ -54,6 +54,7 @@ use crate::admission::{Account, Admission, Caller};
 use crate::env::{Clock, Net};
 use crate::raft::Identity;
 use crate::shard::Shard;
+use crate::traces::Traces;
 use carry::Tally;
 use forward::Leaders;
 
@@ -73,6 +74,8 @@ pub struct Parts {
     pub tls: Option<Tls>,
     /// Limits and bounds.
     pub settings: Settings,
+    /// Source of spans for sampled calls.
+    pub traces: Traces,
 }
 
 /// The gateway of a node. Clones share everything.
@@ -88,6 +91,7 @@ struct Inner {
     clock: Arc<dyn Clock>,
     tls: Option<Tls>,
     settings: Settings,
+    traces: Traces,
     leaders: Leaders,
     admission: Admission,
     carried: Tally,
@@ -113,7 +117,7 @@ impl Gateway {
     /// # Panics
     /// If `shards` is empty.
     pub fn new(parts: Parts) -> Self {
-        let Parts { identity, shards, gossip, net, clock, tls, settings } = parts;
+        let Parts { identity, shards, gossip, net, clock, tls, settings, traces } = parts;
         let inner = Inner {
             leaders: Leaders::new(net, tls.clone(), settings.connect_within),
             admission: Admission::new(settings.held_bytes_max),
@@ -126,6 +130,7 @@ impl Gateway {
             clock,
             tls,
             settings,
+            traces,
         };
         Self { inner: Arc::new(inner) }
     }
@@ -141,6 +146,10 @@ impl Gateway {
     /// Limits and bounds.
     pub fn settings(&self) -> &Settings {
         &self.inner.settings
+    }
+    /// Returns the source of spans for sampled calls.
+    pub fn traces(&self) -> &Traces {
+        &self.inner.traces
     }
     /// TLS towards callers; `None` if they come without.
     pub fn tls(&self) -> Option<&Tls> {

@@ -20,6 +20,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
 
 use super::{Append, AppendError, Appended, Doubt, Failed};
+use crate::traces::TraceParent;
 
 /// Reads an append. Payloads are not copied.
 pub(crate) fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
@@ -41,7 +42,7 @@ pub(crate) fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid>
         regions: message.regions,
         regions_within: duration(message.regions_deadline_ms.into()),
         own_rights_only: message.own_rights_only,
-        trace: None,
+        trace: TraceParent::parse(&message.traceparent),
     })
 }
 
@@ -99,6 +100,7 @@ pub(super) fn append(append: Append) -> v1::AppendRequest {
         session_token: SessionToken { context: append.seen }.encode(),
         session_deadline_ms: short_ms(append.seen_within),
         first_sent_ms_ago: ms(first_sent),
+        traceparent: append.trace.map(|trace| trace.to_string()).unwrap_or_default(),
     }
 }
 

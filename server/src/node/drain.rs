@@ -35,6 +35,7 @@ impl Node {
         }
         node.raft.stop.cancel();
         node.raft.end(STREAMS_WAIT).await;
+        node.traces.shutdown().await;
         // Last, so that probes and metrics show the node until it has stopped.
         if let Some(console) = &node.console {
             console.stop.cancel();

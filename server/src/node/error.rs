@@ -10,6 +10,9 @@ use crate::shard;
 /// Reason why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    /// Spans cannot be sent.
+    #[error("failed to set up traces; check the variables OTEL_…")]
+    Traces(#[from] crate::traces::ExportError),
     /// The node cannot listen on an address.
     #[error("failed to listen for {what} on {address}")]
     Listen {

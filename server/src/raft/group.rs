@@ -29,6 +29,7 @@ use super::link::{Dialer, RaftTls};
 use super::machine::{Machine, StateMachine};
 use super::memory::{self, Forgotten, HELD_AT_BIRTH};
 use super::network::{Acknowledged, Factory};
+use super::passage::{Passage, Passages};
 use super::propose::{ProposeError, ReadIndexError, refused};
 use super::status::{GroupStatus, Leadership, Metrics, follow, voters_of};
 use super::storage::Storage;
@@ -69,6 +70,7 @@ struct Inner {
     told_whole: Mutex<Option<Instant>>,
     /// Newest log entry, according to other nodes, that lists the members without this node.
     members_without: Arc<AtomicU64>,
+    passages: Passages,
 }
 
 /// Reason why a group did not start.
@@ -115,8 +117,10 @@ impl RaftGroup {
     ) -> Result<Self, StartError> {
         let settings = Arc::new(config.openraft()?);
         let fatal = Fatal::new();
-        let storage = Storage::new(log.clone(), fatal.clone());
-        let machine = StateMachine::open(machine, fatal.clone()).map_err(StartError::Machine)?;
+        let passages = Passages::default();
+        let storage = Storage::new(log.clone(), fatal.clone(), passages.clone());
+        let machine = StateMachine::open(machine, fatal.clone(), passages.clone())
+            .map_err(StartError::Machine)?;
         let patience = config.timings.election_max;
         let voters = watch::Sender::new(BTreeSet::new());
         let whole = Arc::new(AtomicBool::new(false));
@@ -137,18 +141,7 @@ impl RaftGroup {
             let reason = fatal.reason().unwrap_or_else(|| error.to_string());
             StartError::Raft { reason }
         })?;
-        Ok(Self::over(raft, log, config, voters, members_without, fatal, whole))
-    }
 
-    fn over(
-        raft: Raft,
-        log: Log,
-        config: GroupConfig,
-        voters: watch::Sender<BTreeSet<u64>>,
-        members_without: Arc<AtomicU64>,
-        fatal: Fatal,
-        whole: Arc<AtomicBool>,
-    ) -> Self {
         let metrics = raft.metrics();
         let seen = Leadership::of(&metrics.borrow_watched());
         let (publish, leadership) = watch::channel(seen);
@@ -171,8 +164,9 @@ impl RaftGroup {
             whole,
             told_whole: Mutex::new(None),
             members_without,
+            passages,
         };
-        Self { inner: Arc::new(inner) }
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns the shard.
@@ -238,6 +232,10 @@ impl RaftGroup {
     /// after that. The node should shut the shard down and report the reason.
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.inner.fatal.watch()
+    }
+    /// Returns the times at which an entry passed through this node, if it was applied a moment ago.
+    pub fn passage(&self, index: u64) -> Option<Passage> {
+        self.inner.passages.of(index)
     }
     /// Returns the current status of the group.
     pub fn status(&self) -> GroupStatus {

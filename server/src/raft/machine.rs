@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::encoding::{resume_bytes, resume_from};
 use super::fatal::Fatal;
+use super::passage::Passages;
 use super::types::{Entry, LogId, Payload, StoredMembership, TypeConfig, index_of};
 
 /// Largest number of entries that the machine gets at once.
@@ -70,6 +71,7 @@ pub struct StateMachine {
     applied: Option<LogId>,
     membership: StoredMembership,
     fatal: Fatal,
+    passages: Passages,
 }
 
 impl StateMachine {
@@ -77,7 +79,11 @@ impl StateMachine {
     ///
     /// # Errors
     /// `InvalidData` if the machine's resume mark cannot be read.
-    pub(super) fn open(machine: Box<dyn Machine>, fatal: Fatal) -> io::Result<Self> {
+    pub(super) fn open(
+        machine: Box<dyn Machine>,
+        fatal: Fatal,
+        passages: Passages,
+    ) -> io::Result<Self> {
         let resumed = machine.resume().map(resume_from).transpose();
         let resumed = resumed.map_err(|error| {
             let reason = format!("the resume mark of the checkpoint cannot be read: {error}");
@@ -87,7 +93,7 @@ impl StateMachine {
             Some((applied, membership)) => (Some(applied), membership),
             None => (None, StoredMembership::default()),
         };
-        Ok(Self { machine: Mutex::new(machine), applied, membership, fatal })
+        Ok(Self { machine: Mutex::new(machine), applied, membership, fatal, passages })
     }
 
     fn apply_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
@@ -100,7 +106,9 @@ impl StateMachine {
         let resume = Resume { index: index_of(&last), bytes };
         let commands = std::mem::take(&mut batch.commands);
         let count = commands.len();
+        self.passages.committed.note(resume.index);
         let outcomes = self.machine.get_mut().apply(commands, &resume);
+        self.passages.applied.note(resume.index);
         let outcomes = outcomes.map_err(|error| self.stop(&error))?;
         assert_eq!(outcomes.len(), count, "a machine answers every command");
         batch.answer(outcomes);

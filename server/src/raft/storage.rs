@@ -21,6 +21,7 @@ use super::encoding::{
 };
 use super::fatal::Fatal;
 use super::machine::no_snapshots;
+use super::passage::Passages;
 use super::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote, index_of};
 
 /// Bytes of entries in one message to a follower, and in one read of the log. A single entry may be larger.
@@ -33,6 +34,7 @@ const OPEN_AGAIN: Duration = Duration::from_millis(500);
 /// The log of one shard, as openraft writes it.
 pub(super) struct Storage {
     reader: Reader,
+    passages: Passages,
 }
 
 /// Reader of that log for openraft. Clones are cheap.
@@ -43,8 +45,8 @@ pub(super) struct Reader {
 }
 
 impl Storage {
-    pub(super) fn new(log: Log, fatal: Fatal) -> Self {
-        Self { reader: Reader { log, fatal } }
+    pub(super) fn new(log: Log, fatal: Fatal, passages: Passages) -> Self {
+        Self { reader: Reader { log, fatal }, passages }
     }
 }
 
@@ -239,9 +241,13 @@ impl RaftLogStorage<TypeConfig> for Storage {
         I::IntoIter: OptionalSend,
     {
         let records: Vec<Record> = entries.into_iter().map(record).collect();
+        let last = records.last().map_or(0, |record| record.index);
+        self.passages.written.note(last);
         self.reader.space(&records).await;
+        let synced = self.passages.synced.clone();
         let reader = self.reader.clone();
         let done = move |result: Result<(), LogError>| {
+            synced.note(last);
             flushed.io_completed(result.map_err(|error| reader.stop("append to the log", &error)));
         };
         self.reader.log.append(records, Box::new(done));

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Shard;
 use super::clock_guard::ClockDoubted;
 use super::fitness::Forgetful;
-use super::lead::{Claim, Job};
+use super::lead::{Claim, Done, Job};
 use crate::raft::Node;
 
 /// Result of an append.
@@ -30,6 +30,8 @@ pub struct Appended {
     pub regions: u32,
     /// Token for later reads. A read that carries it sees the append, in every region.
     pub token: SessionToken,
+    /// Index of the Raft entry that the append waited for. `None` if it was written before.
+    pub entry: Option<u64>,
 }
 
 /// Reasons why an append was not acknowledged.
@@ -196,7 +198,8 @@ impl Shard {
         let last = first.plus(u64::from(done.receipt.events) - 1);
         context.advance(origin, last);
         let token = SessionToken { context };
-        Ok(Appended { receipt: done.receipt, repeated: done.repeated, regions: 1, token })
+        let Done { receipt, repeated, entry } = done;
+        Ok(Appended { receipt, repeated, regions: 1, token, entry })
     }
 
     /// Waits until `wanted` regions are known to hold the append, but at most `within`.

@@ -96,6 +96,8 @@ pub(super) type Reply = oneshot::Sender<Result<Done, AppendError>>;
 pub(super) struct Done {
     pub(super) receipt: Arc<Receipt>,
     pub(super) repeated: bool,
+    /// Index of the Raft entry that it waited for.
+    pub(super) entry: Option<u64>,
 }
 
 /// Everything that the leading task works with.
@@ -442,15 +444,15 @@ impl Reign {
     fn hear(&mut self, lead: &Lead, verdict: Verdict, reply: Reply) {
         let refused = match verdict {
             Verdict::Sequenced { ticket, receipt } => {
-                let answer = Ok(Done { receipt, repeated: false });
+                let answer = Ok(Done { receipt, repeated: false, entry: None });
                 return self.wait(ticket, Waiter { reply, answer });
             }
             Verdict::Joined { ticket, receipt } => {
-                let answer = Ok(Done { receipt, repeated: true });
+                let answer = Ok(Done { receipt, repeated: true, entry: None });
                 return self.wait(ticket, Waiter { reply, answer });
             }
             Verdict::Repeated(receipt) => {
-                let _ = reply.send(Ok(Done { receipt, repeated: true }));
+                let _ = reply.send(Ok(Done { receipt, repeated: true, entry: None }));
                 return;
             }
             Verdict::Refused(Refusal::NotHome { stream, home }) => {
@@ -557,10 +559,11 @@ impl Reign {
         self.turns.handle(Instant::now(), Fact::Landed);
         let waiters = self.waiting.remove(&ticket).unwrap_or_default();
         let error = match result {
-            Ok(Proposed { outcome: Outcome::Accepted, .. }) => {
+            Ok(Proposed { outcome: Outcome::Accepted, index, .. }) => {
                 self.sequencer.applied(ticket);
                 for waiter in waiters {
-                    let _ = waiter.reply.send(waiter.answer);
+                    let answer = waiter.answer.map(|done| Done { entry: Some(index), ..done });
+                    let _ = waiter.reply.send(answer);
                 }
                 return;
             }

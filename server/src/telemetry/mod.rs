@@ -7,11 +7,14 @@ mod readings;
 use std::io::IsTerminal;
 
 use tracing::Level;
+use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 pub use readings::{METRICS_TYPE, ReadingParts, Readings};
+
+use crate::config::LogFormat;
 
 /// Libraries that log too much at `info`, with the level that is shown instead.
 const TALKATIVE: [(&str, LevelFilter); 5] = [
@@ -30,10 +33,12 @@ const TALKATIVE: [(&str, LevelFilter); 5] = [
 /// all lines of the libraries are shown.
 ///
 /// Meant for the `main` function: a second call changes nothing.
-pub fn log_to_stderr(level: Level) {
-    let lines = tracing_subscriber::fmt::layer()
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
+pub fn log_to_stderr(level: Level, format: LogFormat) {
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = match format {
+        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
+    };
     // Fails if a test, or a program that contains nodes, has set up logging already.
     let _ = tracing_subscriber::registry().with(filter(level)).with(lines).try_init();
 }

@@ -40,6 +40,9 @@ pub struct Connect {
     tls: TlsOptions,
     #[command(flatten)]
     kept: KeptSession,
+    /// Trace that appends and reads are part of, in the format of the W3C
+    #[arg(long, env = "TRACEPARENT", value_name = "TEXT")]
+    traceparent: Option<String>,
 }
 
 /// TLS for connections to nodes
@@ -87,7 +90,8 @@ impl Connect {
         if let Some((cert, key)) = self.tls.pair()? {
             builder = builder.identity_pem(cert, key);
         }
-        Ok(builder.build()?)
+        let client = builder.build()?;
+        Ok(self.traceparent.as_ref().map(|parent| client.in_trace(parent)).unwrap_or(client))
     }
 
     /// Checks the form of the addresses, without connecting.

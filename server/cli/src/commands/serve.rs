@@ -78,13 +78,14 @@ pub async fn run(args: Args) -> Result<Exit> {
     let effective = config.to_toml();
     let key = config.tls.key.clone();
     let data_dir = config.data_dir.clone();
+    let log_format = config.log_format;
     let config = config.validate()?;
     if args.check {
         Certificates::read(&config)?.check(&config)?;
         print!("{effective}");
         return Ok(Exit::Done);
     }
-    log_to_stderr(config.log_level());
+    log_to_stderr(config.log_level(), log_format);
     open_files();
     look_at_permissions(&key, &data_dir);
     let environment = environment(args.test_clock_offset)?;

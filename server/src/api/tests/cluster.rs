@@ -132,7 +132,16 @@ impl Cluster {
             raft::serve(raft, service, None, std::future::pending()).await.unwrap();
         });
         let shards = BTreeMap::from([(SHARD, shard.clone())]);
-        let parts = Parts { identity, shards, gossip, net, clock, tls: None, settings };
+        let parts = Parts {
+            identity,
+            shards,
+            gossip,
+            net,
+            clock,
+            tls: None,
+            settings,
+            traces: Default::default(),
+        };
         let served = Api::new(Gateway::new(parts));
         self.apis.push(served.clone());
         self.tasks.spawn(async move { serve(api, served, std::future::pending()).await.unwrap() });

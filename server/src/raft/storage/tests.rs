@@ -17,7 +17,7 @@ fn open(disk: &MemoryDisk) -> (Storage, Writer) {
 fn open_with(disk: &MemoryDisk, options: LogOptions) -> (Storage, Writer) {
     let disk = Arc::new(disk.clone());
     let (log, writer, _) = Log::open(disk, Path::new("shard"), options).unwrap();
-    (Storage::new(log, Fatal::new()), writer)
+    (Storage::new(log, Fatal::new(), Passages::default()), writer)
 }
 
 fn entry(index: u64, payload: Payload) -> Entry {
