@@ -9,7 +9,7 @@ ready_within=120 # seconds
 python=$(examples/python/generate.sh)
 out=$(mktemp -d)
 
-"${ANABRANCH:-target/release/anabranch}" demo --serve --seconds 0 >"$out/demo" 2>&1 &
+"${ANABRANCH:-target/release/anabranch}" dev --regions 3 --port 21100 >"$out/demo" 2>&1 &
 demo=$!
 finish() {
     kill -INT "$demo" 2>/dev/null || true

@@ -5,7 +5,7 @@
 //! use anabranch_client::{Client, Expect, event};
 //!
 //! let client = Client::builder()
-//!     .region("eu", ["http://127.0.0.1:7101", "http://127.0.0.1:7102"])
+//!     .region("eu", ["http://127.0.0.1:7101", "http://127.0.0.1:7111"])
 //!     .fallback_region("us", ["http://127.0.0.1:7201"])
 //!     .build()?;
 //! let added = client

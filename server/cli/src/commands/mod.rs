@@ -54,6 +54,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Dev(crate::demo::dev::Args),
     Serve(serve::Args),
     Append(append::Args),
     Read(read::Args),
@@ -169,6 +170,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Members(args) => members::run(args).await,
         Command::Regions(command) => regions::run(command).await,
         Command::Certs(command) => certs::run(command),
+        Command::Dev(args) => return crate::demo::dev::run(args).await,
         Command::Demo(args) => return crate::demo::run(args).await,
     };
     exit.map(ExitCode::from)

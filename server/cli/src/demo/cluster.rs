@@ -11,21 +11,23 @@ use std::time::Duration;
 use anabranch_client::Client;
 use anabranch_core::RegionName;
 use anabranch_gossip::{Cut, DevCa, LinkRules, ShapedUdp, SystemResolver, WallClock};
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 
 use super::running::Running;
 use super::wan::Map;
-use anabranch_server::config::{Config, Member, Peer, Raft, Span, Tls};
+use anabranch_server::config::{Config, Listen, Member, Peer, Raft, Span, Tls};
 use anabranch_server::node::Environment;
 
 /// Distance between the first ports of two regions.
 const REGION_PORTS: u16 = 100;
-/// Distance between the first ports of two kinds within a region.
-const KIND_PORTS: u16 = 10;
+/// Distance between the first ports of two nodes of a region.
+const NODE_PORTS: u16 = 10;
 /// End of the ports that are searched. From here on, systems assign ports to outgoing connections.
 const PORT_END: u16 = 32_000;
 /// Time that a single node has to answer before it counts as silent.
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+/// Folder of the certificates and their authority, within the folder of the cluster.
+const AUTHORITY: &str = "certs";
 const LOCALHOST: [u8; 4] = [127, 0, 0, 1];
 
 /// Settings for a cluster.
@@ -35,9 +37,9 @@ pub struct Plan {
     pub map: Map,
     /// Number of nodes in each region, at most 9.
     pub nodes: u16,
-    /// Folder for all data of the nodes. Must be empty or missing.
+    /// Folder for all data of the nodes.
     pub folder: PathBuf,
-    /// First port to try. The first free range from there is used.
+    /// First port of the cluster.
     pub port: u16,
 }
 
@@ -91,21 +93,44 @@ struct Site {
 pub struct Cluster {
     sites: Vec<Site>,
     /// Sockets that keep other demos away from the ports, including those of nodes that are down.
-    _claims: Vec<TcpListener>,
+    claims: Vec<TcpListener>,
+    folder: PathBuf,
 }
 
 impl Cluster {
-    /// Starts every node of every region.
+    /// Starts every node of every region, in an empty folder. Takes the first range of free ports from the
+    /// plan's port on.
     ///
     /// # Errors
     /// If the folder is in use, no ports are free, or a node does not start.
     pub async fn start(plan: &Plan) -> anyhow::Result<Self> {
+        ensure_empty(&plan.folder)?;
+        Self::start_at(plan, Ports::find(plan)?).await
+    }
+
+    /// Starts every node at exactly the plan's ports. Continues with the events of an earlier start in the
+    /// same folder.
+    ///
+    /// # Errors
+    /// If a port is in use, the folder holds something else, or a node does not start.
+    pub async fn open(plan: &Plan) -> anyhow::Result<Self> {
+        if !plan.folder.join(AUTHORITY).exists() {
+            ensure_empty(&plan.folder)?;
+        }
+        Ports::span(plan)?;
+        let ports = Ports::claim(plan.port, plan).map_err(|port| {
+            anyhow!(
+                "port {port} is in use; stop what runs there, or choose other ports with --port"
+            )
+        })?;
+        Self::start_at(plan, ports).await
+    }
+
+    async fn start_at(plan: &Plan, ports: Ports) -> anyhow::Result<Self> {
         ensure!((1..=9).contains(&plan.nodes), "a region has 1 to 9 nodes, not {}", plan.nodes);
         let folder = std::path::absolute(&plan.folder)?;
-        ensure_empty(&folder)?;
-        let ports = Ports::find(plan)?;
         let sites = sites(plan, &folder, &ports)?;
-        let mut cluster = Self { sites, _claims: ports.claims };
+        let mut cluster = Self { sites, claims: ports.claims, folder };
         cluster.lengthen_cables(&plan.map);
         for region in 0..cluster.sites.len() {
             for place in 0..usize::from(plan.nodes) {
@@ -122,6 +147,29 @@ impl Cluster {
             nodes: site.seats.iter().map(|seat| format!("http://{}", seat.api())).collect(),
         };
         self.sites.iter().map(of).collect()
+    }
+
+    /// Returns the address of the first node's console, if it has one.
+    pub fn console(&self) -> Option<&str> {
+        self.sites[0].seats[0].config.listen.console.as_deref()
+    }
+
+    /// Returns the configuration file of the first node.
+    pub fn config_file(&self) -> PathBuf {
+        self.folder.join(format!("{}-1.toml", self.sites[0].region))
+    }
+
+    /// Returns the socket on the first port of the cluster, which no node uses.
+    pub fn own_port(&self) -> &TcpListener {
+        &self.claims[0]
+    }
+
+    /// Waits until every running node serves clients.
+    pub async fn serves(&self) {
+        let seats = || self.sites.iter().flat_map(|site| &site.seats);
+        while !seats().flat_map(|seat| &seat.node).all(Running::is_healthy) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Starts a node that is down, with the data in its folder.
@@ -153,12 +201,17 @@ impl Cluster {
 
     /// Cuts all links between a region and the others, in both directions.
     pub fn cut_off(&self, region: usize) {
-        self.for_each_cable(region, |rules, remote| rules.cut(remote, Cut::Both));
+        (0..self.sites.len()).for_each(|other| self.cut(region, other));
+    }
+
+    /// Cuts the link between two regions, in both directions.
+    pub fn cut(&self, region: usize, other: usize) {
+        self.for_each_cable(region, other, |rules, remote| rules.cut(remote, Cut::Both));
     }
 
     /// Restores all links of a region.
     pub fn heal(&self, region: usize) {
-        self.for_each_cable(region, LinkRules::heal);
+        (0..self.sites.len()).for_each(|other| self.for_each_cable(region, other, LinkRules::heal));
     }
 
     /// Stops every node in an orderly way.
@@ -175,13 +228,14 @@ impl Cluster {
         futures_util::future::join_all(nodes.map(Running::kill)).await;
     }
 
-    /// Calls `act` for both ends of each link between `region` and the others, with the rules of one end
+    /// Calls `act` for both ends of each cable between two regions, with the rules of one end
     /// and the address of the other.
-    fn for_each_cable(&self, region: usize, act: impl Fn(&LinkRules, SocketAddr)) {
-        let inside = &self.sites[region].seats;
-        let outside = self.sites.iter().enumerate().filter(|(other, _)| *other != region);
-        for far in outside.flat_map(|(_, site)| &site.seats) {
-            for near in inside {
+    fn for_each_cable(&self, region: usize, other: usize, act: impl Fn(&LinkRules, SocketAddr)) {
+        if region == other {
+            return;
+        }
+        for far in &self.sites[other].seats {
+            for near in &self.sites[region].seats {
                 act(&near.rules, far.gossip);
                 act(&far.rules, near.gossip);
             }
@@ -217,7 +271,8 @@ fn ensure_empty(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Range of free ports, ordered by region, kind and node.
+/// Range of free ports, ordered by region, node and kind. The first node of each region has the same ports as
+/// in the Compose demo.
 struct Ports {
     base: u16,
     /// Sockets on the first port of each region, which no node uses. The owner of this port owns all
@@ -230,11 +285,12 @@ enum Kind {
     Api = 0,
     Raft = 1,
     Gossip = 2,
+    Console = 3,
 }
 
 impl Ports {
-    /// Finds the first range, starting at the plan's port, in which all ports are free.
-    fn find(plan: &Plan) -> anyhow::Result<Self> {
+    /// Returns the number of ports that the plan needs, if there are so many from its port on.
+    fn span(plan: &Plan) -> anyhow::Result<u16> {
         let span = REGION_PORTS * u16::try_from(plan.map.regions.len())?;
         let last = u16::MAX - span;
         ensure!(
@@ -243,39 +299,45 @@ impl Ports {
              and {last}",
             plan.port
         );
+        Ok(span)
+    }
+
+    /// Finds the first range, starting at the plan's port, in which all ports are free.
+    fn find(plan: &Plan) -> anyhow::Result<Self> {
+        let span = Self::span(plan)?;
         let end = PORT_END.saturating_sub(span);
         let mut bases = (plan.port..=end.max(plan.port)).step_by(usize::from(span));
-        let free = bases.find_map(|base| Self::claim(base, plan));
+        let free = bases.find_map(|base| Self::claim(base, plan).ok());
         free.with_context(|| format!("no free ports were found from {} on", plan.port))
     }
 
-    fn claim(base: u16, plan: &Plan) -> Option<Self> {
+    /// Claims the range from `base` on. Fails with the first port that is in use.
+    fn claim(base: u16, plan: &Plan) -> Result<Self, u16> {
+        let bind = |at: SocketAddr| TcpListener::bind(at).map_err(|_| at.port());
         let firsts = (base..).step_by(usize::from(REGION_PORTS)).take(plan.map.regions.len());
-        let claims = firsts.map(|first| TcpListener::bind(SocketAddr::from((LOCALHOST, first))));
-        let claims = claims.collect::<Result<_, _>>().ok()?;
-        Some(Self { base, claims }).filter(|ports| ports.are_free(plan))
-    }
-
-    fn are_free(&self, plan: &Plan) -> bool {
-        let regions = 0..plan.map.regions.len();
-        let mut places = regions.flat_map(|region| (0..plan.nodes).map(move |node| (region, node)));
-        places.all(|(region, place)| {
-            let at = |kind| self.at(region, kind, place);
-            let tcp = [at(Kind::Api), at(Kind::Raft)];
-            tcp.iter().all(|at| TcpListener::bind(at).is_ok())
-                && UdpSocket::bind(at(Kind::Gossip)).is_ok()
-        })
+        let claims = firsts.map(|first| bind(SocketAddr::from((LOCALHOST, first))));
+        let ports = Self { base, claims: claims.collect::<Result<_, _>>()? };
+        for region in 0..plan.map.regions.len() {
+            for place in 0..plan.nodes {
+                for kind in [Kind::Api, Kind::Raft, Kind::Console] {
+                    bind(ports.at(region, kind, place))?;
+                }
+                let gossip = ports.at(region, Kind::Gossip, place);
+                UdpSocket::bind(gossip).map_err(|_| gossip.port())?;
+            }
+        }
+        Ok(ports)
     }
 
     fn at(&self, region: usize, kind: Kind, place: u16) -> SocketAddr {
         let region = u16::try_from(region).expect("few regions") * REGION_PORTS;
-        let port = self.base + region + KIND_PORTS * kind as u16 + place + 1;
+        let port = self.base + region + NODE_PORTS * place + kind as u16 + 1;
         SocketAddr::from((LOCALHOST, port))
     }
 }
 
 fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>> {
-    let ca = DevCa::load_or_generate(&folder.join("ca"))?;
+    let ca = DevCa::load_or_generate(&folder.join(AUTHORITY))?;
     let regions = &plan.map.regions;
     let members = |region: usize| -> Vec<Member> {
         let member = |place: u16| Member {
@@ -293,34 +355,53 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
     let mut sites = Vec::new();
     for (at, region) in regions.iter().enumerate() {
         let peers: Vec<Peer> = (0..regions.len()).filter(|other| *other != at).map(peer).collect();
+        let certs = Path::new(AUTHORITY);
+        let tls = Tls {
+            ca: certs.join("ca.pem"),
+            cert: certs.join(format!("{region}.pem")),
+            key: certs.join(format!("{region}-key.pem")),
+            ..Tls::default()
+        };
+        ca.issue(region, &[])?.write(&folder.join(&tls.cert), &folder.join(&tls.key))?;
         let mut seats = Vec::new();
         for place in 0..plan.nodes {
             let node = format!("{region}-{}", place + 1);
-            let tls = Tls {
-                ca: folder.join("ca/ca.pem"),
-                cert: folder.join("certs").join(format!("{node}.pem")),
-                key: folder.join("certs").join(format!("{node}-key.pem")),
-                api: false,
-                ..Tls::default()
-            };
-            ca.issue(region, &[])?.write(&tls.cert, &tls.key)?;
+            let console = Some(ports.at(at, Kind::Console, place).to_string());
             let config = Config {
                 cluster: "demo".to_owned(),
                 region: region.to_string(),
                 node: u64::from(place) + 1,
-                data_dir: folder.join(&node),
-                tls,
+                data_dir: PathBuf::from(&node),
+                listen: Listen { console, ..Listen::default() },
+                tls: tls.clone(),
                 raft: patient(),
                 nodes: members(at),
                 regions: peers.clone(),
                 ..Config::default()
             };
+            let config = keep(&folder.join(format!("{node}.toml")), &config)?;
             let gossip = ports.at(at, Kind::Gossip, place);
             seats.push(Seat { config, gossip, rules: LinkRules::new(), node: None });
         }
         sites.push(Site { region: region.clone(), seats });
     }
     Ok(sites)
+}
+
+/// Writes the configuration to a file that `anabranch serve` can use, and returns what the file says. A file of
+/// an earlier start stays as it is, with the changes that its user has made.
+fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
+    if !file.exists() {
+        std::fs::write(file, planned.to_toml())
+            .with_context(|| format!("write {}", file.display()))?;
+    }
+    let kept = Config::read(file)?;
+    ensure!(
+        kept.nodes == planned.nodes,
+        "{} lists other nodes; give the same --regions and --port as at the first start, or name a new folder",
+        file.display()
+    );
+    Ok(kept)
 }
 
 /// Returns Raft timeouts for many nodes on few cores. A leader that is only busy must not count as dead.

@@ -9,6 +9,7 @@
 mod act;
 pub mod arrivals;
 pub mod cluster;
+pub mod dev;
 pub mod folds;
 mod gather;
 pub mod ledger;
@@ -22,6 +23,7 @@ mod running;
 mod scenes;
 mod serve;
 mod sight;
+mod switch;
 mod view;
 pub mod wan;
 pub mod workload;
@@ -85,8 +87,8 @@ enum Folder {
 }
 
 impl Folder {
-    fn of(args: &DemoArgs) -> anyhow::Result<Self> {
-        match &args.data {
+    fn of(given: Option<&PathBuf>) -> anyhow::Result<Self> {
+        match given {
             Some(given) => Ok(Self::Given(given.clone())),
             None => {
                 let made = tempfile::Builder::new().prefix("anabranch-demo-").tempdir();
@@ -122,7 +124,7 @@ impl Folder {
 /// If the demo could not be carried out: a folder or port cannot be used, or a region is not ready in
 /// time or cannot be read.
 pub async fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
-    let folder = Folder::of(&args)?;
+    let folder = Folder::of(args.data.as_ref())?;
     let performed = tokio::select! {
         biased;
         () = serve::interrupted() => bail!("interrupted"),
@@ -141,8 +143,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
     };
     println!("{}", if args.json { report.to_json() } else { report.to_text() });
     if args.serve {
-        serve::invite(&cluster.endpoints(), args.json);
-        serve::interrupted().await;
+        serve::keep_running(&cluster, args.json).await?;
     }
     // An orderly stop is only needed if the data is used again.
     if args.serve || args.data.is_some() {

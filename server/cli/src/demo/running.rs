@@ -42,6 +42,12 @@ impl Running {
         self.runtime.as_ref().expect("the runtime exists until the node ends")
     }
 
+    /// Returns true if the node serves clients.
+    pub fn is_healthy(&self) -> bool {
+        let mut shards = self.node.iter().flat_map(|node| node.shards().values());
+        shards.all(|shard| shard.why_not_healthy().is_none())
+    }
+
     /// Stops the node in an orderly way.
     pub async fn drain(mut self) {
         let node = self.node.take().expect("the node exists until it is stopped");

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::cluster::Endpoints;
+use super::FIRST_PORT;
+use super::cluster::Cluster;
+use super::switch::obey;
 
 /// Waits for SIGTERM or Ctrl-C.
 pub async fn interrupted() {
@@ -26,73 +28,77 @@ pub async fn interrupted() {
     }
 }
 
-/// Prints the addresses of the regions and some commands to try. Uses standard error if standard output
-/// is for JSON.
-pub fn invite(endpoints: &[Endpoints], json: bool) {
-    let folder = std::env::current_exe().ok().and_then(|path| path.parent().map(Path::to_owned));
-    let text = invitation(endpoints, folder.as_deref());
-    if json { eprintln!("{text}") } else { println!("{text}") }
+/// Prints how to use the regions, and keeps them running until Ctrl-C. Prints to standard error if standard
+/// output is for JSON.
+pub async fn keep_running(cluster: &Cluster, json: bool) -> anyhow::Result<()> {
+    let serving = async {
+        let text = invitation(cluster)?;
+        if json {
+            eprintln!("{text}")
+        } else {
+            println!("{text}")
+        }
+        obey(cluster).await
+    };
+    tokio::select! {
+        // The signals are caught before anyone reads that Ctrl-C works.
+        biased;
+        () = interrupted() => Ok(()),
+        Err(error) = serving => Err(error),
+    }
 }
 
-/// Returns the text. It has shell variables for this program's `folder` and for the regions, with the
-/// names that the documentation uses.
-fn invitation(endpoints: &[Endpoints], folder: Option<&Path>) -> String {
-    let mut text = String::from("The regions keep running. Their nodes are at:\n");
-    for region in endpoints {
+/// Returns the addresses, shell variables with the names that the documentation uses, and commands to try.
+fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
+    let endpoints = cluster.endpoints();
+    let mut text = String::from("Anabranch is running:\n");
+    text.extend(cluster.console().map(|at| format!("  {:<12} http://{at}\n", "the console")));
+    for region in &endpoints {
         text += &format!("  {:<12} {}\n", region.region.as_str(), region.nodes.join(" "));
     }
-    let (Some(first), Some(last)) = (endpoints.first(), endpoints.last()) else { return text };
-    text += "\nTo run the commands of README.md and docs/ in another terminal, paste these lines \
-         there first:\n";
-    let folder = folder.and_then(Path::to_str).filter(|folder| !folder.contains('\''));
-    text.extend(folder.map(|folder| format!("  export PATH='{folder}':$PATH\n")));
-    for region in endpoints {
-        text += &format!("  export {}={}\n", variable(region), region.nodes[0]);
+    text += "\nPaste these lines into another terminal:\n";
+    if let Some(folder) = std::env::current_exe().ok().as_deref().and_then(Path::parent) {
+        text += &format!("  export PATH={}:\"$PATH\"\n", quoted(folder));
     }
-    text += &format!("  export ANABRANCH_ENDPOINT=${}\n", variable(first));
-    let all: Vec<_> =
-        endpoints.iter().map(|region| format!("--endpoint ${}", variable(region))).collect();
-    text += &format!(
-        "\nThen try:\n  anabranch append cart-1 ItemAdded --data '{{\"item\":\"tea\"}}'\n  \
-         anabranch read --stream cart-1 --order global --endpoint ${}\n  anabranch \
-         verify {}\n\nCtrl-C stops the demo.",
-        variable(last),
-        all.join(" ")
-    );
-    text
+    for region in &endpoints {
+        text += &format!("  export {}={}\n", variable(region.region.as_str()), region.nodes[0]);
+    }
+    text += &format!("  export ANABRANCH_ENDPOINT=${}\n", variable(endpoints[0].region.as_str()));
+    text += &format!("  export ANABRANCH_CONFIG={}\n", quoted(&cluster.config_file()));
+    let port = cluster.own_port().local_addr()?.port();
+    if port != FIRST_PORT {
+        text += &format!("  export ANABRANCH_DEV_PORT={port}\n");
+    }
+    text += "\nThen try:\n  anabranch append order-1 Placed --data '{\"item\":\"tea\"}'\n";
+    if let [_, .., last] = &*endpoints {
+        let last = last.region.as_str();
+        text += &format!("  anabranch read --stream order-1 --endpoint ${}\n", variable(last));
+        text += &format!("  anabranch dev cut {last}\n  anabranch dev heal\n");
+    } else {
+        text += "  anabranch read --stream order-1\n  anabranch status\n";
+    }
+    Ok(text + "\nCtrl-C stops it.")
+}
+
+/// Returns a path as one word of a shell.
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
 }
 
 /// Returns a region's name as a shell variable, for example `US_EAST`.
-fn variable(region: &Endpoints) -> String {
-    let name = region.region.as_str().to_ascii_uppercase().replace('-', "_");
+fn variable(region: &str) -> String {
+    let name = region.to_ascii_uppercase().replace('-', "_");
     // Names of shell variables cannot begin with a digit.
     if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::RegionName;
-
     use super::*;
 
     #[test]
-    fn the_invitation_names_every_endpoint_and_the_variables_of_its_commands() {
-        let region = |name: &str, ports: [u16; 2]| Endpoints {
-            region: RegionName::new(name).unwrap(),
-            nodes: ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect(),
-        };
-        let endpoints = [region("eu", [7101, 7102]), region("us-east", [7201, 7202])];
-        let text = invitation(&endpoints, Some(Path::new("/opt/my programs")));
-        for line in [
-            "  eu           http://127.0.0.1:7101 http://127.0.0.1:7102",
-            "  export PATH='/opt/my programs':$PATH",
-            "  export EU=http://127.0.0.1:7101",
-            "  export US_EAST=http://127.0.0.1:7201",
-            "  export ANABRANCH_ENDPOINT=$EU",
-            "  anabranch read --stream cart-1 --order global --endpoint $US_EAST",
-            "  anabranch verify --endpoint $EU --endpoint $US_EAST",
-        ] {
-            assert!(text.lines().any(|shown| shown == line), "{line}\nis not in\n{text}");
-        }
+    fn names_and_paths_fit_into_a_shell() {
+        assert_eq!(["us-east", "1st"].map(variable), ["US_EAST", "_1ST"]);
+        assert_eq!(quoted(Path::new("/Ann's files")), r"'/Ann'\''s files'");
     }
 }

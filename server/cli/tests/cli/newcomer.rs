@@ -1,46 +1,45 @@
-//! Follows the documentation as a new user would: starts the demo of the README, and runs the commands of
-//! the pages in order.
+//! Follows the documentation as a new user would: starts `anabranch dev`, and runs the commands of the pages.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
-use crate::anabranch;
-use crate::page::run_page;
-use crate::region::terminate;
+use crate::page::{run_block, run_page};
+use crate::region::{eventually, terminate};
+use crate::{anabranch, done, run, text};
 
-/// First port to try. Other tests use lower ones.
-const FIRST_PORT: &str = "20000";
-
-/// Demo that keeps running after its report.
-struct Demo {
+/// Regions that keep running. Each test has ports of its own, above those of all other tests.
+pub struct Dev {
     process: Option<Child>,
-    /// Lines that the demo prints for another terminal.
-    exports: String,
+    /// Lines that it prints for another terminal.
+    pub exports: String,
+    /// Commands that it suggests, as a block of a page.
+    suggested: String,
 }
 
-impl Demo {
-    fn start() -> Self {
-        let mut command = anabranch(["demo", "--serve", "--seconds", "1", "--port", FIRST_PORT]);
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
+impl Dev {
+    pub fn start(args: &[&str]) -> Self {
+        let mut process = anabranch(args).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let mut demo = Self { process: Some(process), exports: String::new() };
+        let mut dev =
+            Self { process: Some(process), exports: String::new(), suggested: String::new() };
         loop {
-            let line = lines.next().expect("the demo keeps running").unwrap();
-            match line.trim_start().starts_with("export ") {
-                true => demo.exports += &format!("{line}\n"),
-                false if line.starts_with("Ctrl-C") => return demo,
-                false => {}
+            let line = lines.next().expect("it keeps running").unwrap();
+            match line.split_whitespace().next() {
+                Some("export") => dev.exports += &format!("{line}\n"),
+                Some("anabranch") => dev.suggested += &format!("$ {}\n…\n", line.trim()),
+                Some("Ctrl-C") => return dev,
+                _ => {}
             }
         }
     }
 
-    /// Stops the demo like Ctrl-C, and returns its exit code.
+    /// Stops the regions like Ctrl-C, and returns the exit code.
     fn stop(mut self) -> Option<i32> {
         terminate(self.process.take().unwrap())
     }
 }
 
-impl Drop for Demo {
+impl Drop for Dev {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -49,16 +48,73 @@ impl Drop for Demo {
     }
 }
 
+/// Pages, each with the number of its commands.
+const PAGES: [(&str, usize); 6] = [
+    ("README.md", 7),
+    ("docs/dev.md", 6),
+    ("docs/aggregates.md", 20),
+    ("docs/classes.md", 8),
+    ("docs/rules.md", 19),
+    ("docs/traces.md", 2),
+];
+
+fn follow(dev: Dev, pages: impl Iterator<Item = (&'static str, usize)>) {
+    assert_eq!(run_block(&dev.suggested, &dev.exports), 4);
+    for (page, commands) in pages {
+        assert!(run_page(page, &dev.exports) >= commands, "{page}");
+    }
+    assert_eq!(dev.stop(), Some(0));
+}
+
 #[test]
 fn the_documentation_can_be_followed_in_the_demo() {
-    let demo = Demo::start();
-    for (page, commands) in [
-        ("README.md", 7),
-        ("docs/aggregates.md", 20),
-        ("docs/classes.md", 8),
-        ("docs/rules.md", 19),
-    ] {
-        assert!(run_page(page, &demo.exports) >= commands, "{page}");
-    }
-    assert_eq!(demo.stop(), Some(0));
+    follow(
+        Dev::start(&["demo", "--serve", "--seconds", "1", "--port", "20000"]),
+        PAGES.into_iter(),
+    );
+}
+
+#[test]
+fn the_documentation_can_be_followed_backwards_in_three_regions_of_dev() {
+    let dev = Dev::start(&["dev", "--regions", "3", "--port", "20300"]);
+    let status = || {
+        done([
+            "status",
+            "--endpoint",
+            "http://127.0.0.1:20301,http://127.0.0.1:20311,http://127.0.0.1:20321",
+        ])
+    };
+    refused(&["dev", "cut", "mars", "--port", "20300"], "the regions are eu, us, asia");
+    done(["dev", "cut", "eu", "us", "--port", "20300"]);
+    eventually("eu reaches us through asia", || {
+        done(["append", "ping-1", "Sent", "--endpoint", "http://127.0.0.1:20401"]);
+        status().contains("relayed")
+    });
+    follow(dev, PAGES.into_iter().rev());
+}
+
+fn refused(args: &[&str], words: &str) {
+    let output = run(args);
+    let said = text(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains(words) && said.lines().count() == 1,
+        "{said}"
+    );
+}
+
+#[test]
+fn one_node_keeps_its_events_in_a_folder_and_says_what_is_in_its_way() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().to_str().unwrap();
+    let args = ["dev", "--port", "20600", "--data", data];
+    refused(&["dev", "heal", "--port", "20600"], "no regions run at port 20600");
+    let dev = Dev::start(&args);
+    assert_eq!(run_block(&dev.suggested, &dev.exports), 3);
+    refused(&["dev", "--port", "20600"], "port 20600 is in use");
+    refused(&["dev", "cut", "eu", "--port", "20600"], "one region has no links");
+    assert_eq!(dev.stop(), Some(0));
+
+    refused(&["dev", "--port", "20700", "--data", data], "the same --regions and --port");
+    let dev = Dev::start(&args);
+    run_block("$ anabranch read --stream order-1\n…tea…", &dev.exports);
 }
