@@ -16,6 +16,7 @@ mod ports;
 mod region;
 mod rules;
 mod session;
+mod traces;
 mod usage;
 
 use std::ffi::OsStr;

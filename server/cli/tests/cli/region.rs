@@ -36,9 +36,13 @@ impl Region {
         self.start_by(shell);
     }
 
-    fn start_by(&mut self, mut command: Command) {
-        command.args(["serve", "--log-level", "warn", "--config"]);
-        command.arg(&self.config).stderr(Stdio::inherit());
+    /// Starts the node with a command that has its own variables or output.
+    pub fn start_by(&mut self, mut command: Command) {
+        if !command.get_envs().any(|(name, value)| name == "ANABRANCH_LOG_LEVEL" && value.is_some())
+        {
+            command.env("ANABRANCH_LOG_LEVEL", "warn");
+        }
+        command.args(["serve", "--config"]).arg(&self.config);
         if let Some(file) = &self.clock_offset {
             command.arg("--test-clock-offset").arg(file);
         }
