@@ -73,6 +73,15 @@ trap finish EXIT
     echo "error: there is no binary at $binary; build it: cargo build --release" >&2
     exit 1
 }
+# Users build in a container, which is not possible without a registry. Cargo lists the files that a build reads.
+if [ -e "$binary.d" ]; then
+    for file in $(cut -d : -f 2- "$binary.d" | xargs realpath -m --relative-to . | grep -v '^target/'); do
+        grep -qf <(sed -n 's/^!/^/p' deploy/Dockerfile.dockerignore) <<<"$file" || {
+            echo "error: the build reads $file, but deploy/Dockerfile.dockerignore leaves it out" >&2
+            exit 1
+        }
+    done
+fi
 if ! dpkg-query --show "${packages[@]}" >/dev/null 2>&1; then
     export DEBIAN_FRONTEND=noninteractive
     quietly apt-get update -qq
