@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Starts the Compose demo with the binary of this machine, runs deploy/drill on it, and removes everything.
+# Starts the Compose demo with the binary of this machine, and runs deploy/drill on it. Asks every query of the
+# dashboards. Stops the demo under load, ten times or as often as $STOPS says. Then removes everything.
 #
 # Needs root, and target/release/anabranch (`cargo build --release`) or another one in $ANABRANCH. No image
 # is pulled: Prometheus comes from Debian's package, and Grafana is left out. The Docker daemon runs in a
@@ -75,7 +76,7 @@ trap finish EXIT
 }
 # Users build in a container, which is not possible without a registry. Cargo lists the files that a build reads.
 if [ -e "$binary.d" ]; then
-    for file in $(cut -d : -f 2- "$binary.d" | xargs realpath -m --relative-to . | grep -v '^target/'); do
+    for file in $(cut -d : -f 2- "$binary.d" | xargs realpath -m --relative-to . | grep -vE '^(target/|clippy)'); do
         grep -qf <(sed -n 's/^!/^/p' deploy/Dockerfile.dockerignore) <<<"$file" || {
             echo "error: the build reads $file, but deploy/Dockerfile.dockerignore leaves it out" >&2
             exit 1
@@ -116,3 +117,36 @@ scraped() {
 eventually healthy
 eventually scraped
 echo "All nine nodes are healthy, and Prometheus reads their metrics."
+
+python3 scripts/check-monitoring.py "$run/queries.json"
+answers() {
+    inside python3 scripts/check-queries.py "$run/queries.json" http://127.0.0.1:7090
+}
+eventually answers || answers
+echo "Every query of the dashboards has an answer."
+
+echo "The image has $(docker image ls --format '{{.Size}}' "$ANABRANCH_IMAGE")."
+
+# Docker kills what has not ended after 5 s. The exit code is 137 then.
+nodes=$(docker ps --quiet --filter health=healthy)
+ours=$(docker ps --quiet --filter "ancestor=$ANABRANCH_IMAGE")
+stops=${STOPS:-10}
+for stop in $(seq "$stops"); do
+    began=${EPOCHREALTIME/./}
+    quietly docker stop --time 5 $ours
+    took=$(((${EPOCHREALTIME/./} - began) / 1000))
+    if docker inspect --format '{{.Name}} ended with {{.State.ExitCode}}' $ours | grep -v ' 0$' >&2; then
+        exit 1
+    fi
+    echo "Stop $stop of $stops: every container ended with code 0 within 5 s. With its own work, Docker took $took ms."
+    [ "$stop" -lt "$stops" ] || break
+    quietly docker start $ours
+    eventually healthy
+done
+for node in $nodes; do
+    twice=$(docker logs "$node" 2>&1 | sed -n 's/.*leading the shard//p' | uniq -c | awk '$1 > 3')
+    [ -z "$twice" ] || {
+        echo "error: a node began the same leadership again and again: $twice" >&2
+        exit 1
+    }
+done

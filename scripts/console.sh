@@ -17,7 +17,8 @@ trap finish EXIT
 
 if ! command -v chromium >/dev/null; then
     installed=yes
-    apt-get install -qq --no-install-recommends chromium >"$work/apt" 2>&1 || { cat "$work/apt" >&2; exit 1; }
+    { apt-get update -qq && apt-get install -qq --no-install-recommends chromium; } >"$work/apt" 2>&1 ||
+        { cat "$work/apt" >&2; exit 1; }
 fi
 npm install --silent --no-fund --no-audit --prefix "$work" playwright-core@1.66 >"$work/npm" 2>&1 ||
     { cat "$work/npm" >&2; exit 1; }
