@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Breaks a region of three nodes, runs the commands of the runbooks, and checks that they answer as the pages say.
 
-Needs target/release/anabranch (`cargo build --release`), or another one in $ANABRANCH. Takes about 40 seconds.
+Needs target/release/anabranch (`cargo build --release`), or another one in $ANABRANCH. Takes about a minute.
+Runs in namespaces of its own: there it can fill a small disk, and commands of the pages find no other process.
 """
 
 import os
+import random
 import re
 import signal
 import subprocess
@@ -16,14 +18,18 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 BINARY = Path(os.environ.get("ANABRANCH", ROOT / "target/release/anabranch")).resolve()
 # Loopback addresses of this run alone.
-HOST = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250 + 1}"
+HOST = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}"
 NODES = (1, 2, 3)
 
 
 def main() -> None:
     if not BINARY.exists():
         sys.exit(f"error: there is no binary at {BINARY}; build it: cargo build --release")
+    if os.getpid() != 1:
+        own = ["--map-root-user"] * (os.geteuid() != 0) + ["--pid", "--kill-child", "--mount-proc"]
+        os.execvp("unshare", ["unshare", *own, sys.executable, __file__])
     with tempfile.TemporaryDirectory() as folder:
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "disk", folder], check=True)
         nodes = start(folder)
         try:
             answers = Answers(folder)
@@ -31,8 +37,26 @@ def main() -> None:
             # Region us is in the configuration, but does not run.
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
+            answers.of("cp certs/us.pem certs/eu.pem; cp certs/us-key.pem certs/eu-key.pem")
+            answers.check("certificates", "the certificate names region us, but this node belongs to region eu")
+            assert "error" not in answers.of("anabranch serve --check"), "the page has made new certificates"
+
+            answers.of(f"prlimit --pid {nodes[3].pid} --nofile=200:")
+            answers.check("open-files", "open files")
+            assert re.search(r"open files +16384", Path(f"/proc/{nodes[3].pid}/limits").read_text())
+
+            answers.of("echo 60000 >next; mv next clock")
+            answers.check("clock", "jumped ahead by … against its monotonic clock")
+            answers.of("echo 0 >next; mv next clock; until anabranch append cart-1 ItemAdded; do sleep 0.5; done")
+
+            large = "head -c 1000000 /dev/zero | anabranch append large-1 Filled --content-type '' --data -"
+            answers.of(f"cat /dev/zero >ballast; {large}; cat /dev/zero >>ballast")
+            answers.check("disk-full", "is full: while it leads, appends are refused")
+            answers.of("rm ballast; until anabranch append cart-1 ItemAdded; do sleep 0.5; done")
+
             nodes[3].send_signal(signal.SIGSTOP)
             answers.check("node-hangs", "no answer within 5s")
+            answers.check("slow", "no answer within 5s")
             nodes[2].kill()
             answers.check(
                 "calls-fail",
@@ -46,6 +70,10 @@ def main() -> None:
             for node in nodes.values():
                 node.kill()
                 node.wait()
+            subprocess.run(["umount", folder], check=True)
+    alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
+    unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
+    assert not unchecked, f"alerts name the pages {unchecked}, but their commands did not run"
     print("The runbooks show what happens.")
 
 
@@ -60,7 +88,8 @@ def start(folder: str) -> dict[int, subprocess.Popen]:
         config += f'[[nodes]]\nid = {node}\napi = "{at}:7101"\nraft = "{at}:7102"\ngossip = "{at}:7103"\n'
     config += f'[[regions]]\nname = "us"\ngossip = ["{HOST}.4:7103"]\n'
     Path(folder, "node.toml").write_text('data-dir = "1"\nnode = 1\n' + config)
-    serve = [BINARY, "serve", "--config", "node.toml"]
+    Path(folder, "clock").write_text("0")
+    serve = [BINARY, "serve", "--config", "node.toml", "--test-clock-offset", "clock"]
     return {node: subprocess.Popen([*serve, "--node", str(node), "--data-dir", str(node)], **run) for node in NODES}
 
 
@@ -72,6 +101,7 @@ class Answers:
         path = f"{BINARY.parent}:{os.environ['PATH']}"
         environment = os.environ | {"PATH": path, "ANABRANCH_ENDPOINT": endpoint, "ANABRANCH_CONFIG": "node.toml"}
         self.run = {"cwd": folder, "env": environment, "text": True, "timeout": 60}
+        self.checked = set()
 
     def of(self, commands: str) -> str:
         output = subprocess.run(["sh", "-c", commands], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **self.run)
@@ -79,6 +109,7 @@ class Answers:
 
     def check(self, page: str, *messages: str) -> None:
         """Runs the commands of a page until they print these messages, which the page must quote."""
+        self.checked.add(page)
         text = Path(ROOT, f"docs/runbooks/{page}.md").read_text()
         blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.DOTALL | re.MULTILINE)
         assert blocks, f"{page}.md has commands"
