@@ -16,6 +16,10 @@ use anabranch_sim::{bugs, report, still, timeline};
 use anyhow::Context;
 use clap::Parser;
 
+/// The allocator of the server. That of the system took a tenth of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Largest number of runs that are made to find out which faults a failure needs.
 const MINIMISING_RUNS: u32 = 60;
 

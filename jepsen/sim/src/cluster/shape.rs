@@ -12,6 +12,11 @@ use crate::world::seeds;
 
 /// Largest number of nodes in a cluster. Larger clusters show nothing new and take long.
 const NODES_MAX: usize = 12;
+/// First seed of the lean clusters. They have the same regions and faults, but at most [`LEAN_NODES_MAX`] nodes.
+/// The time of a run grows with regions times nodes, while a fault of nodes needs only one large region.
+const LEAN_FROM: u64 = 100_000;
+/// Largest number of nodes in a lean cluster, unless that leaves no region with three.
+const LEAN_NODES_MAX: usize = 6;
 
 /// Regions, nodes, delays and speeds of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +44,8 @@ impl Shape {
         let mut random = seeds::rng(seed, "shape");
         let regions = *[2, 2, 2, 2, 3, 3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
         let mut nodes: Vec<usize> = (0..regions).map(|_| draw_nodes(&mut random)).collect();
-        while nodes.iter().sum::<usize>() > NODES_MAX {
+        let most = if seed < LEAN_FROM { NODES_MAX } else { LEAN_NODES_MAX.max(regions + 2) };
+        while nodes.iter().sum::<usize>() > most {
             let largest = (0..regions).max_by_key(|at| nodes[*at]).expect("there are regions");
             nodes[largest] = if nodes[largest] > 3 { 3 } else { 1 };
         }
