@@ -168,6 +168,13 @@ async fn a_node_with_a_damaged_record_is_not_healthy_and_says_why() {
     let client = client(&configs);
     let nodes = start_all(&configs).await;
     leader(&nodes).await;
+    // At a start, Raft looks for the ends of terms by halving the log. It never reads the entry at five eighths.
+    let fill = async |entries| {
+        for _ in 0..entries {
+            client.append("other-1", event("Filled")).await.unwrap();
+        }
+    };
+    fill(60).await;
     // Each stream takes more than one segment. After the restart, the global order continues behind the first
     // one.
     for stream in ["s-1", "s-2", "s-3"] {
@@ -175,9 +182,10 @@ async fn a_node_with_a_damaged_record_is_not_healthy_and_says_why() {
         let events: Vec<_> = (0..EVENTS).map(|_| happened()).collect();
         client.append(stream, events).await.unwrap();
     }
+    fill(35).await;
     let node = nodes[0].as_ref().unwrap();
     let mut order = node.shards()[&ShardId(0)].state().order_moved();
-    let followed = order.wait_for(|position| *position == 3 * EVENTS);
+    let followed = order.wait_for(|position| *position == 3 * EVENTS + 95);
     timeout(SOON, followed).await.expect("all of it is final").unwrap();
     node.drain().await;
     drop(nodes);
