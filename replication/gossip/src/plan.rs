@@ -65,9 +65,16 @@ impl Plan {
         relay_after: Duration,
         hold: Duration,
     ) -> Self {
-        let down = Link { up: false, since: now, holds: Context::new(), silent: true };
-        let links = peers.into_iter().map(|peer| (peer, down.clone())).collect();
-        Self { relay_after, hold, own: None, links, courses: BTreeMap::new() }
+        let mut plan =
+            Self { relay_after, hold, own: None, links: BTreeMap::new(), courses: BTreeMap::new() };
+        peers.into_iter().for_each(|peer| plan.add(now, peer));
+        plan
+    }
+
+    /// Adds a neighbour, which is down at `now`.
+    pub fn add(&mut self, now: Instant, peer: RegionName) {
+        self.links
+            .insert(peer, Link { up: false, since: now, holds: Context::new(), silent: true });
     }
 
     /// Sets the origin of this region's own log.

@@ -11,6 +11,8 @@ use anabranch_core::{Bundle, Digest, Origin, RegionName, Seq, ShardId};
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use crate::config::PeerRegion;
+
 /// Boxed future. Traits whose methods return it can be used as trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -78,6 +80,18 @@ pub trait Source: Send + Sync + 'static {
     fn withheld(&self, asker: &RegionName, origin: &Origin) -> Option<Seq> {
         let _ = (asker, origin);
         None
+    }
+
+    /// Returns the regions that were invited after the installation was born. They are peers too. Addresses
+    /// in the configuration come before these.
+    fn invited(&self) -> Vec<PeerRegion> {
+        Vec::new()
+    }
+
+    /// Returns true if a region is gone for good. It is not pulled from, and pulls nothing once it knows.
+    fn is_sealed(&self, region: &RegionName) -> bool {
+        let _ = region;
+        false
     }
 
     /// Returns how far this node trusts its own wall clock, which shows `unix_ms` now. A node does not

@@ -109,7 +109,6 @@ pub(super) struct Measured {
 #[derive(Debug)]
 pub(super) struct Board {
     state: Mutex<State>,
-    peers: Vec<RegionName>,
     relay_after: Duration,
     hold: Duration,
     /// Signal that something happened that may change the assignment.
@@ -127,7 +126,7 @@ impl Board {
             assignment: Assignment::new(),
             infos: peers.iter().map(|peer| (peer.clone(), Info::default())).collect(),
         };
-        Self { state: Mutex::new(state), peers, relay_after, hold, stirred: Notify::new() }
+        Self { state: Mutex::new(state), relay_after, hold, stirred: Notify::new() }
     }
 
     /// Marks all links as down, because pulling starts or stops. Keeps the counters and the last
@@ -135,11 +134,18 @@ impl Board {
     pub(super) fn reset(&self, pulling: bool) {
         let mut state = self.lock();
         state.pulling = pulling;
-        state.plan = Plan::new(now(), self.peers.clone(), self.relay_after, self.hold);
+        state.plan = Plan::new(now(), state.infos.keys().cloned(), self.relay_after, self.hold);
         state.assignment.clear();
         for info in state.infos.values_mut() {
             info.end(String::new());
         }
+    }
+
+    /// Begins the link to a region. It is down until a session is open.
+    pub(super) fn add(&self, region: &RegionName) {
+        let mut state = self.lock();
+        state.plan.add(now(), region.clone());
+        state.infos.entry(region.clone()).or_default().end(String::new());
     }
 
     pub(super) fn assign(
@@ -163,6 +169,8 @@ impl Board {
     ) {
         self.with(region, |plan, info| {
             plan.up(now(), region, hello.origin.clone());
+            // The region may have begun anew, with lower stamps.
+            info.digest.take_if(|known| hello.origin.as_ref() != Some(&known.origin));
             info.connected = true;
             info.changed_at = Some(now());
             info.heard_at = Some(now());

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use self::answer::Room;
 use self::ask::{AskError, Lines};
 use self::links::{Board, LinkStatus};
-use crate::config::GossipConfig;
+use crate::config::{GossipConfig, PeerRegion};
 use crate::frame::{Hello, WIRE_VERSION};
 use crate::resolver::SystemResolver;
 use crate::session::SessionError;
@@ -181,6 +181,15 @@ struct Shard {
 }
 
 impl Shared {
+    /// Returns the other regions: those of the configuration, and those that the shard's log has invited.
+    fn peers(&self, shard: &Shard) -> Vec<PeerRegion> {
+        let GossipConfig { peers, region: own, .. } = &self.config;
+        let mut invited = shard.source.invited();
+        invited
+            .retain(|new| new.region != *own && peers.iter().all(|peer| peer.region != new.region));
+        peers.iter().cloned().chain(invited).collect()
+    }
+
     /// Returns the hello with which this node starts a session about `shard`.
     fn hello(&self, shard: ShardId, source: &dyn Source) -> Hello {
         Hello {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_core::ShardId;
 use tokio::sync::watch;
-use tokio::task::{Id, JoinSet};
+use tokio::task::{AbortHandle, Id, JoinSet};
 
 use super::link::{self, Link};
 use super::{Shard, Shared};
@@ -44,9 +44,6 @@ pub(super) async fn run(shared: Arc<Shared>, id: ShardId) {
 async fn pull(shared: &Arc<Shared>, id: ShardId, shard: &Shard, sink: Arc<dyn Sink>) {
     let assignment = watch::Sender::new(Assignment::new());
     let mut links = Links { tasks: JoinSet::new(), peers: BTreeMap::new() };
-    for peer in &shared.config.peers {
-        links.spawn(shared, id, peer.clone(), &sink, &assignment);
-    }
     let mut tick = tokio::time::interval(TICK);
     loop {
         let wanted = shard.board.assign(
@@ -61,45 +58,52 @@ async fn pull(shared: &Arc<Shared>, id: ShardId, shard: &Shard, sink: Arc<dyn Si
         });
         tokio::select! {
             biased;
-            ended = links.tasks.join_next_with_id(), if !links.tasks.is_empty() => {
-                // Only a bug in gossip ends a link. The other links continue.
-                let task = match ended.expect("there are links") {
-                    Ok((task, ())) => task,
-                    Err(error) => error.id(),
-                };
-                if let Some(peer) = links.peers.remove(&task) {
+            ended = links.tasks.join_next(), if !links.tasks.is_empty() => {
+                // A link that is still wanted ends only by a bug. The other links continue.
+                if let Some(Err(error)) = ended && let Some((peer, _)) = links.peers.remove(&error.id()) {
                     tracing::error!(region = %peer.region, "a link panicked; starting it again");
-                    links.spawn(shared, id, peer, &sink, &assignment);
                 }
             }
+            _ = tick.tick() => links.adjust(shared, id, &sink, &assignment),
             () = shard.board.stirred.notified() => {}
-            _ = tick.tick() => {}
         }
     }
 }
 
 struct Links {
     tasks: JoinSet<()>,
-    peers: BTreeMap<Id, PeerRegion>,
+    peers: BTreeMap<Id, (PeerRegion, AbortHandle)>,
 }
 
 impl Links {
-    fn spawn(
+    /// Starts the links that are missing, and ends those that are no longer wanted.
+    fn adjust(
         &mut self,
         shared: &Arc<Shared>,
-        shard: ShardId,
-        peer: PeerRegion,
+        id: ShardId,
         sink: &Arc<dyn Sink>,
         assignment: &watch::Sender<Assignment>,
     ) {
-        let link = Link {
-            shared: shared.clone(),
-            shard,
-            peer: peer.clone(),
-            sink: sink.clone(),
-            assignment: assignment.subscribe(),
-        };
-        let task = self.tasks.spawn(link::run(link));
-        self.peers.insert(task.id(), peer);
+        let shard = &shared.shards[&id];
+        let mut wanted = shared.peers(shard);
+        let is_over = shard.source.is_sealed(&shared.config.region);
+        wanted.retain(|peer| !is_over && !shard.source.is_sealed(&peer.region));
+        for (_, (peer, task)) in self.peers.extract_if(.., |_, (peer, _)| !wanted.contains(peer)) {
+            task.abort();
+            shard.board.down(&peer.region, "the link is no longer needed".to_owned());
+        }
+        wanted.retain(|peer| self.peers.values().all(|(running, _)| running != peer));
+        for peer in wanted {
+            shard.board.add(&peer.region);
+            let link = Link {
+                shared: shared.clone(),
+                shard: id,
+                peer: peer.clone(),
+                sink: sink.clone(),
+                assignment: assignment.subscribe(),
+            };
+            let task = self.tasks.spawn(link::run(link));
+            self.peers.insert(task.id(), (peer, task));
+        }
     }
 }

@@ -14,6 +14,7 @@ use super::answer::{self, Answering};
 use super::stream::FrameReader;
 use super::{LinkError, Shared, now, timing, until};
 use crate::block::Block;
+use crate::config::PeerRegion;
 use crate::config::ReadOn;
 use crate::frame::{Frame, Report};
 use crate::session::SessionError;
@@ -193,6 +194,8 @@ impl<'a> Session<'a> {
     }
 
     fn report(&self) -> Result<Report, LinkError> {
+        // An invitation can be withdrawn.
+        check_known(self.shared, &self.answering.from)?;
         let shard = self.answering.shard;
         self.source.origin().ok_or(LinkError::NotReady { shard })?;
         Ok(Report { clock_unix_ms: (self.shared.clock)(), digests: self.source.digests() })
@@ -235,13 +238,19 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Returns the region that the other side's certificate names, if it is a configured peer.
+/// Returns the region that the other side's certificate names, if it is a peer.
 fn peer_region(shared: &Shared, connection: &Connection) -> Result<RegionName, LinkError> {
     let identity = connection.peer_identity();
     let chain = identity.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let region = certified_region(&chain.unwrap_or_default())?;
-    let known = shared.config.peers.iter().any(|peer| peer.region == region);
-    if known { Ok(region) } else { Err(LinkError::UnknownRegion { region }) }
+    check_known(shared, &region).map(|()| region)
+}
+
+fn check_known(shared: &Shared, region: &RegionName) -> Result<(), LinkError> {
+    let is_it = |peer: &PeerRegion| peer.region == *region;
+    let is_known = shared.config.peers.iter().any(is_it)
+        || shared.shards.values().any(|shard| shard.source.invited().iter().any(is_it));
+    if is_known { Ok(()) } else { Err(LinkError::UnknownRegion { region: region.clone() }) }
 }
 
 /// Waits for the read that is under way. Waits for ever if there is none.
