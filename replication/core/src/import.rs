@@ -59,7 +59,7 @@ pub enum Held {
     /// The region is parked, and the region that offers its events may not know that yet, or is parked
     /// too. This ends when another member offers them, or when the region returns.
     #[error(
-        "{} is parked, so its events are taken only from members that know that, not from {via}",
+        "{} is parked or sealed, so its events are taken only from members that know that, not from {via}",
         .origin.region
     )]
     Parked {
@@ -273,6 +273,14 @@ impl Importer {
         if members.has(&origin.region) || planted::is(Bug::ParkedGivesItself) {
             return true;
         }
+        if !members.was_admitted(&origin.region) {
+            return false;
+        }
+        // A guest that has not come to its invitation yet reads old changes. The members of that time
+        // may all be gone. What it holds is checked before it is admitted.
+        if region.origin().is_some_and(|own| members.status(&own.region).is_none()) {
+            return true;
+        }
         let knows = |word: &Digest| {
             word.origin.region == *via && members.known_to(&word.frontier) == members.change()
         };
@@ -313,7 +321,8 @@ impl Importer {
     pub fn holders(&self, region: &Region, origin: &Origin, seq: Seq) -> usize {
         let own = usize::from(region.frontier().seq(origin) >= seq);
         let mut regions: BTreeMap<&RegionName, Seq> = BTreeMap::new();
-        for digest in self.heard().chain(region.peers()) {
+        let counts = |word: &&Digest| region.regions().contains(&word.origin.region);
+        for digest in self.heard().chain(region.peers()).filter(counts) {
             let held = regions.entry(&digest.origin.region).or_default();
             *held = (*held).max(digest.frontier.seq(origin));
         }

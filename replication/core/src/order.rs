@@ -15,6 +15,7 @@
 //! between regions.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::atlas::members::Places;
 use crate::bundle::Chain;
@@ -33,30 +34,50 @@ pub struct Finality {
     /// Members that the order waits for. Without new messages from them, some event that the region
     /// holds cannot become final.
     pub blocked_by: Vec<RegionName>,
-    majority: usize,
-    /// Events that each other member is known to hold.
-    receipts: Vec<Context>,
+    present: Final,
+    /// Parts that were final under earlier members. The present ones may not be known to hold them.
+    earlier: Arc<Vec<Final>>,
     frontier: Context,
     places: Places,
-    /// False while the region is parked. It does not know the places of its own events then.
-    is_member: bool,
+}
+
+/// Events that are final under one set of members.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Final {
+    pub(crate) watermark: Stamp,
+    /// Events that a majority of the members is known to hold.
+    pub(crate) safe: Context,
+}
+
+impl Final {
+    /// Nothing becomes final in a region that is no member. It does not know the places of its own events.
+    pub(crate) fn of(region: &Region) -> Self {
+        let members = region.membership();
+        if !region.origin().is_some_and(|own| members.has(&own.region)) {
+            return Self::default();
+        }
+        let majority = if planted::is(Bug::FinalWithoutMajority) { 1 } else { members.majority() };
+        let receipts = || region.peers().filter(|word| members.has(&word.origin.region));
+        let safe = region.frontier().iter().filter_map(|(origin, own)| {
+            let held = || receipts().map(|word| word.frontier.seq(origin)).chain([own]);
+            let safe = held().filter(|seq| held().filter(|other| other >= seq).count() >= majority);
+            Some((origin.clone(), safe.max()?))
+        });
+        Self { watermark: region.watermark(), safe: safe.collect() }
+    }
 }
 
 impl Finality {
     /// Returns what the region's log proves to be final now.
     pub fn of(region: &Region) -> Self {
-        let own = region.frontier().clone();
         let members = region.membership();
-        let majority = members.majority();
-        let receipts = region.peers().filter(|word| members.has(&word.origin.region));
         Self {
             watermark: region.watermark(),
-            blocked_by: blocked_by(region, majority),
-            majority,
-            receipts: receipts.map(|word| word.frontier.clone()).collect(),
-            frontier: own,
+            blocked_by: blocked_by(region, members.majority()),
+            present: Final::of(region),
+            earlier: Arc::clone(region.final_earlier()),
+            frontier: region.frontier().clone(),
             places: members.places().clone(),
-            is_member: region.origin().is_some_and(|own| members.has(&own.region)),
         }
     }
 
@@ -72,14 +93,8 @@ impl Finality {
 
     /// Returns true if the events of `origin` up to `last`, which stands at `place`, are final.
     pub fn covers(&self, origin: &Origin, last: Seq, place: Stamp) -> bool {
-        let is_held =
-            self.holders(origin, last) >= self.majority || planted::is(Bug::FinalWithoutMajority);
-        self.is_member && place <= self.watermark && is_held
-    }
-
-    fn holders(&self, origin: &Origin, last: Seq) -> usize {
-        let holds = |context: &&Context| context.seq(origin) >= last;
-        self.receipts.iter().chain([&self.frontier]).filter(holds).count()
+        let mut parts = [&self.present].into_iter().chain(&*self.earlier);
+        parts.any(|part| place <= part.watermark && last <= part.safe.seq(origin))
     }
 }
 

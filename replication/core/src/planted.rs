@@ -150,11 +150,27 @@ bugs! {
     OpenReturnPassed = "open-return-passed",
     /// Late events are given to regions that do not know their place (law 6).
     LateGivenToAll = "late-given-to-all",
+    /// A guest accepts appends before it knows its admission (law 6).
+    GuestAppends = "guest-appends",
+    /// A guest is admitted with events that were reported lost (law 8).
+    GuestRevives = "guest-revives",
+    /// Events of a sealed region that a returning region brings stand at their own stamps (law 6).
+    SealedNeverLate = "sealed-never-late",
+    /// Events are reported lost although a parked region may hold them (law 8).
+    SettledWhileParked = "settled-while-parked",
+    /// Events are reported lost before every member has said what it holds (law 8).
+    SettledUnheard = "settled-unheard",
+    /// The heir takes a home over while events of the old home may still come (law 7).
+    HeirDoesNotWait = "heir-does-not-wait",
+    /// A region on standby accepts appends, which are lost when it leaves (law 1).
+    StandbyAppends = "standby-appends",
+    /// A region decides alone against a change that it had agreed to (law 6).
+    AloneForgetsAgreement = "alone-forgets-agreement",
 }
 
 impl Bug {
-    /// Bugs about the members. The random model of this crate finds them; the simulation parks no
-    /// regions.
+    /// Bugs about the members. The random model of this crate finds them: it makes thousands of
+    /// changes in the time in which the simulation makes one.
     pub const OF_MEMBERS: &[Self] = &[
         Self::OneMemberDecides,
         Self::PromiseBeforeChangeCounts,
@@ -163,6 +179,14 @@ impl Bug {
         Self::LateAtOwnStamp,
         Self::OpenReturnPassed,
         Self::LateGivenToAll,
+        Self::GuestAppends,
+        Self::GuestRevives,
+        Self::SealedNeverLate,
+        Self::SettledWhileParked,
+        Self::SettledUnheard,
+        Self::HeirDoesNotWait,
+        Self::StandbyAppends,
+        Self::AloneForgetsAgreement,
     ];
 }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::atlas::members::{Ballot, Change, Vote, Wish};
+use crate::atlas::members::{Ballot, Change, Vote};
 use crate::bundle::Bundle;
 use crate::command::Command;
 use crate::cursor::{Cursor, ReadOrder, SessionToken};
@@ -99,7 +99,7 @@ fn commands_and_bundles_keep_their_bytes() {
 fn votes_keep_their_bytes() {
     let ballot = Ballot { round: 2, region: origin("eu").region };
     let after = cut(&[("us", 7)]);
-    let what = Change::Return { life: origin("us"), at: Some(at(5)), after };
+    let what = Change::Admit { life: origin("us"), at: Some(at(5)), after };
     let votes = [
         ("vote-called", Vote::Called { change: 3, ballot: ballot.clone(), wish: None }),
         ("vote-promised", Vote::Promised { change: 3, ballot: ballot.clone() }),
@@ -125,8 +125,7 @@ fn cursors_and_session_tokens_keep_their_bytes() {
     assert_eq!(SessionToken::decode(recorded("session-token", &token.encode())), Ok(token));
 }
 
-/// Only the newest two versions are readable. A node that finds an older checkpoint applies its log
-/// from the beginning.
+/// A node that cannot read its checkpoint applies its log from the beginning.
 #[test]
 fn checkpoints_keep_their_bytes() {
     let mut region = born("eu");
@@ -138,11 +137,14 @@ fn checkpoints_keep_their_bytes() {
     accept(&mut region, &import(3, vec![(theirs, &[0])], digests));
     let without_votes = bytes_of_hex(include_str!("../recorded/checkpoint-5.hex"));
     assert!(crate::Region::decode_checkpoint(without_votes).unwrap() == region);
-    let vote = region.membership().call(&origin("eu").region, Some(Wish::Park(origin("us"))));
+    let vote =
+        region.membership().call(&origin("eu").region, Some(Change::Park { life: origin("us") }));
     let vote = Request { producer: None, events: vec![vote.unwrap().event()] };
     accept(&mut region, &local(4, author.write(at(10), cut(&[("us", 1)]), &[vote]), &[0]));
-    let bytes = recorded("checkpoint-6", &region.encode_checkpoint());
+    let bytes = recorded("checkpoint-7", &region.encode_checkpoint());
     assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
+    let with_votes = bytes_of_hex(include_str!("../recorded/checkpoint-6.hex"));
+    assert!(crate::Region::decode_checkpoint(with_votes).is_err(), "its votes are counted again");
     let older = bytes_of_hex(include_str!("../recorded/checkpoint-4.hex"));
     assert!(crate::Region::decode_checkpoint(older).is_err(), "refused, not misread");
 }
@@ -158,5 +160,22 @@ fn a_checkpoint_keeps_the_number_of_shards() {
         );
         let read = crate::Region::decode_checkpoint(region.encode_checkpoint()).unwrap();
         assert_eq!(read.shards(), Some(shards));
+    }
+}
+
+#[test]
+fn every_kind_of_change_keeps_its_bytes() {
+    let region = || origin("eu").region;
+    let ballot = Ballot { round: 1, region: origin("us").region };
+    for (name, what) in [
+        ("change-invite", Change::Invite { region: region(), gossip: vec!["eu-1:7103".into()] }),
+        ("change-seal", Change::Seal { region: region(), heir: origin("us").region }),
+        ("change-standby", Change::StandBy { region: region() }),
+        ("change-promote", Change::Promote { region: region() }),
+    ] {
+        let vote =
+            Vote::Alone { change: 1, ballot: ballot.clone(), what, why: "Ann: a fire".into() };
+        let bytes = recorded(name, &vote.event().payload);
+        assert_eq!(Vote::read("DecidedAlone", &bytes, at(1)), Ok(vote));
     }
 }

@@ -12,7 +12,7 @@ use crate::aggregate::BadOperation;
 use crate::class::Home;
 use crate::context::Context;
 use crate::event::EventId;
-use crate::id::RegionName;
+use crate::id::{Dot, RegionName, Seq};
 use crate::rights::Counter;
 use crate::sequencer::{ClassRefused, Expectation, Expected};
 
@@ -136,6 +136,17 @@ pub enum Refusal {
         /// Time that the region has waited for them.
         waited: Duration,
     },
+    /// The caller has written or seen events that went down with a sealed region.
+    #[error(transparent)]
+    WriteLost(#[from] WriteLost),
+    /// The region accepts no appends. Another region does.
+    #[error("{region} accepts no appends, because it {why}: ask another region")]
+    Inactive {
+        /// The region.
+        region: RegionName,
+        /// The reason.
+        why: Inactive,
+    },
     /// Another node is the leader.
     #[error("this node is not the leader; the leader is {leader}")]
     NotLeader {
@@ -197,6 +208,43 @@ pub enum Refusal {
     },
 }
 
+/// Events of a sealed region that no other region has. They will never come.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the caller has seen the events {first} to {last}, but they were lost with region {}; continue with a \
+     session or cursor without them (docs/regions.md)", .first.origin.region
+)]
+pub struct WriteLost {
+    /// First event of that region that is lost.
+    pub first: Dot,
+    /// Number of the last one that the caller has seen.
+    pub last: Seq,
+}
+
+impl WriteLost {
+    /// Removes the lost events from what a session or a cursor has seen.
+    pub fn remove_from(&self, seen: &mut Context) {
+        let Dot { origin, seq } = &self.first;
+        let kept = seen.seq(origin).min(Seq(seq.0.saturating_sub(1)));
+        *seen = seen.without(origin);
+        seen.advance(origin, kept);
+    }
+}
+
+/// Reason why a region accepts no appends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Inactive {
+    /// It has not joined yet.
+    #[error("has not joined yet")]
+    Guest,
+    /// It is on standby.
+    #[error("is on standby")]
+    Standby,
+    /// The other regions continue without it.
+    #[error("is sealed")]
+    Sealed,
+}
+
 /// A field of a request that breaks a rule or a limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
@@ -254,6 +302,7 @@ impl Refusal {
             | Self::NotCaughtUp { .. }
             | Self::NotLeader { .. }
             | Self::NoLeader { .. }
+            | Self::Inactive { .. }
             | Self::NotMember { .. }
             | Self::ClockWrong { .. }
             | Self::NotHome { .. }
@@ -266,6 +315,7 @@ impl Refusal {
             | Self::Fenced { .. }
             | Self::WrongRevision { .. }
             | Self::HomesDiffer { .. }
+            | Self::WriteLost(_)
             | Self::Class(_)
             | Self::RightsShort { .. }
             | Self::BadRights(_)

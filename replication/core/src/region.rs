@@ -28,6 +28,7 @@
 
 mod checkpoint;
 mod fingerprint;
+mod membership;
 mod requests;
 mod streams;
 
@@ -38,6 +39,7 @@ pub(crate) use streams::LastRevisions;
 pub use streams::{Head, Listed, ListedPage, Listing};
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::atlas::members::{Members, STREAM, Vote};
 use crate::bundle::{Bundle, Chain};
@@ -49,6 +51,7 @@ use crate::declared::Versions;
 use crate::digest::Digest;
 use crate::event::{EventRef, RequestRef};
 use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
@@ -186,6 +189,10 @@ pub struct Region {
     members: Members,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
+    /// Newest change of the members after which no region was parked and every member's word counted.
+    settled: u32,
+    /// Events that were final just before each change of the members.
+    final_earlier: Arc<Vec<Final>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -216,6 +223,7 @@ impl Region {
         assert_eq!(self.position, held, "positions are dense: one for each event in the frontier");
         match result {
             Ok(()) => {
+                self.settle();
                 self.raise_watermark();
                 Outcome::Accepted
             }
@@ -232,7 +240,8 @@ impl Region {
         if let Some(identity) = &self.identity {
             return Err(Refused::SecondGenesis { origin: identity.origin.clone() });
         }
-        if !members.contains(&origin.region) {
+        // A region that is not among the founders is a guest.
+        if members.is_empty() {
             return Err(Refused::NotMember { origin: origin.clone() });
         }
         let mut founders = members.to_vec();
@@ -445,7 +454,7 @@ impl Region {
         } else if event.stream == STREAM {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
             if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
-                self.members.take(&dot, bundle.stamp(), vote);
+                self.take_vote(&dot, bundle.stamp(), vote);
             }
         } else if *event.kind == *rights::EVENT_TYPE
             && let Some(Identity { origin: own, .. }) = &self.identity
@@ -487,60 +496,6 @@ impl Region {
         self.watermark = self.watermark.max(least.min(end));
     }
 
-    /// Returns the members whose words do not count yet: they may not know the newest change of the
-    /// members, or they hold events of parked regions that this region does not hold.
-    pub fn unheard(&self) -> Vec<RegionName> {
-        let change = self.members.change();
-        if change == 0 {
-            return Vec::new();
-        }
-        let counts = |word: &Digest| {
-            (self.members.known_to(&word.frontier) == change
-                || planted::is(Bug::PromiseBeforeChangeCounts))
-                && self.members.holds_parked(&self.frontier, &word.frontier)
-        };
-        let members = self.members.names().iter();
-        members.filter(|member| !self.is_own_or_says(member, counts)).cloned().collect()
-    }
-
-    /// Returns true for this region itself, and for a region with a digest that `says` accepts.
-    pub(crate) fn is_own_or_says(
-        &self,
-        region: &RegionName,
-        says: impl Fn(&Digest) -> bool,
-    ) -> bool {
-        self.origin().is_some_and(|own| own.region == *region)
-            || self.peers.values().any(|word| word.origin.region == *region && says(word))
-    }
-
-    /// Returns the first event of `origin` that the region `asker` must not be given yet. It came late,
-    /// and the asker may not know its place in the global order.
-    ///
-    /// `heard` has digests that may not be in the log yet. Those of a parked region come into the log
-    /// only after its return.
-    pub fn withheld<'a>(
-        &'a self,
-        origin: &Origin,
-        asker: &RegionName,
-        heard: impl Iterator<Item = &'a Digest>,
-    ) -> Option<Seq> {
-        let words = self.peers.values().chain(heard).filter(|word| word.origin.region == *asker);
-        let known = words.map(|word| self.members.known_to(&word.frontier)).max();
-        self.members.places().first_unknown(origin, known.unwrap_or_default())
-    }
-
-    /// Returns the vote that this region has to write next, if one is due. No votes may be on their way
-    /// then.
-    pub fn due_vote(&self) -> Option<Vote> {
-        let own = self.origin().filter(|_| self.members.is_voting())?;
-        let parked = || {
-            let parked = self.frontier.iter().filter(|(life, _)| !self.members.has(&life.region));
-            parked.map(|(life, seq)| (life.clone(), seq)).collect()
-        };
-        let parked: Option<Context> = self.unheard().is_empty().then(parked);
-        self.members.duty(&own.region, parked.as_ref())
-    }
-
     /// Returns the origin of this log, once the log has its genesis command.
     pub fn origin(&self) -> Option<&Origin> {
         self.identity.as_ref().map(|identity| &identity.origin)
@@ -549,7 +504,7 @@ impl Region {
     pub fn members(&self) -> &[RegionName] {
         self.members.names()
     }
-    /// Returns all regions, also those that are parked, sorted. Empty before the genesis command.
+    /// Returns the members and the parked regions, sorted. Empty before the genesis command.
     pub fn regions(&self) -> &[RegionName] {
         self.members.all()
     }
@@ -572,7 +527,7 @@ impl Region {
         };
         origin.region != identity.origin.region
             && origin.shard == identity.origin.shard
-            && self.members.status(&origin.region).is_some()
+            && self.members.was_admitted(&origin.region)
             && !self.members.life(&origin.region).is_some_and(other_life)
             && !self.peers.keys().any(other_life)
     }
@@ -644,7 +599,9 @@ impl Region {
     /// appending to the category, and this region holds everything they appended before.
     pub fn unconfirmed(&self, declared: &Declared) -> Vec<RegionName> {
         let holds = |word: &Digest| word.frontier.covers_dot(&declared.by);
-        let regions = self.regions().iter();
+        let began_after =
+            |region| self.held_at_first(region).is_some_and(|held| held.covers_dot(&declared.by));
+        let regions = self.writers().filter(|region| !began_after(region));
         regions.filter(|region| !self.is_own_or_says(region, holds)).cloned().collect()
     }
     /// Returns true if this region is the first home of a category, and does not know yet that all

@@ -99,6 +99,14 @@ impl Rights {
         self.held.get(counter).copied().unwrap_or_default()
     }
 
+    /// Returns every counter that the region may take from, with the amount, sorted.
+    pub fn all(&self) -> Vec<(Counter, u128)> {
+        let held = self.held.iter().filter(|(_, amount)| **amount > 0);
+        let mut all: Vec<_> = held.map(|(counter, amount)| (counter.clone(), *amount)).collect();
+        all.sort_unstable();
+        all
+    }
+
     /// Takes in an event of type [`EVENT_TYPE`]. An event with a bad payload changes nothing.
     pub(crate) fn take(&mut self, own: &RegionName, by: &RegionName, stream: &str, payload: &[u8]) {
         for Step { counter, change, .. } in steps(own, by, stream, payload).unwrap_or_default() {

@@ -25,7 +25,7 @@ use crate::bundle::{Bundle, BundleHeader, Chain};
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::digest::Digest;
-use crate::event::{ContentHash, EventId, Request};
+use crate::event::{ContentHash, Event, EventId, Request};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::refusal::{Refusal, WrongRevision};
@@ -65,6 +65,14 @@ pub struct Submission {
     pub expectations: Vec<Expectation>,
     /// Time since it was first sent. `None` if this is the first attempt.
     pub first_sent: Option<Duration>,
+}
+
+impl From<Event> for Submission {
+    /// Appends one event, without a producer and without conditions.
+    fn from(event: Event) -> Self {
+        let request = Request { producer: None, events: vec![event] };
+        Self { request, expectations: Vec::new(), first_sent: None }
+    }
 }
 
 impl Submission {

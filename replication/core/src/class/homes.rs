@@ -106,11 +106,12 @@ pub(crate) trait Lookup {
                 let declared = Declared { home, since, ended: false, by: by.clone(), stamp };
                 counts.then(|| Entry::Category(category.as_str().into(), declared))
             }
-            Change::Released { category, stream, to, epoch } => {
+            Change::Released { category, stream, from, to, epoch } => {
                 let declared = self.homed(category)?;
                 let of = stream.as_deref();
                 let home = of.map_or(Some(&declared.home), |stream| self.home(stream))?;
-                if home.region != by.origin.region || home.epoch.checked_add(1) != Some(*epoch) {
+                let from = from.as_ref().unwrap_or(&by.origin.region);
+                if home.region != *from || home.epoch.checked_add(1) != Some(*epoch) {
                     return None;
                 }
                 let home = Home { region: to.clone(), epoch: *epoch };
@@ -204,6 +205,31 @@ impl Homes {
         streams
             .take_while(move |(stream, _)| stream.starts_with(of))
             .filter(move |(stream, _)| category(stream) == of)
+    }
+
+    /// Returns the number of categories and single streams whose home is the region.
+    pub fn count_in(&self, region: &RegionName) -> usize {
+        let homes =
+            self.categories().map(|(_, declared)| &declared.home).chain(self.streams.values());
+        homes.filter(|home| home.region == *region).count()
+    }
+
+    /// Returns the changes that move every home of the region `from` to the region `to`. `by` is the
+    /// region that will write them.
+    pub fn releases(&self, from: &RegionName, to: &RegionName, by: &RegionName) -> Vec<Change> {
+        let release = |category: &str, stream: Option<&str>, home: &Home| {
+            (home.region == *from).then(|| Change::Released {
+                category: category.to_owned(),
+                stream: stream.map(str::to_owned),
+                from: (by != from).then(|| from.clone()),
+                to: to.clone(),
+                epoch: home.epoch.saturating_add(1),
+            })
+        };
+        let whole = self.categories().map(|(name, declared)| release(name, None, &declared.home));
+        let single = self.streams.iter().filter(|(stream, home)| self.of(stream) == Some(home));
+        let single = single.map(|(stream, home)| release(category(stream), Some(stream), home));
+        whole.chain(single).flatten().collect()
     }
 
     /// Takes in a change that the event `by` makes. A change that comes too late, or from a region

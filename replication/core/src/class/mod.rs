@@ -28,6 +28,8 @@
 //! - Handing over is also an event. The home releases a stream, or the whole category, to another
 //!   region and stops appending. The other region starts to append once it holds the release, and
 //!   so everything before it.
+//! - If the home is sealed, its heir writes the release in its place. The heir first waits until it
+//!   holds every event of the old home that will ever come.
 //!
 //! All of this follows from the set of events that a region holds. So it is the same in every
 //! region.
@@ -85,6 +87,8 @@ pub enum Change {
         /// Stream that is handed over. `None`: all streams of the category without a home of their
         /// own.
         stream: Option<String>,
+        /// Sealed home, if its heir writes this. `None`: the home writes it.
+        from: Option<RegionName>,
         /// Next home.
         to: RegionName,
         /// Epoch of the next home: one more than that of the home that releases.
@@ -146,7 +150,10 @@ impl Change {
                 }
                 DECLARED
             }
-            Self::Released { stream, to, epoch, .. } => {
+            Self::Released { stream, from, to, epoch, .. } => {
+                if let Some(from) = from {
+                    json.insert("from".into(), from.as_str().into());
+                }
                 if let Some(stream) = stream {
                     json.insert("stream".into(), stream.as_str().into());
                 }
@@ -176,7 +183,7 @@ impl Change {
         let form = |problem: &str| BadChange::Form(problem.to_owned());
         let known: &[&str] = match kind {
             DECLARED => &["category", "home", "epoch"],
-            RELEASED => &["category", "stream", "to", "epoch"],
+            RELEASED => &["category", "stream", "from", "to", "epoch"],
             ENDED => &["category", "epoch"],
             _ => return Err(BadChange::Kind(kind.to_owned())),
         };
@@ -218,7 +225,8 @@ impl Change {
         if let Some(other) = of.as_ref().filter(|of| category(of) != named) {
             return Err(BadChange::Elsewhere(other.clone()));
         }
-        Ok(Self::Released { category: named, stream: of, to: region("to")?, epoch })
+        let from = json.contains_key("from").then(|| region("from")).transpose()?;
+        Ok(Self::Released { category: named, stream: of, from, to: region("to")?, epoch })
     }
 }
 

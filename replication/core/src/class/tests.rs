@@ -14,7 +14,7 @@ fn again(home: &str, epoch: u32) -> Change {
 fn released(stream: Option<&str>, to: &str, epoch: u32) -> Change {
     let category = "account".into();
     let stream = stream.map(str::to_owned);
-    Change::Released { category, stream, to: name(to), epoch }
+    Change::Released { from: None, category, stream, to: name(to), epoch }
 }
 
 fn ended(epoch: u32) -> Change {

@@ -69,7 +69,7 @@ fn ties_go_by_origin_even_if_its_numbers_are_higher() {
     let bundles = [asia.one(at(1)), asia.one(at(3)), us.one(at(3))];
     let words = vec![digest("us", at(9), &[("us", 1)]), digest("asia", at(9), &[("asia", 2)])];
     let finality = Finality::of(&region_with(&bundles.each_ref(), words));
-    let finality = Finality { majority: 1, ..finality };
+    let finality = Finality { present: all_held(&finality, finality.watermark), ..finality };
     let mut merge = Merge::after(Context::new());
     push(&mut merge, &bundles.each_ref());
     let order = [("asia", 1, 0), ("asia", 2, 1), ("us", 1, 2)];
@@ -86,15 +86,16 @@ fn late_events_share_a_place_and_keep_causes_before_effects() {
     let words = vec![digest("us", at(5), &[("us", 2)]), digest("asia", at(5), &[("asia", 1)])];
     let late = |region: &str, after| {
         let life = origin(region);
-        Late { life, after: Seq(after), at: at(6), change: 2 }
+        Late { region: life.region, after: Seq(after), at: at(6), change: 2 }
     };
     let places = Places::from(vec![late("us", 1), late("asia", 0)]);
     let finality = Finality::of(&region_with(&bundles.each_ref(), words));
-    let finality = Finality { majority: 1, places, ..finality };
+    let finality =
+        Finality { present: all_held(&finality, finality.watermark), places, ..finality };
     let mut merge = Merge::after(Context::new());
     push(&mut merge, &bundles.each_ref());
     assert_eq!(drain(&mut merge, &finality), expected(&[("us", 1, 0)]), "the others come later");
-    let finality = Finality { watermark: at(6), ..finality };
+    let finality = Finality { present: all_held(&finality, at(6)), ..finality };
     assert_eq!(drain(&mut merge, &finality), expected(&[("us", 2, 1), ("asia", 1, 2)]));
 }
 
@@ -223,4 +224,8 @@ fn marks_come_at_the_same_bundles_for_every_reader() {
     other.add(&changed, &cut_after(0));
     (1..8).for_each(|n| drop(other.add(&next(n), &cut_after(n))));
     assert_ne!(other.chain(), hash.chain(), "one different bundle anywhere changes the hash");
+}
+
+fn all_held(finality: &Finality, watermark: Stamp) -> Final {
+    Final { watermark, safe: finality.frontier.clone() }
 }

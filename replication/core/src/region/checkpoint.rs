@@ -14,19 +14,22 @@ use crate::atlas::members::{Members, STREAM};
 use crate::bundle::Chain;
 use crate::class::Homes;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
 use crate::id::{Origin, RegionName, Seq};
+use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
 /// Version of the format. 2: receipts have the hash of the request's content. 3: homes and rights.
 /// 4: homes that ended. 5: requests are remembered in shares; versions of declarations. 6: changes of
-/// the members.
-const VERSION: u8 = 6;
-/// Version that is still read, unless the region holds votes. Programs that wrote it did not count
-/// votes.
+/// the members. 7: regions that join, or are sealed.
+const VERSION: u8 = 7;
+/// Versions that are still read, unless the region holds votes. Programs that wrote them did not count
+/// all kinds of votes.
+const WITHOUT_SEALS: u8 = 6;
 const WITHOUT_CHANGES: u8 = 5;
 
 /// Identity of a region with one shard, and of one with a number of shards.
@@ -83,6 +86,11 @@ impl Region {
         self.versions.encode(&mut after_streams);
         self.members.encode(&mut after_streams);
         after_streams.put_u64(self.watermark.0);
+        after_streams.put_u32(self.settled);
+        for Final { watermark, safe } in &*self.final_earlier {
+            after_streams.put_u64(watermark.0);
+            safe.encode(&mut after_streams);
+        }
         Snapshot { before_streams, streams: self.streams.rows(), after_streams }
     }
 
@@ -99,7 +107,7 @@ impl Region {
         let mut reader = Reader::new(bytes);
         let version = reader.byte("checkpoint version")?;
         match version {
-            VERSION | WITHOUT_CHANGES => {}
+            VERSION | WITHOUT_SEALS | WITHOUT_CHANGES => {}
             value => {
                 return Err(DecodeError::Invalid {
                     what: "checkpoint version",
@@ -119,18 +127,28 @@ impl Region {
         region.versions = Versions::decode(&mut reader)?;
         let founders = region.identity.as_ref().map(|identity| identity.founders.clone());
         let founders = founders.unwrap_or_default();
+        if version != VERSION && region.streams.head(STREAM).is_some() {
+            return Err(DecodeError::Invalid {
+                what: "version of a checkpoint with votes",
+                value: version.into(),
+            });
+        }
         if version == WITHOUT_CHANGES {
-            if region.streams.head(STREAM).is_some() {
-                return Err(DecodeError::Invalid {
-                    what: "version of a checkpoint with votes",
-                    value: version.into(),
-                });
-            }
             region.members = Members::new(founders);
             region.raise_watermark();
         } else {
             region.members = Members::decode(founders, &mut reader)?;
             region.watermark = Stamp(reader.u64("watermark")?);
+        }
+        if version == VERSION {
+            region.settled = reader.u32("settled change")?;
+            let earlier = region.members.decided().iter().map(|_| {
+                Ok(Final {
+                    watermark: Stamp(reader.u64("watermark")?),
+                    safe: Context::decode(&mut reader)?,
+                })
+            });
+            region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
         }
         if planted::is(Bug::ProducersNotInCheckpoint) {
             region.requests = Default::default();

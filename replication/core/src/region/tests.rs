@@ -49,14 +49,21 @@ fn a_log_begins_with_one_genesis() {
     {
         assert_eq!(refuse(&mut region, &early), Refused::NoGenesis);
     }
-    let stranger =
-        Command::Genesis { origin: origin("mars"), members: vec![name("eu")], shards: 1 };
-    let refused = refuse(&mut region, &stranger);
-    assert_eq!(refused, Refused::NotMember { origin: origin("mars") });
     accept(&mut region, &genesis("eu"));
     let refused = refuse(&mut region, &genesis("us"));
     assert_eq!(refused, Refused::SecondGenesis { origin: origin("eu") });
     assert_eq!(region.members(), ["asia", "eu", "us"].map(name));
+}
+
+#[test]
+fn a_region_that_is_no_founder_is_born_as_a_guest() {
+    let mut region = Region::new();
+    accept(
+        &mut region,
+        &Command::Genesis { origin: origin("mars"), members: vec![name("eu")], shards: 1 },
+    );
+    assert_eq!(region.inactive(), Some(crate::refusal::Inactive::Guest));
+    assert_eq!(region.members(), [name("eu")]);
 }
 
 #[test]
@@ -351,8 +358,8 @@ fn an_old_checkpoint_with_votes_is_refused_because_nobody_counted_them() {
         let bundle = Author::new(origin("a")).write(at(1), cut(&[]), &[with_ids(stream, &[1])]);
         accept(&mut region, &local(0, bundle, &[0]));
         let mut bytes = region.encode_checkpoint().to_vec();
-        // Version 6 added two lists, which are empty here, and the watermark.
-        bytes.truncate(bytes.len() - 10);
+        // Version 6 added two lists, which are empty here, and the watermark. Version 7 added a number.
+        bytes.truncate(bytes.len() - 14);
         bytes[0] = 5;
         Region::decode_checkpoint(bytes.into())
     };

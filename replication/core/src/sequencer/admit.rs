@@ -7,10 +7,10 @@ use super::overlay::{OnItsWay, Overlay};
 use super::{Draft, Expected, Sequencer, Submission};
 use crate::class::{self, Change, Declared, Entry, Home, Lookup};
 use crate::declared::Versions;
-use crate::event::category;
+use crate::event::{Event, category};
 use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
-use crate::refusal::{Refusal, listed};
+use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::Region;
 use crate::rights::{self, Counter, Step};
 
@@ -30,6 +30,12 @@ pub enum ClassRefused {
         region: RegionName,
         /// Member regions.
         members: String,
+    },
+    /// The region that is named accepts no appends.
+    #[error("{region} is on standby, so it takes no homes and no rights; promote it first")]
+    Standby {
+        /// Region that was named.
+        region: RegionName,
     },
     /// The category already has a home.
     #[error("{category} is homed already, in {home}; hand it over there")]
@@ -79,10 +85,11 @@ pub enum ClassRefused {
     },
 }
 
-/// Refuses a home or rights for a region that is not a member.
+/// Refuses a home or rights for a region that is not a member, or is on standby.
 fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
     if region.members().contains(named) {
-        return None;
+        let standby = || Refusal::Class(ClassRefused::Standby { region: named.clone() });
+        return region.membership().is_standby(named).then(standby);
     }
     let (region, members) = (named.clone(), listed(region.members()));
     Some(Refusal::Class(ClassRefused::NoMember { region, members }))
@@ -175,6 +182,11 @@ impl Sequencer {
     /// Returns the reason why this region may not append a new submission, if there is one.
     pub(super) fn forbids(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
         let events = &submission.request.events;
+        if let Some(why) = region.inactive()
+            && !(why == Inactive::Standby && events.iter().all(|event| self.gives_away(event)))
+        {
+            return Some(Refusal::Inactive { region: self.own.region.clone(), why });
+        }
         if let Some(event) = events.iter().find(|event| class::is_of_classes(&event.stream)) {
             let change = Change::read(&event.stream, &event.kind, &event.payload);
             return match change {
@@ -186,6 +198,17 @@ impl Sequencer {
         self.elsewhere(region, submission)
             .or_else(|| self.short(region, submission))
             .or_else(|| leap(region, submission))
+    }
+
+    /// Returns true if the event only hands a home over, or passes rights on. A region on standby still
+    /// does that.
+    fn gives_away(&self, event: &Event) -> bool {
+        if class::is_of_classes(&event.stream) {
+            return event.kind == class::RELEASED;
+        }
+        let own = &self.own.region;
+        let steps = || rights::steps(own, own, &event.stream, &event.payload).unwrap_or_default();
+        event.kind == rights::EVENT_TYPE && matches!(&*steps(), [Step { to: Some(_), .. }])
     }
 
     fn forbids_change(&self, region: &Region, change: &Change) -> Option<Refusal> {
@@ -201,11 +224,11 @@ impl Sequencer {
                 let found = *found;
                 let epoch = next.map_or(u32::MAX, |next| next - 1);
                 let what = category;
-                match next == Some(found) {
-                    // Every region has to confirm the home.
-                    true => waits_for(&self.silent, what, home),
-                    false => Some(Refusal::Class(ClassRefused::Epoch { what, epoch, found })),
+                if next != Some(found) {
+                    return Some(Refusal::Class(ClassRefused::Epoch { what, epoch, found }));
                 }
+                // Every region has to confirm the home.
+                waits_for(&self.silent, what, home)
             }
             (Change::Declared { .. }, Some(known)) => {
                 let home = known.home.region.clone();
@@ -214,13 +237,17 @@ impl Sequencer {
             (Change::Released { .. } | Change::Ended { .. }, None) => {
                 Some(Refusal::Class(ClassRefused::NotHomed { category }))
             }
-            (Change::Released { stream, epoch: found, to, .. }, Some(declared)) => {
+            (Change::Released { stream, epoch: found, from, to, .. }, Some(declared)) => {
                 let of = stream.as_deref();
                 let home = of.map_or(&declared.home, |stream| homes.home_in(declared, stream));
                 let what = stream.clone().unwrap_or(category);
                 // No region appends until the next home holds the release.
                 let next = self.silent.iter().find(|silent| *silent == to);
-                self.not_ours(what.clone(), home, home.epoch, *found)
+                let is_ours = match from {
+                    Some(from) => *from == home.region && region.inherits_from(from),
+                    None => home.region == self.own.region,
+                };
+                Self::not_next(is_ours, what.clone(), home, home.epoch, *found)
                     .or_else(|| self.unconfirmed(region, change.category(), home, declared))
                     .or_else(|| {
                         waits_for(next.map(std::slice::from_ref).unwrap_or_default(), what, to)
@@ -234,14 +261,21 @@ impl Sequencer {
                     Refusal::Class(ClassRefused::Apart { stream, home })
                 });
                 let home = &declared.home;
-                self.not_ours(category, home, home.epoch.max(newest), *epoch).or(apart)
+                let is_ours = home.region == self.own.region;
+                Self::not_next(is_ours, category, home, home.epoch.max(newest), *epoch).or(apart)
             }
         }
     }
 
-    /// Refuses if this region is not the home, or if `found` is not the next epoch.
-    fn not_ours(&self, what: String, home: &Home, epoch: u32, found: u32) -> Option<Refusal> {
-        if home.region != self.own.region {
+    /// Refuses if this region does not decide for the home, or if `found` is not the next epoch.
+    fn not_next(
+        is_ours: bool,
+        what: String,
+        home: &Home,
+        epoch: u32,
+        found: u32,
+    ) -> Option<Refusal> {
+        if !is_ours {
             let home = home.clone();
             let stream = what;
             return Some(Refusal::NotHome { stream, home });

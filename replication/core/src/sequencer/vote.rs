@@ -6,14 +6,14 @@
 //! has counted, no member can come to hold an event of a parked region that this region lacks.
 
 use super::{Draft, Sequencer, Ticketed};
-use crate::atlas::members::{Vote, Wish};
+use crate::atlas::members::{Change, Vote};
 use crate::event::Request;
 use crate::region::Region;
 use crate::stamp::ClockBehind;
 
 impl Sequencer {
     /// Returns true if a command on its way holds votes. No vote and no import may be written until it is
-    /// applied.
+    /// applied. Appends should wait too, because the votes may put this region on standby.
     pub fn awaits_votes(&self) -> bool {
         self.overlay.on_their_way.iter().any(|way| way.votes)
     }
@@ -41,10 +41,27 @@ impl Sequencer {
         &mut self,
         unix_ms: u64,
         region: &Region,
-        wish: Option<Wish>,
+        wish: Option<Change>,
     ) -> Result<Option<Ticketed>, ClockBehind> {
         let vote = region.membership().call(&self.own.region, wish);
         vote.map(|vote| self.write(unix_ms, region, &vote)).transpose()
+    }
+
+    /// Decides a change without the only other member. Returns `None` if this region may not.
+    ///
+    /// # Errors
+    /// [`ClockBehind`] in the same case as [`sequence`](Self::sequence).
+    ///
+    /// # Panics
+    /// If [`awaits_votes`](Self::awaits_votes).
+    pub fn decide_alone(
+        &mut self,
+        unix_ms: u64,
+        region: &Region,
+        wish: Change,
+        why: String,
+    ) -> Result<Option<Ticketed>, ClockBehind> {
+        region.vote_alone(wish, why).map(|vote| self.write(unix_ms, region, &vote)).transpose()
     }
 
     fn write(

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use anabranch_core::aggregate::{
     self, Action, Definition, Input, Operation, Operations, Origins, State,
 };
+use anabranch_core::atlas::members::Status;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::{Event, Request};
 use anabranch_core::rights;
@@ -28,6 +29,12 @@ pub struct Everywhere {
 impl World {
     /// Returns a random submission about homes or rights, as a client of the region could send it.
     pub fn special(&mut self, at: usize) -> Submission {
+        if self.is_mortal
+            && self.rng.chance(20)
+            && let Some(attempt) = self.take_over(at)
+        {
+            return attempt;
+        }
         match self.rng.below(10) {
             0..2 => self.change(at),
             2..7 => self.homed(at),
@@ -50,7 +57,7 @@ impl World {
             Some(declared) => {
                 let of_stream = stream.as_ref().and_then(|stream| region.homes().of(stream));
                 let epoch = of_stream.unwrap_or(&declared.home).epoch + 1;
-                Change::Released { category, stream, to: next, epoch }
+                Change::Released { from: None, category, stream, to: next, epoch }
             }
         };
         let request = Request { producer: None, events: vec![change.event()] };
@@ -99,24 +106,27 @@ impl World {
         Submission { request, expectations: Vec::new(), first_sent: None }
     }
 
-    /// Checks law 7 on homed streams: an expectation holds for all events that any region has
-    /// appended. Call it before the command is added to the record.
+    /// Notes what clients wrote and expected, for law 7 on homed streams: an expectation holds for the
+    /// events of all regions that are not lost. Call it before the command is added to the record.
     pub fn check_homed(&mut self, at: usize, own: Option<&Bundle>, way: &OnItsWay) {
-        let mut events = self.everywhere.events.clone();
         let mut homes = self.sites[at].record.homes;
         for promised in way.promised.iter().filter(|promised| promised.fresh) {
-            for Expectation { stream, expected } in &promised.submission.expectations {
-                let there = events.get(stream).copied().unwrap_or(0);
-                let holds = match *expected {
-                    Expected::NoStream => there == 0,
-                    Expected::Revision(revision) => there == revision + 1,
-                    Expected::Exists | Expected::Any => true,
-                };
-                let strict = homes.is_homed() && stream.starts_with(HOMED);
-                assert!(holds || !strict, "law 7: {expected:?} of {stream}, {there} anywhere");
-            }
-            for event in &promised.submission.request.events {
-                *events.entry(event.stream.clone()).or_default() += 1;
+            let Submission { request, expectations, .. } = &promised.submission;
+            let strict =
+                expectations.iter().find(|on| homes.is_homed() && on.stream.starts_with(HOMED));
+            let expected = strict.and_then(|on| match on.expected {
+                Expected::NoStream => Some(0),
+                Expected::Revision(revision) => Some(revision + 1),
+                Expected::Exists | Expected::Any => None,
+            });
+            for (nth, event) in (0..).zip(&request.events) {
+                if !event.is_of_the_store() {
+                    let dot = Dot {
+                        origin: promised.receipt.origin.clone(),
+                        seq: promised.receipt.first.plus(nth),
+                    };
+                    self.lives.written.push((dot, event.stream.clone(), expected));
+                }
                 homes.take(&event.stream, &event.kind, &event.payload);
             }
         }
@@ -173,6 +183,10 @@ impl World {
     pub fn check_classes_agree(&self) {
         for pair in self.sites.windows(2) {
             assert_eq!(pair[0].region.homes(), pair[1].region.homes(), "law 5: homes");
+        }
+        // The rights of a sealed region are frozen, and some of its events may be lost.
+        if self.newest().with(Status::Sealed).next().is_some() {
+            return;
         }
         for (stream, left) in &self.everywhere.left {
             let counter = rights::Counter { stream: stream.as_str().into(), field: "left".into() };

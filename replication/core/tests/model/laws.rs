@@ -45,6 +45,7 @@ impl World {
                 place > stable || !is_member,
                 "law 6: a bundle stands at or below the watermark"
             );
+            self.check_arrival(at, bundle);
             self.check_content(bundle);
             self.check_cause(bundle);
             self.check_rights(at, bundle);
@@ -57,6 +58,8 @@ impl World {
         assert!(watermark >= site.record.watermark, "law 6: the watermark went back");
         self.sites[at].record.watermark = watermark;
         self.check_clock(at);
+        self.check_lives(at);
+        self.note_safe(at);
         for promised in &way.promised {
             self.check_receipt(at, &promised.submission.request, &promised.receipt, Mine::Yes);
         }
@@ -150,6 +153,14 @@ impl World {
     /// at the same place.
     pub fn deliver(&mut self, at: usize) {
         let finality = Finality::of(&self.sites[at].region);
+        if let Some(last) = self.sites[at]
+            .merge
+            .cut()
+            .iter()
+            .find(|(origin, last)| !finality.covers(origin, *last, Default::default()))
+        {
+            panic!("law 6: {last:?} was delivered, and is no longer final");
+        }
         loop {
             let site = &mut self.sites[at];
             for (origin, from) in site.merge.needs(&finality) {
@@ -175,13 +186,25 @@ impl World {
         }
     }
 
+    fn note_safe(&mut self, at: usize) {
+        let members = self.sites[at].region.membership();
+        let safe = self.history.keys().filter_map(|origin| {
+            let counted = self.sites.iter().filter(|site| members.has(&site.origin.region));
+            let mut held: Vec<_> = counted.map(|site| site.record.held.seq(origin)).collect();
+            held.sort_unstable();
+            Some((origin.clone(), held.into_iter().nth_back(members.majority() - 1)?))
+        });
+        let safe = safe.collect();
+        self.sites[at].record.safe.merge(&safe);
+    }
+
     fn check_delivery(&mut self, at: usize, position: u64, delivered: Delivered) {
         let origin = &delivered.origin;
         let last = delivered.last;
-        let members = self.sites[at].region.membership();
-        let counted = self.sites.iter().filter(|site| members.has(&site.origin.region));
-        let holders = counted.filter(|site| site.record.held.seq(origin) >= last).count();
-        assert!(holders >= members.majority(), "final, but only {holders} members hold it");
+        assert!(
+            last <= self.sites[at].record.safe.seq(origin),
+            "final, but too few members hold it"
+        );
         match self.global.get(&position) {
             Some(known) => assert_eq!(*known, delivered, "law 6: two orders at {position}"),
             None => {

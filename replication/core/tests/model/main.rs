@@ -10,12 +10,14 @@
 
 mod classes;
 mod laws;
+mod lives;
 mod members;
 mod reads;
 mod rng;
 mod site;
 mod world;
 
+use anabranch_core::atlas::members::Status;
 use world::World;
 
 /// Does one run. Returns the number of accepted appends that expected a revision read in another
@@ -46,16 +48,21 @@ fn run_homes(seed: u64) -> u32 {
     world.homes_ended()
 }
 
+/// Returns the seeds to run: `usually` many, unless the environment says otherwise.
+fn seeds(usually: u64) -> std::ops::Range<u64> {
+    match number("ANABRANCH_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("ANABRANCH_SEEDS").unwrap_or(usually),
+    }
+}
+
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
 #[test]
 fn every_run_keeps_the_laws_and_ends_in_one_history() {
-    let seeds = match number("ANABRANCH_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("ANABRANCH_SEEDS").unwrap_or(300),
-    };
+    let seeds = seeds(300);
     let mut kept = 0;
     for seed in seeds.clone() {
         let outcome = std::panic::catch_unwind(|| run(seed));
@@ -70,10 +77,7 @@ fn every_run_keeps_the_laws_and_ends_in_one_history() {
 
 #[test]
 fn homes_that_come_and_go_keep_the_laws() {
-    let seeds = match number("ANABRANCH_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("ANABRANCH_SEEDS").unwrap_or(60),
-    };
+    let seeds = seeds(60);
     let mut ended = 0;
     for seed in seeds.clone() {
         let outcome = std::panic::catch_unwind(|| run_homes(seed));
@@ -98,10 +102,7 @@ fn run_members(seed: u64, lively: bool) -> (u32, u64) {
 
 #[test]
 fn regions_that_are_parked_and_return_keep_the_laws() {
-    let seeds = match number("ANABRANCH_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("ANABRANCH_SEEDS").unwrap_or(50),
-    };
+    let seeds = seeds(50);
     let mut changes = 0;
     let mut late = 0;
     for seed in seeds.clone() {
@@ -115,6 +116,36 @@ fn regions_that_are_parked_and_return_keep_the_laws() {
     assert!(few || (changes > 50 && late > 10), "{changes} changes, {late} late events");
 }
 
+/// Does a run in which regions also join, leave and are sealed. Returns how many joined, were sealed,
+/// and lost events.
+fn run_lives(seed: u64) -> [usize; 3] {
+    let mut world = World::mortal(seed);
+    world.governed = 100;
+    for _ in 0..2 {
+        for _ in 0..100 + world.rng.below(300) {
+            world.step();
+            (0..world.sites.len()).for_each(|at| world.govern(at));
+        }
+        world.heal();
+    }
+    world.check_the_end();
+    let members = world.newest();
+    let joined = members.invited().filter(|(region, _)| members.was_admitted(region));
+    [joined.count(), members.with(Status::Sealed).count(), world.lives.lost.len()]
+}
+
+#[test]
+fn regions_that_join_and_are_sealed_keep_the_laws() {
+    let mut reached = [0; 3];
+    for seed in seeds(20) {
+        let outcome = std::panic::catch_unwind(|| run_lives(seed));
+        assert!(outcome.is_ok(), "seed {seed} broke a law; repeat with ANABRANCH_SEED={seed}");
+        reached.iter_mut().zip(outcome.unwrap_or_default()).for_each(|(sum, more)| *sum += more);
+    }
+    println!("joined, sealed, with losses: {reached:?}");
+    assert!(seeds(20).count() < 20 || reached.iter().all(|count| *count >= 5));
+}
+
 /// Puts each bug back in a process of its own, because a planted bug stays for the rest of its process.
 /// `cargo test -p anabranch-core --features planted-bugs --test model planted` runs this.
 #[cfg(feature = "planted-bugs")]
@@ -125,8 +156,9 @@ fn planted_bugs_about_the_members_are_found() {
     const PLANT: &str = "ANABRANCH_PLANT";
     if let Ok(name) = std::env::var(PLANT) {
         planted::plant(&[name.parse().expect("a known bug")]);
-        for seed in 0..400 {
+        for seed in seeds(400) {
             run_members(seed, true);
+            run_lives(seed);
         }
         return;
     }
@@ -142,10 +174,7 @@ fn planted_bugs_about_the_members_are_found() {
 /// `check_first_time` checks law 2, whatever a region remembers.
 #[test]
 fn regions_that_forget_write_nothing_twice() {
-    let seeds = match number("ANABRANCH_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("ANABRANCH_SEEDS").unwrap_or(60),
-    };
+    let seeds = seeds(60);
     let mut forgotten = 0;
     for seed in seeds.clone() {
         let outcome = std::panic::catch_unwind(|| {

@@ -1,7 +1,7 @@
 //! Regions that are parked and return, while everything else goes on. They are cut off or not, and
 //! operators contradict each other.
 
-use anabranch_core::atlas::members::{Status, Wish};
+use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::{Bundle, Origin, Seq, Stamp};
 
 use crate::world::World;
@@ -16,26 +16,37 @@ impl World {
             if self.lively {
                 let other = self.rng.below(self.sites.len());
                 self.pull(at, other);
+                if self.is_mortal {
+                    self.send_digests(other, at);
+                    self.receive_digest();
+                    self.receive_digest();
+                }
                 self.import(at);
                 self.commit(at);
             }
             return self.vote(at);
         }
         let who = self.rng.below(self.sites.len());
-        let wish = self.wish(at, who).filter(|_| self.rng.chance(90));
+        if self.is_mortal && self.rng.chance(8) {
+            return self.decide_alone(at);
+        }
+        self.commit_votes(at);
+        let wish = if self.is_mortal { self.fate(at, who) } else { self.wish(at, who) };
+        let wish = wish.filter(|_| self.rng.chance(90));
         self.call(at, wish);
     }
 
     /// Returns the opposite of what a region is now, as `at` knows it.
-    fn wish(&self, at: usize, who: usize) -> Option<Wish> {
+    fn wish(&self, at: usize, who: usize) -> Option<Change> {
         let life = self.sites[who].origin.clone();
         match self.sites[at].region.membership().status(&life.region)? {
-            Status::Member => Some(Wish::Park(life)),
-            Status::Parked => Some(Wish::Return(life)),
+            Status::Member => Some(Change::Park { life }),
+            Status::Parked => Some(Change::admit(life)),
+            Status::Guest | Status::Sealed => None,
         }
     }
 
-    fn call(&mut self, at: usize, wish: Option<Wish>) {
+    fn call(&mut self, at: usize, wish: Option<Change>) {
         self.commit_votes(at);
         let site = &mut self.sites[at];
         let wall = site.wall_ms(self.now_ms);
@@ -45,7 +56,7 @@ impl World {
     }
 
     /// Applies commands until no votes are on their way.
-    fn commit_votes(&mut self, at: usize) {
+    pub fn commit_votes(&mut self, at: usize) {
         while self.sites[at].leader.sequencer.awaits_votes() {
             self.commit(at);
             self.sites[at].leader.tell_all();
@@ -66,6 +77,9 @@ impl World {
     /// nothing left to decide.
     pub fn gather(&mut self, at: usize) -> bool {
         self.vote(at);
+        if !self.newest().all().contains(&self.sites[at].origin.region) {
+            return true;
+        }
         let members = self.sites[at].region.membership();
         let parked = members.all().iter().find(|region| !members.has(region)).cloned();
         if !members.has(&self.sites[at].origin.region) {
@@ -88,7 +102,8 @@ impl World {
         let heard = giver.leader.importer.heard();
         let withheld = giver.region.withheld(bundle.origin(), &taker.origin.region, heard);
         let via = &giver.origin.region;
-        withheld.is_none_or(|first| bundle.last() < first)
+        giver.region.membership().status(&taker.origin.region).is_some()
+            && withheld.is_none_or(|first| bundle.last() < first)
             && taker.leader.importer.may_take(&taker.region, bundle.origin(), via)
     }
 

@@ -49,6 +49,10 @@ pub struct Record {
     pub epochs: BTreeMap<[u8; 16], u32>,
     pub ids: BTreeMap<[u8; 16], Bytes>,
     pub watermark: Stamp,
+    /// Events that views may have forgotten, because every writer knows them.
+    pub forgotten: Context,
+    /// Events that a majority of the members has truly held, counting the members of that time.
+    pub safe: Context,
     /// Newest home that is held, and newest end of a home.
     pub homes: Epochs,
     /// Aggregates with a bounded counter, by stream.

@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use crate::classes::Everywhere;
 use crate::laws::{Delivered, Mine};
+use crate::lives::Lives;
 use crate::reads::Reads;
 use crate::rng::Rng;
 use crate::site::{Promised, Site};
@@ -51,6 +52,9 @@ pub struct World {
     pub lively: bool,
     /// Votes that were due and were written.
     pub votes: usize,
+    /// True if regions also join and are sealed.
+    pub is_mortal: bool,
+    pub lives: Lives,
 }
 
 impl World {
@@ -87,6 +91,8 @@ impl World {
             governed: 0,
             lively: false,
             votes: 0,
+            is_mortal: false,
+            lives: Lives::default(),
         }
     }
 
@@ -130,6 +136,7 @@ impl World {
     }
 
     fn append(&mut self, at: usize) {
+        self.commit_votes(at);
         let count = 1 + self.rng.below(3);
         let submissions: Vec<_> = (0..count).map(|_| self.submission(at)).collect();
         let site = &mut self.sites[at];
@@ -171,6 +178,7 @@ impl World {
                     | Refusal::HomesDiffer { .. }
                     | Refusal::HomeUnconfirmed { .. }
                     | Refusal::Class(_)
+                    | Refusal::Inactive { .. }
                     | Refusal::RightsShort { .. } => {}
                     other => panic!("{other:?}"),
                 },
@@ -344,7 +352,7 @@ impl World {
 
     /// Sends the digests that `from` has of itself and of others. They may reach `to` much later,
     /// or twice.
-    fn send_digests(&mut self, from: usize, to: usize) {
+    pub fn send_digests(&mut self, from: usize, to: usize) {
         if from == to || self.cut.contains(&(from, to)) {
             return;
         }
@@ -359,7 +367,7 @@ impl World {
         }
     }
 
-    fn receive_digest(&mut self) {
+    pub fn receive_digest(&mut self) {
         for _ in 0..4 {
             if self.mail.is_empty() {
                 return;
@@ -438,15 +446,17 @@ impl World {
     /// Returns true if all regions hold the same events and have delivered all of them in the
     /// global order.
     fn is_settled(&self) -> bool {
-        let frontier = self.sites[0].region.frontier();
+        let members = || self.sites.iter().filter(|site| self.newest().has(&site.origin.region));
+        let frontier = members().next().expect("one member is always left").region.frontier();
         let settled = |site: &Site| {
             site.region.frontier() == frontier && site.merge.position() == frontier.events()
         };
-        self.sites.iter().all(settled)
+        members().all(settled)
     }
 
     pub fn check_the_end(&mut self) {
         self.check_convergence();
+        self.check_survivors();
         self.check_classes_agree();
         let frontier = self.sites[0].region.frontier().clone();
         for site in &mut self.sites {

@@ -4,6 +4,17 @@
 //! *park* it. From then on the order, final events and votes no longer wait for it. Nothing of it is
 //! given up: when the region is back it *returns*, and its events come into the global order late.
 //!
+//! ```text
+//!   Invite          Admit            Park
+//! ─────────► guest ───────► member ◄──────► parked
+//!                              │     Admit     │
+//!                              └──► sealed ◄───┘
+//! ```
+//!
+//! A new region is a *guest* until it has caught up. A region that is gone for good is *sealed*, and
+//! its name is never used again. Parked and sealed regions are *absent*. A member on *standby*
+//! accepts no appends.
+//!
 //! # How a change is decided
 //!
 //! The members vote, and a vote is an ordinary event in the stream [`STREAM`]. So votes need no
@@ -23,19 +34,20 @@
 //! # The order after a change
 //!
 //! A member's promises count only once the member knew the newest change, and once this region holds
-//! all events of parked regions that the member held. Parked regions' events are taken only from
+//! all events of absent regions that the member held. Absent regions' events are taken only from
 //! members that know the newest change. So no event can appear later below the part of the order
 //! that was delivered. The rules, and what breaks without each of them, are in
-//! docs/adr/0017-regions-park-and-return.md.
+//! docs/adr/0017-regions-park-and-return.md and 0018-regions-join-and-go.md.
 
+mod duty;
+mod stored;
 mod vote;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use vote::{AGREED, BadVote, Ballot, CALLED, Change, PROMISED, PROPOSED, STREAM, Vote, Wish};
+pub use vote::{AGREED, ALONE, BadVote, Ballot, CALLED, Change, PROMISED, PROPOSED, STREAM, Vote};
 
-use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
@@ -44,10 +56,14 @@ use crate::stamp::Stamp;
 /// Part that a region has in the installation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
+    /// It is invited, and catches up. It writes nothing, and nothing waits for it.
+    Guest,
     /// It votes, and the global order waits for it.
     Member,
     /// It does not vote, and the global order does not wait for it. It may return.
     Parked,
+    /// It is gone for good.
+    Sealed,
 }
 
 /// Change that was decided.
@@ -59,6 +75,8 @@ pub struct Decided {
     pub by: Dot,
     /// Stamp of that event.
     pub stamp: Stamp,
+    /// Words of the operator, if one region decided alone.
+    pub alone: Option<String>,
     /// Members that could vote.
     voters: Vec<RegionName>,
     /// Votes for it. The same change can have been agreed to in several ballots.
@@ -93,12 +111,12 @@ impl Decided {
     }
 }
 
-/// Events of a parked life that arrive after a region returned.
+/// Events of an absent region that arrive after a region was admitted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Late {
-    /// Life that wrote them.
-    pub life: Origin,
-    /// Last event of that life that is not late.
+    /// Region that wrote them.
+    pub region: RegionName,
+    /// Last event of that region that is not late.
     pub after: Seq,
     /// Earliest place of the late events in the global order.
     pub at: Stamp,
@@ -124,7 +142,7 @@ impl Places {
         if planted::is(Bug::LateAtOwnStamp) {
             return stamp;
         }
-        let late = self.late.iter().filter(|late| late.life == *origin && late.after < seq);
+        let late = self.late.iter().filter(|late| late.region == origin.region && late.after < seq);
         late.map(|late| late.at).fold(stamp, Stamp::max)
     }
 
@@ -134,7 +152,8 @@ impl Places {
         if planted::is(Bug::LateGivenToAll) {
             return None;
         }
-        let unknown = self.late.iter().filter(|late| late.life == *origin && late.change > known);
+        let unknown =
+            self.late.iter().filter(|late| late.region == origin.region && late.change > known);
         unknown.map(|late| late.after.next()).min()
     }
 }
@@ -145,17 +164,32 @@ struct Entry {
     status: Status,
     /// Life that a change has named.
     life: Option<Origin>,
+    /// Addresses that it was invited with. Those of founders are in the configuration only.
+    gossip: Vec<String>,
+    is_standby: bool,
+    /// Number of the change by which it joined, and events that it held before it wrote any.
+    joined: Option<(u32, Context)>,
+    /// Number of the change that sealed it, and its heir.
+    sealed: Option<(u32, RegionName)>,
+}
+
+impl Entry {
+    fn new(status: Status, gossip: Vec<String>) -> Self {
+        Self { status, life: None, gossip, is_standby: false, joined: None, sealed: None }
+    }
 }
 
 /// Members, as a region knows them. They follow from the votes that the region holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Members {
     regions: BTreeMap<RegionName, Entry>,
-    /// Names of all regions, sorted.
+    /// Names of the members and the parked regions, sorted.
     all: Vec<RegionName>,
     /// Names of the members, sorted.
     members: Vec<RegionName>,
     decided: Vec<Decided>,
+    /// Number of the newest change that added or removed a member.
+    resized: u32,
     places: Places,
     /// Votes for the next change, with their stamps.
     votes: BTreeMap<Dot, (Stamp, Vote)>,
@@ -168,7 +202,7 @@ fn majority(members: &[RegionName]) -> usize {
 impl Members {
     /// Returns the members that an installation is born with.
     pub fn new(founders: Vec<RegionName>) -> Self {
-        let founder = |name| (name, Entry { status: Status::Member, life: None });
+        let founder = |name| (name, Entry::new(Status::Member, Vec::new()));
         let regions: BTreeMap<_, _> = founders.into_iter().map(founder).collect();
         let all: Vec<_> = regions.keys().cloned().collect();
         Self { regions, members: all.clone(), all, ..Self::default() }
@@ -202,13 +236,61 @@ impl Members {
     pub fn has(&self, region: &RegionName) -> bool {
         self.status(region) == Some(Status::Member)
     }
+    /// Returns every region with its status, also guests and sealed regions.
+    pub fn statuses(&self) -> impl Iterator<Item = (&RegionName, Status)> {
+        self.regions.iter().map(|(name, entry)| (name, entry.status))
+    }
+    /// Returns the regions that have this status.
+    pub fn with(&self, wanted: Status) -> impl Iterator<Item = &RegionName> {
+        self.statuses().filter(move |(_, status)| *status == wanted).map(|(name, _)| name)
+    }
+    /// Returns true if the region is a member or ever was. Only such a region has events.
+    pub fn was_admitted(&self, region: &RegionName) -> bool {
+        self.status(region).is_some_and(|status| status != Status::Guest)
+    }
+    /// Returns true if the region was put on standby.
+    pub fn is_standby(&self, region: &RegionName) -> bool {
+        self.regions.get(region).is_some_and(|entry| entry.is_standby)
+    }
+    /// Returns true if the region is a member that accepts appends.
+    pub fn is_active(&self, region: &RegionName) -> bool {
+        self.has(region) && !self.is_standby(region)
+    }
+    /// Returns the regions that are not founders, with the addresses that they were invited with.
+    pub fn invited(&self) -> impl Iterator<Item = (&RegionName, &[String])> {
+        let all = self.regions.iter().map(|(name, entry)| (name, &*entry.gossip));
+        all.filter(|(_, gossip)| !gossip.is_empty())
+    }
+    /// Returns the number of the change by which a region joined, and events that it held before it
+    /// wrote any.
+    pub(crate) fn joined(&self, region: &RegionName) -> Option<&(u32, Context)> {
+        self.regions.get(region)?.joined.as_ref()
+    }
+    /// Returns the number of the change that sealed a region, and its heir.
+    pub(crate) fn sealed(&self, region: &RegionName) -> Option<&(u32, RegionName)> {
+        self.regions.get(region)?.sealed.as_ref()
+    }
+    /// Returns the region that takes over the homes of a sealed region. If the heir was sealed too,
+    /// that is the heir's heir.
+    pub fn heir(&self, region: &RegionName) -> Option<&RegionName> {
+        let (_, heir) = self.sealed(region)?;
+        self.heir(heir).or(Some(heir))
+    }
+    /// Returns the number of the change before which events could become final without `own`, one of two
+    /// members. `None` if they never could, or if `own` has been the only member since.
+    pub(crate) fn needed_since(&self, own: &RegionName) -> Option<u32> {
+        let newest = self.decided[..self.resized as usize].last()?;
+        let is_admitted_by_own =
+            matches!(&newest.what, Change::Admit { life, .. } if life.region != *own);
+        (!is_admitted_by_own).then_some(self.resized)
+    }
     /// Returns the life that a change has named for a region.
     pub fn life(&self, region: &RegionName) -> Option<&Origin> {
         self.regions.get(region)?.life.as_ref()
     }
     /// Returns the newest change of a region's status.
     pub fn last_change_of(&self, region: &RegionName) -> Option<&Decided> {
-        self.decided.iter().rev().find(|decided| decided.what.life().region == *region)
+        self.decided.iter().rev().find(|decided| decided.what.region() == region)
     }
     /// Returns the places of events in the global order.
     pub fn places(&self) -> &Places {
@@ -222,10 +304,10 @@ impl Members {
         known.map_or(0, |nth| nth as u32 + 1)
     }
 
-    /// Returns true if this region holds all events of parked regions that `held` names.
-    pub(crate) fn holds_parked(&self, ours: &Context, held: &Context) -> bool {
-        let parked = held.iter().filter(|(origin, _)| !self.has(&origin.region));
-        parked.into_iter().all(|(origin, seq)| seq <= ours.seq(origin))
+    /// Returns true if this region holds all events of absent regions that `held` names.
+    pub(crate) fn holds_absent(&self, ours: &Context, held: &Context) -> bool {
+        let mut absent = held.iter().filter(|(origin, _)| !self.has(&origin.region));
+        absent.all(|(origin, seq)| seq <= ours.seq(origin))
     }
 
     /// Returns the place of the first return that is proposed and not decided. The global order must
@@ -235,8 +317,8 @@ impl Members {
             return None;
         }
         let places = self.proposals().filter_map(|(_, what)| match what {
-            Change::Return { at, .. } => *at,
-            Change::Park { .. } => None,
+            Change::Admit { at, .. } => *at,
+            _ => None,
         });
         places.min()
     }
@@ -253,14 +335,22 @@ impl Members {
 
     /// Returns true if the change can be made now.
     fn allows(&self, change: &Change) -> bool {
-        let life = change.life();
-        let Some(entry) = self.regions.get(&life.region) else { return false };
-        let is_it = entry.life.as_ref().is_none_or(|known| known == life);
-        is_it
-            && match change {
-                Change::Park { .. } => entry.status == Status::Member && self.members.len() > 1,
-                Change::Return { .. } => entry.status == Status::Parked,
+        let region = change.region();
+        let status = self.status(region);
+        let is_it = |life| self.life(region).is_none_or(|known| known == life);
+        match change {
+            Change::Park { life } => is_it(life) && self.has(region) && self.members.len() > 1,
+            Change::Admit { life, .. } => {
+                is_it(life) && matches!(status, Some(Status::Parked | Status::Guest))
             }
+            Change::Invite { .. } => !self.was_admitted(region),
+            Change::Seal { heir, .. } => {
+                status.is_some_and(|status| status != Status::Sealed)
+                    && self.has(heir)
+                    && heir != region
+            }
+            Change::StandBy { .. } | Change::Promote { .. } => self.has(region),
+        }
     }
 
     /// Takes in a vote that is held now.
@@ -268,7 +358,10 @@ impl Members {
         if let Vote::Agreed { change, ballot } = &vote
             && let Some(decided) = self.decided.get_mut(*change as usize - 1)
         {
-            return decided.agree(ballot, dot);
+            if decided.alone.is_none() {
+                decided.agree(ballot, dot);
+            }
+            return;
         }
         if vote.change() != self.change() + 1 {
             return;
@@ -283,13 +376,12 @@ impl Members {
     /// Returns the next change, if the votes decide it.
     fn outcome(&self) -> Option<Decided> {
         self.votes.iter().find_map(|(by, (stamp, vote))| {
-            let Vote::Proposed { ballot, what, .. } = vote else { return None };
-            let voters = self.members.clone();
-            let agreed = BTreeMap::new();
-            let (what, by, stamp) = (what.clone(), by.clone(), *stamp);
-            let mut decided = Decided { what, by, stamp, voters, agreed };
+            let mut decided = self.to_decide(by, *stamp, vote)?;
+            let ballot = vote.ballot();
             for (dot, (_, vote)) in &self.votes {
-                if let Vote::Agreed { ballot, .. } = vote {
+                if let Vote::Agreed { ballot, .. } = vote
+                    && decided.alone.is_none()
+                {
                     decided.agree(ballot, dot);
                 }
             }
@@ -298,204 +390,83 @@ impl Members {
         })
     }
 
+    /// Returns what the vote `by` puts up for a decision, with no agreement of others yet.
+    fn to_decide(&self, by: &Dot, stamp: Stamp, vote: &Vote) -> Option<Decided> {
+        let region = &by.origin.region;
+        let mut agreed = BTreeMap::new();
+        let (what, voters, alone) = match vote {
+            Vote::Proposed { what, .. } => (what, self.members.clone(), None),
+            Vote::Alone { ballot, what, why, .. }
+                if self.has(region) && self.members.len() == 2 =>
+            {
+                agreed.insert((ballot.clone(), region.clone()), by.clone());
+                (what, vec![region.clone()], Some(why.clone()))
+            }
+            _ => return None,
+        };
+        Some(Decided { what: what.clone(), by: by.clone(), stamp, alone, voters, agreed })
+    }
+
     /// Makes a change. One that is not allowed any more has a number, but no effect.
     fn decide(&mut self, decided: Decided) {
-        let change = self.change() + 1;
         if self.allows(&decided.what) {
-            let (life, status) = match &decided.what {
-                Change::Park { life } => (life, Status::Parked),
-                Change::Return { life, at, after } => {
-                    let at = at.unwrap_or(decided.stamp);
-                    let parked = self.regions.values().filter(|e| e.status == Status::Parked);
-                    let late = parked.filter_map(|entry| entry.life.clone()).map(|life| {
-                        let after = after.seq(&life);
-                        Late { life, after, at, change }
-                    });
-                    Arc::make_mut(&mut self.places.late).extend(late);
-                    (life, Status::Member)
-                }
-            };
-            let entry = Entry { status, life: Some(life.clone()) };
-            self.regions.insert(life.region.clone(), entry);
-            let members = self.regions.iter().filter(|(_, e)| e.status == Status::Member);
-            self.members = members.map(|(name, _)| name.clone()).collect();
+            self.enact(&decided.what, decided.stamp);
+            if self.with(Status::Member).count() != self.members.len() {
+                self.resized = self.change() + 1;
+            }
+            self.members = self.with(Status::Member).cloned().collect();
+            self.all = self.members.iter().chain(self.with(Status::Parked)).cloned().collect();
+            self.all.sort();
         }
         self.decided.push(decided);
     }
-}
 
-/// Votes: decisions of one member about its next vote.
-impl Members {
-    /// Returns the votes of members, each with its region.
-    fn votes(&self) -> impl Iterator<Item = (&RegionName, &Vote)> {
-        let votes = self.votes.iter().map(|(dot, (_, vote))| (&dot.origin.region, vote));
-        votes.filter(|(region, _)| self.has(region))
-    }
-
-    /// Returns the vote that opens a new ballot for the next change. `None`: `own` is not a member.
-    pub fn call(&self, own: &RegionName, wish: Option<Wish>) -> Option<Vote> {
-        let rounds = self.votes.values().map(|(_, vote)| vote.ballot().round);
-        let round = rounds.max().unwrap_or_default().checked_add(1)?;
-        let ballot = Ballot { round, region: own.clone() };
+    fn enact(&mut self, what: &Change, stamp: Stamp) {
         let change = self.change() + 1;
-        self.has(own).then_some(Vote::Called { change, ballot, wish })
-    }
-
-    /// Returns the vote that the region `own` has to write next, if one is due.
-    ///
-    /// `parked` is what the region holds of parked regions, or `None` while some member's word does
-    /// not count. Without it the region proposes no return.
-    pub fn duty(&self, own: &RegionName, parked: Option<&Context>) -> Option<Vote> {
-        if !self.has(own) {
-            return None;
+        if let Change::Admit { at, after, .. } = what {
+            let at = at.unwrap_or(stamp);
+            let absent = self.regions.iter().filter(|(_, entry)| match entry.status {
+                Status::Parked => true,
+                Status::Sealed => !planted::is(Bug::SealedNeverLate),
+                Status::Guest | Status::Member => false,
+            });
+            let late = absent.map(|(region, _)| {
+                let held = after.iter().find(|(life, _)| life.region == *region);
+                Late {
+                    region: region.clone(),
+                    after: held.map_or(Seq(0), |(_, seq)| seq),
+                    at,
+                    change,
+                }
+            });
+            Arc::make_mut(&mut self.places.late).extend(late);
         }
-        let change = self.change() + 1;
-        let ours = || self.votes().filter(|(region, _)| *region == own).map(|(_, vote)| vote);
-        let is_bound = |vote: &&Vote| matches!(vote, Vote::Promised { .. } | Vote::Agreed { .. });
-        let promised = ours().filter(is_bound).map(Vote::ballot).max();
-        let called = self.votes().filter(|(_, vote)| matches!(vote, Vote::Called { .. }));
-        let newest = called.map(|(_, vote)| vote.ballot()).max();
-        if let Some(ballot) = newest.filter(|ballot| Some(*ballot) > promised) {
-            return Some(Vote::Promised { change, ballot: ballot.clone() });
-        }
-        if let Some(vote) = self.proposal(own, promised, parked) {
-            return Some(vote);
-        }
-        let agreed = |ballot: &Ballot| {
-            ours().any(|vote| matches!(vote, Vote::Agreed { ballot: of, .. } if of == ballot))
-        };
-        let open = self.votes().filter(|(_, vote)| matches!(vote, Vote::Proposed { .. }));
-        let open = open.map(|(_, vote)| vote.ballot());
-        let ballot = open.filter(|of| Some(*of) >= promised && !agreed(of)).max()?.clone();
-        Some(Vote::Agreed { change, ballot })
-    }
-
-    /// Returns the proposal for the region's own ballot, once a majority has promised it.
-    fn proposal(
-        &self,
-        own: &RegionName,
-        promised: Option<&Ballot>,
-        parked: Option<&Context>,
-    ) -> Option<Vote> {
-        let ours = self.votes().filter(|(region, _)| *region == own).map(|(_, vote)| vote);
-        let called = ours.filter_map(|vote| match vote {
-            Vote::Called { ballot, wish, .. } => Some((ballot, wish)),
-            _ => None,
-        });
-        let (ballot, wish) = called.max_by_key(|(ballot, _)| *ballot)?;
-        let proposed = |(region, vote): (&RegionName, &Vote)| {
-            region == own && matches!(vote, Vote::Proposed { ballot: of, .. } if of == ballot)
-        };
-        if Some(ballot) < promised || self.votes().any(proposed) {
-            return None;
-        }
-        let promise = Vote::Promised { change: self.change() + 1, ballot: ballot.clone() };
-        let by: BTreeSet<&RegionName> =
-            self.votes().filter(|(_, vote)| **vote == promise).map(|(region, _)| region).collect();
-        if by.len() < self.majority() {
-            return None;
-        }
-        let bound = self.agreed_by(&by, ballot);
-        let wanted = || self.wanted(wish.as_ref()?, parked).filter(|what| self.allows(what));
-        let what = bound.or_else(wanted).or_else(|| self.begun())?;
-        Some(Vote::Proposed { change: self.change() + 1, ballot: ballot.clone(), what })
-    }
-
-    /// Returns the change that those regions have agreed to in their latest ballot before `below`.
-    fn agreed_by(&self, by: &BTreeSet<&RegionName>, below: &Ballot) -> Option<Change> {
-        let agreed = self.votes().filter(|(region, _)| by.contains(region));
-        let agreed = agreed.filter(|(_, vote)| matches!(vote, Vote::Agreed { .. }));
-        let ballots = agreed.map(|(_, vote)| vote.ballot()).filter(|ballot| *ballot < below);
-        let latest = ballots.max()?;
-        self.proposals().find(|(ballot, _)| *ballot == latest).map(|(_, what)| what.clone())
-    }
-
-    fn wanted(&self, wish: &Wish, parked: Option<&Context>) -> Option<Change> {
-        Some(match wish {
-            Wish::Park(life) => Change::Park { life: life.clone() },
-            Wish::Return(life) => {
-                Change::Return { life: life.clone(), at: None, after: parked?.clone() }
+        let entry = self.regions.entry(what.region().clone());
+        let entry = entry.or_insert_with(|| Entry::new(Status::Guest, Vec::new()));
+        match what {
+            Change::Invite { gossip, .. } => entry.gossip.clone_from(gossip),
+            Change::Park { life } => {
+                entry.status = Status::Parked;
+                entry.life = Some(life.clone());
             }
-        })
-    }
-
-    /// Returns a change that a region has proposed before.
-    fn begun(&self) -> Option<Change> {
-        self.proposals().next().map(|(_, what)| what.clone())
-    }
-
-    fn proposals(&self) -> impl Iterator<Item = (&Ballot, &Change)> {
-        self.votes.values().filter_map(|(_, vote)| match vote {
-            Vote::Proposed { ballot, what, .. } => Some((ballot, what)),
-            _ => None,
-        })
-    }
-}
-
-/// Encoding in checkpoints.
-impl Members {
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_varint(self.decided.len() as u64);
-        for (change, decided) in (1..).zip(&self.decided) {
-            let Decided { what, by, stamp, agreed, voters: _ } = decided;
-            let ballot = Ballot { round: 1, region: by.origin.region.clone() };
-            encode_vote(&Vote::Proposed { change, ballot, what: what.clone() }, by, *stamp, out);
-            out.put_varint(agreed.len() as u64);
-            for ((ballot, _), dot) in agreed {
-                let vote = Vote::Agreed { change, ballot: ballot.clone() };
-                encode_vote(&vote, dot, Stamp::ZERO, out);
+            Change::Admit { life, after, .. } => {
+                if entry.status == Status::Guest {
+                    entry.joined = Some((change, after.clone()));
+                }
+                entry.status = Status::Member;
+                entry.life = Some(life.clone());
             }
-        }
-        out.put_varint(self.votes.len() as u64);
-        for (dot, (stamp, vote)) in &self.votes {
-            encode_vote(vote, dot, *stamp, out);
-        }
-    }
-
-    /// Reads what [`encode`](Self::encode) wrote, for an installation with these founders.
-    pub(crate) fn decode(
-        founders: Vec<RegionName>,
-        reader: &mut Reader,
-    ) -> Result<Self, DecodeError> {
-        let mut members = Self::new(founders);
-        for _ in 0..reader.count("changes of members", Origin::ENCODED_MIN)? {
-            let (by, stamp, vote) = decode_vote(reader)?;
-            let Vote::Proposed { what, .. } = vote else {
-                return Err(DecodeError::Text { what: "change of members" });
-            };
-            let voters = members.members.clone();
-            let mut decided = Decided { what, by, stamp, voters, agreed: BTreeMap::new() };
-            for _ in 0..reader.count("votes", Origin::ENCODED_MIN)? {
-                let (dot, _, vote) = decode_vote(reader)?;
-                decided.agree(vote.ballot(), &dot);
+            Change::Seal { region, .. } if entry.status == Status::Guest => {
+                self.regions.remove(region);
             }
-            members.decide(decided);
+            Change::Seal { heir, .. } => {
+                entry.status = Status::Sealed;
+                entry.sealed = Some((change, heir.clone()));
+            }
+            Change::StandBy { .. } => entry.is_standby = true,
+            Change::Promote { .. } => entry.is_standby = false,
         }
-        for _ in 0..reader.count("votes", Origin::ENCODED_MIN)? {
-            let (dot, stamp, vote) = decode_vote(reader)?;
-            members.votes.insert(dot, (stamp, vote));
-        }
-        Ok(members)
     }
-}
-
-fn encode_vote(vote: &Vote, dot: &Dot, stamp: Stamp, out: &mut Vec<u8>) {
-    dot.origin.encode(out);
-    out.put_varint(dot.seq.0);
-    out.put_u64(stamp.0);
-    let (kind, payload) = vote.to_json();
-    out.put_slice_with_len(kind.as_bytes());
-    out.put_slice_with_len(payload.to_string().as_bytes());
-}
-
-fn decode_vote(reader: &mut Reader) -> Result<(Dot, Stamp, Vote), DecodeError> {
-    let origin = Origin::decode(reader)?;
-    let dot = Dot { origin, seq: Seq(reader.varint("seq of a vote")?) };
-    let stamp = Stamp(reader.u64("stamp of a vote")?);
-    let kind = reader.text("type of a vote")?;
-    let payload = reader.slice("vote")?;
-    let vote = Vote::read(&kind, &payload, stamp);
-    Ok((dot, stamp, vote.map_err(|_| DecodeError::Text { what: "vote" })?))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 use super::*;
+use crate::codec::Reader;
 use crate::sample::{at, cut, name, origin};
 
 /// Regions that vote. Every vote goes to a list, and each region reads the list up to its own end.
@@ -29,7 +30,7 @@ impl Town {
         self.votes.push((dot, at(self.votes.len() as u64), vote));
         self.hear(region);
     }
-    fn call(&mut self, region: &str, wish: Option<Wish>) {
+    fn call(&mut self, region: &str, wish: Option<Change>) {
         let vote = self.members(region).call(&name(region), wish).expect("it is a member");
         self.write(region, vote);
     }
@@ -66,11 +67,11 @@ impl Vote {
     }
 }
 
-fn park(region: &str) -> Option<Wish> {
-    Some(Wish::Park(origin(region)))
+fn park(region: &str) -> Option<Change> {
+    Some(Change::Park { life: origin(region) })
 }
-fn back(region: &str) -> Option<Wish> {
-    Some(Wish::Return(origin(region)))
+fn back(region: &str) -> Option<Change> {
+    Some(Change::admit(origin(region)))
 }
 
 #[test]
@@ -206,5 +207,29 @@ fn bad_votes_are_refused_with_the_reason() {
     for (kind, payload, problem) in cases {
         let refused = Vote::read(kind, payload.as_bytes(), at(0)).unwrap_err().to_string();
         assert!(refused.contains(problem), "{payload}: {refused}");
+    }
+}
+
+#[test]
+fn a_region_votes_for_its_own_end_only_if_the_others_need_it() {
+    let seal = || Some(Change::Seal { region: name("eu"), heir: name("us") });
+    let mut town = Town::of(&["asia", "eu", "us"]);
+    town.call("us", seal());
+    assert_eq!(town.talk(&["eu", "us"]), 1, "the promise of us");
+    town.call("us", seal());
+    town.talk(&["eu", "us"]);
+    assert_eq!(town.members("us").status(&name("eu")), Some(Status::Sealed));
+}
+
+#[test]
+fn one_of_two_needs_the_word_of_the_other_only_about_the_change_that_left_two() {
+    let mut town = Town::of(&["asia", "eu", "us"]);
+    let standby = Some(Change::StandBy { region: name("eu") });
+    for (wish, since) in
+        [(park("asia"), Some(1)), (standby, Some(1)), (park("eu"), Some(3)), (back("eu"), None)]
+    {
+        town.call("us", wish);
+        town.talk(&["eu", "us"]);
+        assert_eq!(town.members("us").needed_since(&name("us")), since);
     }
 }

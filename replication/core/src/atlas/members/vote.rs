@@ -20,6 +20,8 @@ pub const PROMISED: &str = "VotePromised";
 pub const PROPOSED: &str = "VoteProposed";
 /// Type of the event that agrees to a proposal.
 pub const AGREED: &str = "VoteAgreed";
+/// Type of the event by which one of two members decides without the other.
+pub const ALONE: &str = "DecidedAlone";
 
 /// Number of one attempt to decide a change. A later ballot replaces an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,15 +32,6 @@ pub struct Ballot {
     pub region: RegionName,
 }
 
-/// Change that an operator asked for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
-    /// The global order continues without this life of a region.
-    Park(Origin),
-    /// A parked life becomes a member again.
-    Return(Origin),
-}
-
 /// Change of the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
@@ -47,23 +40,131 @@ pub enum Change {
         /// Life that is parked.
         life: Origin,
     },
-    /// The parked life counts again. Events of parked lives that the members do not hold yet are
-    /// *late*: they get a later place in the global order.
-    Return {
-        /// Life that returns.
+    /// A parked life or a guest becomes a member. Events of absent lives that the members do not hold
+    /// yet are *late*: they get a later place in the global order.
+    Admit {
+        /// Life that becomes a member.
         life: Origin,
         /// Place of the late events. `None`: the stamp of the event that proposes this change.
         at: Option<Stamp>,
-        /// Events of parked lives that are not late: those that the proposer held.
+        /// Events that the proposer held. Those of absent lives among them are not late.
         after: Context,
+    },
+    /// A new region becomes a guest: it may pull all events, and counts for nothing yet.
+    Invite {
+        /// Name of the region.
+        region: RegionName,
+        /// Addresses of its nodes.
+        gossip: Vec<String>,
+    },
+    /// The region is gone for good. A guest is simply no longer invited.
+    Seal {
+        /// Name of the region.
+        region: RegionName,
+        /// Region that may take over its homes.
+        heir: RegionName,
+    },
+    /// The member stops accepting appends.
+    StandBy {
+        /// Name of the region.
+        region: RegionName,
+    },
+    /// The member accepts appends again.
+    Promote {
+        /// Name of the region.
+        region: RegionName,
     },
 }
 
 impl Change {
-    /// Returns the life that is parked or returns.
-    pub fn life(&self) -> &Origin {
+    /// Returns the wish to admit a life. The region that proposes it fills in the rest.
+    pub fn admit(life: Origin) -> Self {
+        Self::Admit { life, at: None, after: Context::new() }
+    }
+
+    /// Returns the region that the change is about.
+    pub fn region(&self) -> &RegionName {
         match self {
-            Self::Park { life } | Self::Return { life, .. } => life,
+            Self::Park { life } | Self::Admit { life, .. } => &life.region,
+            Self::Invite { region, .. }
+            | Self::Seal { region, .. }
+            | Self::StandBy { region }
+            | Self::Promote { region } => region,
+        }
+    }
+
+    fn write_wish(&self, json: &mut Json) {
+        match self {
+            Self::Park { life } => json["park"] = life_to_text(life).into(),
+            Self::Admit { life, .. } => json["return"] = life_to_text(life).into(),
+            Self::Invite { region, gossip } => {
+                json["invite"] = region.as_str().into();
+                json["gossip"] = gossip.clone().into();
+            }
+            Self::Seal { region, heir } => {
+                json["seal"] = region.as_str().into();
+                json["heir"] = heir.as_str().into();
+            }
+            Self::StandBy { region } => json["standby"] = region.as_str().into(),
+            Self::Promote { region } => json["promote"] = region.as_str().into(),
+        }
+    }
+
+    fn write(&self, json: &mut Json) {
+        self.write_wish(json);
+        if let Self::Admit { at, after, .. } = self {
+            let seqs = after.iter().map(|(life, seq)| (life_to_text(life), seq.0.into()));
+            json["after"] = Json::Object(seqs.collect());
+            if let Some(at) = at {
+                // A stamp does not fit into the numbers of JavaScript.
+                json["at"] = at.0.to_string().into();
+            }
+        }
+    }
+
+    fn read_wish(json: &Map<String, Json>) -> Result<Option<Self>, BadVote> {
+        let life = |key| life_from_text(text(json, key)?);
+        let mut wish = None;
+        for key in json.keys() {
+            let found = match key.as_str() {
+                "park" => Self::Park { life: life(key)? },
+                "return" => Self::admit(life(key)?),
+                "invite" => Self::Invite { region: name(json, key)?, gossip: addresses(json)? },
+                "seal" => Self::Seal { region: name(json, key)?, heir: name(json, "heir")? },
+                "standby" => Self::StandBy { region: name(json, key)? },
+                "promote" => Self::Promote { region: name(json, key)? },
+                _ => continue,
+            };
+            if wish.replace(found).is_some() {
+                return Err(bad("it names two changes"));
+            }
+        }
+        Ok(wish)
+    }
+
+    fn read(json: &Map<String, Json>, stamp: Stamp) -> Result<Self, BadVote> {
+        let wish = Self::read_wish(json)?.ok_or_else(|| bad("it proposes nothing"))?;
+        let Self::Admit { life, .. } = wish else { return Ok(wish) };
+        let at = match json.get("at") {
+            Some(_) => Stamp(text(json, "at")?.parse().map_err(bad)?),
+            None => stamp,
+        };
+        Ok(Self::Admit { life, at: Some(at), after: after(json)? })
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let region = self.region();
+        match self {
+            Self::Park { .. } => write!(f, "{region} is parked"),
+            Self::Admit { .. } => write!(f, "{region} is a member"),
+            Self::Invite { gossip, .. } => {
+                write!(f, "{region} is a guest, at {}", gossip.join(", "))
+            }
+            Self::Seal { heir, .. } => write!(f, "{region} is sealed, and {heir} is its heir"),
+            Self::StandBy { .. } => write!(f, "{region} is on standby"),
+            Self::Promote { .. } => write!(f, "{region} accepts appends"),
         }
     }
 }
@@ -78,7 +179,7 @@ pub enum Vote {
         /// Ballot that it opens.
         ballot: Ballot,
         /// Change that is wanted. `None`: only to finish what others began.
-        wish: Option<Wish>,
+        wish: Option<Change>,
     },
     /// A region promises to agree to nothing in earlier ballots.
     Promised {
@@ -103,6 +204,17 @@ pub enum Vote {
         /// Ballot of the proposal.
         ballot: Ballot,
     },
+    /// One of two members decides, because its operator says that the other one is lost.
+    Alone {
+        /// Number of the change.
+        change: u32,
+        /// Ballot that only this region takes part in.
+        ballot: Ballot,
+        /// Change that is decided.
+        what: Change,
+        /// Words of the operator: who decided, and why.
+        why: String,
+    },
 }
 
 /// Reason why an event in the stream of votes has no effect.
@@ -124,7 +236,8 @@ impl Vote {
             Self::Called { change, .. }
             | Self::Promised { change, .. }
             | Self::Proposed { change, .. }
-            | Self::Agreed { change, .. } => *change,
+            | Self::Agreed { change, .. }
+            | Self::Alone { change, .. } => *change,
         }
     }
 
@@ -134,7 +247,8 @@ impl Vote {
             Self::Called { ballot, .. }
             | Self::Promised { ballot, .. }
             | Self::Proposed { ballot, .. }
-            | Self::Agreed { ballot, .. } => ballot,
+            | Self::Agreed { ballot, .. }
+            | Self::Alone { ballot, .. } => ballot,
         }
     }
 
@@ -158,27 +272,18 @@ impl Vote {
         });
         let kind = match self {
             Self::Called { wish, .. } => {
-                match wish {
-                    Some(Wish::Park(life)) => json["park"] = life_to_text(life).into(),
-                    Some(Wish::Return(life)) => json["return"] = life_to_text(life).into(),
-                    None => {}
-                }
+                wish.iter().for_each(|wish| wish.write_wish(&mut json));
                 CALLED
             }
             Self::Promised { .. } => PROMISED,
-            Self::Proposed { what: Change::Park { life }, .. } => {
-                json["park"] = life_to_text(life).into();
+            Self::Proposed { what, .. } => {
+                what.write(&mut json);
                 PROPOSED
             }
-            Self::Proposed { what: Change::Return { life, at, after }, .. } => {
-                json["return"] = life_to_text(life).into();
-                let seqs = after.iter().map(|(life, seq)| (life_to_text(life), seq.0.into()));
-                json["after"] = Json::Object(seqs.collect());
-                if let Some(at) = at {
-                    // A stamp does not fit into the numbers of JavaScript.
-                    json["at"] = at.0.to_string().into();
-                }
-                PROPOSED
+            Self::Alone { what, why, .. } => {
+                what.write(&mut json);
+                json["why"] = why.as_str().into();
+                ALONE
             }
             Self::Agreed { .. } => AGREED,
         };
@@ -193,31 +298,15 @@ impl Vote {
         let json: Json = serde_json::from_slice(payload).map_err(bad)?;
         let json = json.as_object().ok_or_else(|| bad("the payload is not an object"))?;
         let change = number(json, "change")?;
-        let region = RegionName::new(text(json, "caller")?).map_err(bad)?;
-        let ballot = Ballot { round: number(json, "round")?, region };
-        let wish = match (json.get("park"), json.get("return")) {
-            (None, None) => None,
-            (Some(_), None) => Some(Wish::Park(life_from_text(text(json, "park")?)?)),
-            (None, Some(_)) => Some(Wish::Return(life_from_text(text(json, "return")?)?)),
-            (Some(_), Some(_)) => return Err(bad("it parks a region and lets one return")),
-        };
+        let ballot = Ballot { round: number(json, "round")?, region: name(json, "caller")? };
         Ok(match kind {
-            CALLED => Self::Called { change, ballot, wish },
+            CALLED => Self::Called { change, ballot, wish: Change::read_wish(json)? },
             PROMISED => Self::Promised { change, ballot },
             AGREED => Self::Agreed { change, ballot },
-            PROPOSED => {
-                let what = match wish {
-                    Some(Wish::Park(life)) => Change::Park { life },
-                    Some(Wish::Return(life)) => {
-                        let at = match json.get("at") {
-                            Some(_) => Stamp(text(json, "at")?.parse().map_err(bad)?),
-                            None => stamp,
-                        };
-                        Change::Return { life, at: Some(at), after: after(json)? }
-                    }
-                    None => return Err(bad("it proposes nothing")),
-                };
-                Self::Proposed { change, ballot, what }
+            PROPOSED => Self::Proposed { change, ballot, what: Change::read(json, stamp)? },
+            ALONE => {
+                let why = text(json, "why")?.to_owned();
+                Self::Alone { change, ballot, what: Change::read(json, stamp)?, why }
             }
             _ => return Err(bad(format_args!("its type is {kind:?}"))),
         })
@@ -226,6 +315,16 @@ impl Vote {
 
 fn text<'a>(json: &'a Map<String, Json>, name: &str) -> Result<&'a str, BadVote> {
     json.get(name).and_then(Json::as_str).ok_or_else(|| bad(format_args!("{name} is not text")))
+}
+
+fn name(json: &Map<String, Json>, key: &str) -> Result<RegionName, BadVote> {
+    RegionName::new(text(json, key)?).map_err(bad)
+}
+
+fn addresses(json: &Map<String, Json>) -> Result<Vec<String>, BadVote> {
+    let list = json.get("gossip").and_then(Json::as_array).filter(|list| !list.is_empty());
+    let texts = list.and_then(|list| list.iter().map(|at| Some(at.as_str()?.to_owned())).collect());
+    texts.ok_or_else(|| bad("gossip is not a list of addresses"))
 }
 
 fn number(json: &Map<String, Json>, name: &str) -> Result<u32, BadVote> {

@@ -82,7 +82,7 @@ fn again(home: &str, epoch: u32) -> Event {
 fn released(stream: Option<&str>, to: &str, epoch: u32) -> Event {
     let category = "account".into();
     let stream = stream.map(str::to_owned);
-    Change::Released { category, stream, to: name(to), epoch }.event()
+    Change::Released { from: None, category, stream, to: name(to), epoch }.event()
 }
 
 fn ended(epoch: u32) -> Event {
