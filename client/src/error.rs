@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anabranch_core::refusal::WriteLost;
 use anabranch_core::refusal::{Invalid, Refusal};
 use anabranch_core::{Context, DecodeError};
 use anabranch_proto::convert::{ConvertError, cause, never_sent};
@@ -159,6 +160,10 @@ pub enum ReadError {
         /// Time that was spent trying.
         waited: Duration,
     },
+    /// The session or the cursor has seen events that were lost with a sealed region. See
+    /// [`Session::give_up`](crate::Session::give_up).
+    #[error(transparent)]
+    WriteLost(#[from] WriteLost),
     /// No node could answer until the deadline, or none ever would.
     #[error("no node answered in {waited:?}: {}", cause(last))]
     Unavailable {

@@ -21,7 +21,7 @@ pub(crate) enum Failure {
     /// Nothing was written by this attempt; the same may succeed later.
     Later { error: AppendError, after: Duration },
     /// Nothing was written by this attempt: the home of the stream moves, or cannot be asked from this
-    /// region.
+    /// region. Or the region accepts no appends at all.
     Homeless { error: AppendError },
     /// Nothing was written by this attempt: the region does not hold what the session has seen.
     Behind { error: AppendError },
@@ -173,9 +173,9 @@ impl Failure {
                 let region = retry_key.region.clone();
                 Self::Behind { error: AppendError::NotCaughtUp { region, missing, waited } }
             }
-            Refusal::NotHome { .. } | Refusal::HomeUnreachable { .. } => {
-                Self::Homeless { error: refusal.into() }
-            }
+            Refusal::NotHome { .. }
+            | Refusal::HomeUnreachable { .. }
+            | Refusal::Inactive { .. } => Self::Homeless { error: refusal.into() },
             // A leader whose clock is wrong does not propose; another one may be elected.
             Refusal::HomeUnconfirmed { .. } | Refusal::ClockWrong { .. } => {
                 Self::Later { error: refusal.into(), after: Duration::ZERO }
@@ -221,7 +221,10 @@ impl ReadFailure {
                 let message = status.message().to_owned();
                 Self::Final(ReadError::Refused { code, message })
             }
-            Some(_) => Self::Broken(status),
+            Some(reason) => match read_refusal(&status, reason) {
+                Some(Refusal::WriteLost(lost)) => Self::Final(lost.into()),
+                _ => Self::Broken(status),
+            },
             None if is_misfit(&status) => Self::Misfit(status),
             None if status.code() == Code::DataLoss => Self::Damaged(status),
             None if never_sent(&status) => Self::NotSent(status),

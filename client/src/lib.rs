@@ -67,7 +67,7 @@ pub use aggregates::{
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::ProducerTag;
-pub use anabranch_core::refusal::{Invalid, Refusal, WrongRevision};
+pub use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
 pub use anabranch_core::{Context, Dot, EventId, Origin, ProducerId, ReadOrder as Order, Stamp};
 pub use anabranch_proto::convert::Expected as Expect;
 /// Wire messages, which some calls return unchanged.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anabranch_core::refusal::WriteLost;
 use anabranch_core::{DecodeError, SessionToken};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,8 +20,8 @@ use parking_lot::Mutex;
 ///
 /// If a region is lost, its last events may not have reached any other region. A session that has seen
 /// such events gets [`NotCaughtUp`](crate::AppendError::NotCaughtUp) in other regions until the lost
-/// region is back. To continue without these events, [`replace`](Self::replace) the session with an empty
-/// one.
+/// region is back. Once that region is sealed, it gets [`WriteLost`] instead, which names the events.
+/// [`give_up`](Self::give_up) continues without them.
 #[derive(Debug, Clone, Default)]
 pub struct Session {
     token: Arc<Mutex<SessionToken>>,
@@ -64,6 +65,10 @@ impl Session {
         };
         *self.token.lock() = token;
         Ok(())
+    }
+    /// Removes events that are lost, and keeps everything else that the session has seen.
+    pub fn give_up(&self, lost: &WriteLost) {
+        lost.remove_from(&mut self.token.lock().context);
     }
 
     /// Returns the token for a request, which has no bytes if the session is empty.

@@ -47,6 +47,10 @@ pub enum Carried {
     Rights(AskRights),
     /// Asks the region to answer a call that only reads.
     Call(Call),
+    /// Asks for the regions that the installation was born with.
+    Founders,
+    /// Asks for all homes and rights, once the region holds what this session token covers.
+    HandOver(Bytes),
 }
 
 impl Carried {
@@ -60,20 +64,34 @@ impl Carried {
             Request::Append(request) => Self::Append(CarriedAppend { hops, request }),
             Request::Rights(asked) => Self::Rights(asked),
             Request::Call(call) => Self::Call(call),
+            Request::Founders(_) => Self::Founders,
+            Request::HandOver(token) => Self::HandOver(token),
         })
     }
 }
 
 /// Returns a request for rights as bytes.
 pub fn ask_rights(asked: AskRights) -> Bytes {
-    let request = Some(Request::Rights(asked));
-    CarriedRequest { request, ..CarriedRequest::default() }.encode_to_vec().into()
+    question(Request::Rights(asked))
 }
 
 /// Returns a call as bytes.
 pub fn call(call: Call) -> Bytes {
-    let request = Some(Request::Call(call));
-    CarriedRequest { request, ..CarriedRequest::default() }.encode_to_vec().into()
+    question(Request::Call(call))
+}
+
+/// Returns the question for the founders as bytes.
+pub fn ask_founders() -> Bytes {
+    question(Request::Founders(true))
+}
+
+/// Returns the request for all homes and rights as bytes.
+pub fn ask_hand_over(token: Bytes) -> Bytes {
+    question(Request::HandOver(token))
+}
+
+fn question(request: Request) -> Bytes {
+    CarriedRequest { request: Some(request), hops: 0 }.encode_to_vec().into()
 }
 
 /// Returns the result of an append as bytes. Metadata of a status is left out.

@@ -184,6 +184,7 @@ fn refusal(error: ReadError) -> AppendError {
             let last = anabranch_proto::convert::cause(&last);
             AppendError::Unavailable { waited, last }
         }
+        ReadError::WriteLost(lost) => AppendError::Refused(lost.into()),
         ReadError::Refused { code, message } => AppendError::Rejected { code, message },
         ReadError::Malformed { problem } => {
             AppendError::Rejected { code: Code::Internal, message: problem.to_string() }

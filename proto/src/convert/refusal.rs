@@ -7,15 +7,16 @@
 use std::time::Duration;
 
 use anabranch_core::class::Home;
-use anabranch_core::refusal::{Invalid, Refusal, WrongRevision};
+use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
 use anabranch_core::rights::Counter;
 use anabranch_core::sequencer::{Expectation, Expected};
-use anabranch_core::{Context, Limits, RegionName};
+use anabranch_core::{Context, Limits, RegionName, Seq};
 use prost::Message;
 use tonic::{Code, Status};
 
 use crate::convert::ConvertError;
 use crate::v1;
+use crate::v1::refusal::inactive::Why;
 use crate::v1::refusal::producer_fault::Kind;
 use crate::v1::refusal::{self, Reason};
 
@@ -179,6 +180,21 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
             let behind = refusal::NotCaughtUp { missing, waited_ms: short_ms(waited) };
             (Code::Unavailable, Reason::NotCaughtUp(behind))
         }
+        Refusal::WriteLost(WriteLost { first, last }) => {
+            let lost = refusal::WriteLost { first: Some((&first).into()), last: last.0 };
+            (Code::FailedPrecondition, Reason::WriteLost(lost))
+        }
+        Refusal::Inactive { region, why } => {
+            let why = match why {
+                Inactive::Guest => Why::Guest,
+                Inactive::Standby => Why::Standby,
+                Inactive::Sealed => Why::Sealed,
+            };
+            (
+                Code::Unavailable,
+                Reason::Inactive(refusal::Inactive { region: region.to_string(), why: why.into() }),
+            )
+        }
         Refusal::NotLeader { leader } => {
             (Code::Unavailable, Reason::NotLeader(refusal::NotLeader { leader }))
         }
@@ -250,6 +266,18 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
             Refusal::no_leader(why())
         }
         Reason::NotLeader(refusal::NotLeader { leader }) => Refusal::NotLeader { leader },
+        Reason::WriteLost(refusal::WriteLost { first, last }) => {
+            WriteLost { first: first?.try_into().ok()?, last: Seq(last) }.into()
+        }
+        Reason::Inactive(inactive) => {
+            let why = match inactive.why() {
+                Why::Guest => Inactive::Guest,
+                Why::Standby => Inactive::Standby,
+                Why::Sealed => Inactive::Sealed,
+                Why::Unspecified => return None,
+            };
+            Refusal::Inactive { region: RegionName::new(&inactive.region).ok()?, why }
+        }
         Reason::NotMember(refusal::NotMember { node }) => Refusal::NotMember { node },
         Reason::Clock(refusal::ClockFault { ahead_ms, allowed_ms }) => {
             let off = Duration::from_millis(ahead_ms);

@@ -1,6 +1,7 @@
 use anabranch_core::EventId;
 use anabranch_core::aggregate::BadOperation;
 use anabranch_core::sequencer::ClassRefused;
+use anabranch_core::{Dot, Incarnation, Origin, ShardId};
 
 use super::*;
 
@@ -47,6 +48,19 @@ fn one_of_each() -> Vec<Refusal> {
         Refusal::BadRights(BadOperation::Form { nth: 0, problem: "is not an object".into() }),
         Refusal::VersionLeaps { stream: "$conflicts-cart".into(), version: 9, next: 8 },
         Refusal::NotCaughtUp { missing: Context::new(), waited },
+        WriteLost {
+            first: Dot {
+                origin: Origin {
+                    region: RegionName::new("eu").unwrap(),
+                    incarnation: Incarnation(7),
+                    shard: ShardId(0),
+                },
+                seq: Seq(5),
+            },
+            last: Seq(9),
+        }
+        .into(),
+        Refusal::Inactive { region: RegionName::new("us").unwrap(), why: Inactive::Standby },
         Refusal::NotLeader { leader: "eu-2:4000".into() },
         Refusal::no_leader("the region has no leader"),
         Refusal::NotMember { node: 3 },
