@@ -422,6 +422,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         shard,
         dir: format!("shard-{shard}").into(),
         members: config.members(),
+        is_guest: config.is_guest,
         shards: SHARDS,
         timings: config.timings,
         drift_max: config.drift_max,
@@ -573,7 +574,7 @@ async fn record_birth(
             Ok(()) => return,
             // Until then the log itself has it.
             Err(error) if error.may_pass() => tokio::time::sleep(RECORD_AGAIN).await,
-            Err(error) => return fail(&failed, error.to_string()),
+            Err(error) => return fail(&failed, format!("{:#}", anyhow::Error::from(error))),
         }
     }
 }

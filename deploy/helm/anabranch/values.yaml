@@ -15,6 +15,8 @@ regions: []
 nodes: 3
 # Set this to true before you add nodes to a region that exists; see docs/kubernetes.md.
 join: false
+# Set this to true if the region is added to an installation that exists; see docs/regions.md.
+guest: false
 
 image:
   repository: anabranch

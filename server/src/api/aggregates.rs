@@ -24,9 +24,9 @@ use super::conditions::Conditions;
 use super::declare::declaring;
 use super::page::page_size;
 use super::read::session_token;
-use super::refusal::of_aggregate;
+use super::refusal::{of_aggregate, write_lost};
 use crate::admission::Account;
-use crate::gateway::of_shard;
+use crate::gateway::seen_in;
 use crate::shard::{Shard, ShardState};
 use crate::views::aggregates::{AggregateError, Aggregates, Shown};
 
@@ -475,7 +475,7 @@ fn soon() -> Instant {
 }
 
 fn session(token: bytes::Bytes, shard: &Shard) -> Result<Context, Status> {
-    Ok(of_shard(&session_token(token)?.context, shard.id()))
+    seen_in(&session_token(token)?.context, shard).map_err(write_lost)
 }
 
 /// Returns a token of everything that the reader may have seen: all that is here now.

@@ -18,9 +18,9 @@ use super::Api;
 use super::append::within;
 use super::page::page_size;
 use super::read::session_token;
-use super::refusal::not_caught_up;
+use super::refusal::{not_caught_up, write_lost};
 use crate::gateway::forward::{passed_on, was_forwarded};
-use crate::gateway::of_shard;
+use crate::gateway::seen_in;
 use crate::shard::Shard;
 
 #[tonic::async_trait]
@@ -83,7 +83,7 @@ impl Service for Api {
         let next = known.map_or(1, |known| known.epoch.saturating_add(1));
         let epoch = if asked == 0 { next } else { asked };
         let home = Home { region: to.clone(), epoch };
-        let change = Change::Released { category: of, stream, to, epoch };
+        let change = Change::Released { from: None, category: of, stream, to, epoch };
         self.change(request, message.session_token, &change, Some(&home)).await
     }
 
@@ -220,7 +220,7 @@ impl Api {
         token: bytes::Bytes,
         deadline_ms: u32,
     ) -> Result<Context, Status> {
-        let seen = of_shard(&session_token(token)?.context, shard.id());
+        let seen = seen_in(&session_token(token)?.context, shard).map_err(write_lost)?;
         let wait = self.session_wait(deadline_ms);
         let caught_up = shard.await_context(&seen, Instant::now() + wait).await;
         caught_up.map_err(|missing| {

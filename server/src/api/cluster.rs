@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::RegionName;
-use anabranch_core::atlas::members;
 use anabranch_proto::convert::{invalid, shard};
 use anabranch_proto::v1;
+use anabranch_proto::v1::change_region_request::Goal as Wanted;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::cluster_server::Cluster;
 use tokio::time::Instant;
@@ -14,10 +14,11 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::append::within;
 use super::refusal::{not_leader, of_membership, unknown};
+use crate::env::is_address;
 use crate::gateway::forward::{passed_on, was_forwarded};
 use crate::gateway::with_margin;
 use crate::raft::Node;
-use crate::regions::{self, ChangeError, Changed};
+use crate::regions::{self, ChangeError, Changed, Deciders, Goal};
 use crate::shard::Shard;
 
 #[tonic::async_trait]
@@ -75,12 +76,12 @@ const NOT_HERE: &str = "the members are changed at the Raft port of their leader
                         membership-on-api = true it is served here, too";
 
 /// Answer to a change of the regions at the API's port.
-const REGIONS_NOT_HERE: &str = "regions are parked, and return, at the Raft port of the leader, with a \
+const REGIONS_NOT_HERE: &str = "regions are changed at the Raft port of the leader, with a \
                                 certificate of the region: `anabranch regions --config node.toml ...` does \
                                 it; with membership-on-api = true it is served here, too";
 
 impl Api {
-    /// Parks a region or lets it return, if this node is the leader.
+    /// Changes the part of a region, if this node is the leader.
     pub(super) async fn change_region_here(
         &self,
         request: Request<v1::ChangeRegionRequest>,
@@ -98,21 +99,19 @@ impl Api {
             let leader = leadership.leader.map(|(_, node)| node.api_address);
             return Err(not_leader("this node does not lead the shard", leader.as_deref()));
         }
-        let to = if message.parked { members::Status::Parked } else { members::Status::Member };
-        let links = || {
-            let gossip = self.gateway.gossip();
-            gossip.map(|gossip| gossip.links(shard.id())).unwrap_or_default()
-        };
-        match regions::change(shard, &region, to, links, deadline).await {
+        let gossip =
+            self.gateway.gossip().ok_or_else(|| not_leader("this node is starting", None))?;
+        match regions::change(shard, &gossip, &region, &goal(message)?, deadline).await {
             Ok(Changed { change, was_so }) => {
                 Ok(Response::new(v1::ChangeRegionResponse { change, was_so }))
             }
             Err(error @ ChangeError::Unknown { .. }) => {
                 Err(invalid("region", &error.to_string(), 0, 0))
             }
-            Err(error @ ChangeError::Undecided { waited, .. }) => {
-                Err(unknown(error.to_string(), waited))
-            }
+            Err(
+                error @ (ChangeError::Undecided { waited, .. }
+                | ChangeError::Unfinished { waited, .. }),
+            ) => Err(unknown(error.to_string(), waited)),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
     }
@@ -155,6 +154,36 @@ impl Api {
         let asked = leader.change_membership(passed_on(message, left));
         self.gateway.leaders().hear(address, leadership, deadline, asked).await
     }
+}
+
+/// Largest number of bytes of a reason, and of all addresses of a region together. Every region keeps them.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
+    let wanted = message.goal();
+    let v1::ChangeRegionRequest { gossip, accept_loss, .. } = message;
+    for (field, bytes) in [("accept_loss", accept_loss.len()), ("gossip", gossip.concat().len())] {
+        if bytes > TEXT_BYTES_MAX {
+            let problem = format!("has {bytes} bytes, at most {TEXT_BYTES_MAX} are allowed");
+            return Err(invalid(field, &problem, TEXT_BYTES_MAX as u64, bytes as u64));
+        }
+    }
+    let deciders =
+        if accept_loss.is_empty() { Deciders::Majority } else { Deciders::Alone(accept_loss) };
+    Ok(match wanted {
+        Wanted::Unspecified => return Err(invalid("goal", "is missing", 0, 0)),
+        Wanted::Join if gossip.is_empty() || !gossip.iter().all(|at| is_address(at)) => {
+            return Err(invalid("gossip", "must list host:port of the new region's nodes", 0, 0));
+        }
+        Wanted::Join => Goal::Join(gossip),
+        Wanted::Park => Goal::Park(deciders),
+        Wanted::Return => Goal::Return,
+        Wanted::Seal => Goal::Seal(deciders),
+        Wanted::StandBy => Goal::StandBy,
+        Wanted::Promote => Goal::Promote,
+        Wanted::SwitchOver => Goal::SwitchOver,
+        Wanted::Leave => Goal::Leave,
+    })
 }
 
 async fn change_here(

@@ -20,10 +20,10 @@ use super::Api;
 use super::declare::declaring;
 use super::page::{PAGE_DEFAULT, page_size};
 use super::read::session_token;
-use super::refusal::of_conflict;
+use super::refusal::{of_conflict, write_lost};
 use crate::admission::Account;
 use crate::env::blocking;
-use crate::gateway::of_shard;
+use crate::gateway::seen_in;
 use crate::shard::Shard;
 use crate::views::conflicts::{Page, Query, Shown};
 use crate::views::read::Target;
@@ -47,7 +47,8 @@ impl Service for Api {
             of_any_region: false,
             open_only: request.open_only,
             limit: page_size(request.limit)?,
-            session: of_shard(&session_token(request.session_token)?.context, shard.id()),
+            session: seen_in(&session_token(request.session_token)?.context, shard)
+                .map_err(write_lost)?,
         };
         let within = self.session_wait(request.deadline_ms);
         let page = shard.conflicts().page(&query, Instant::now() + within).await;
@@ -79,7 +80,8 @@ impl Service for Api {
             of_any_region: true,
             open_only: request.open_only,
             limit: PAGE_DEFAULT,
-            session: of_shard(&session_token(request.session_token)?.context, shard.id()),
+            session: seen_in(&session_token(request.session_token)?.context, &shard)
+                .map_err(write_lost)?,
         };
         let heartbeat = match request.heartbeat_ms {
             0 => HEARTBEAT_DEFAULT,
@@ -184,7 +186,7 @@ impl Service for Api {
         let shard = self.gateway.shards().only("category", "one list")?;
         let winner = message.winner.ok_or_else(|| Problem::Missing.of("winner"))?;
         let winner = Dot::try_from(winner)?;
-        let session = |token| Ok::<_, Status>(of_shard(&session_token(token)?.context, shard.id()));
+        let session = |token| seen_in(&session_token(token)?.context, shard).map_err(write_lost);
         let observed =
             if message.observed.is_empty() { None } else { Some(session(message.observed)?) };
         let mut seen = session(message.session_token)?;
@@ -346,7 +348,7 @@ fn cursor(after: Bytes, order: i32, shard: &Shard) -> Result<Option<Cursor>, Sta
     if cursor.order != read_order("order", order)? {
         return Err(invalid("after", "a cursor of one order does not go on in the other", 0, 0));
     }
-    cursor.context = of_shard(&cursor.context, shard.id());
+    cursor.context = seen_in(&cursor.context, shard).map_err(write_lost)?;
     Ok(Some(cursor))
 }
 

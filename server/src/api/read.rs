@@ -20,9 +20,9 @@ use tonic::{Response, Status};
 
 use super::Api;
 use super::concurrency::Annotating;
-use super::refusal::of_read;
+use super::refusal::{of_read, write_lost};
 use crate::admission::Account;
-use crate::gateway::of_shard;
+use crate::gateway::seen_in;
 use crate::gateway::validate::check_name;
 use crate::gateway::{Failed, wire};
 use crate::shard::{Shard, ShardState};
@@ -49,9 +49,9 @@ impl Api {
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
         let shard = self.gateway.shards().of_target(&spec.target)?.clone();
-        spec.session = of_shard(&spec.session, shard.id());
+        spec.session = seen_in(&spec.session, &shard).map_err(write_lost)?;
         if let From::Cursor(cursor) = &mut spec.from {
-            cursor.context = of_shard(&cursor.context, shard.id());
+            cursor.context = seen_in(&cursor.context, &shard).map_err(write_lost)?;
         }
         let view = Arc::clone(shard.state());
         let tuning = self.gateway.settings().reading.clone();

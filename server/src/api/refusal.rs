@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::Context;
+use anabranch_core::refusal::WriteLost;
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{self, refusal_status, refused};
 use anabranch_proto::v1::refusal::{self, Reason};
@@ -25,6 +26,11 @@ impl From<NoShard> for Status {
     fn from(error: NoShard) -> Self {
         Failed::from(error).into()
     }
+}
+
+/// Refuses a session or a cursor that has seen events that are lost.
+pub(super) fn write_lost(lost: WriteLost) -> Status {
+    refusal_status(lost.into())
 }
 
 /// Returns a time in milliseconds; the largest number if it does not fit.

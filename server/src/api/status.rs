@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::order::Mark;
 use anabranch_core::region::{BUCKETS, Region};
 use anabranch_core::{Digest, Origin, ReadOrder, RegionName, Seq};
@@ -39,6 +40,10 @@ impl Api {
         let order = state.order();
         let leader = group.leader.unwrap_or_default();
         let address = group.voters.get(&leader).map(|node| node.api_address.clone());
+        let is_inside = |region: &v1::RegionStatus| {
+            region.link == "own" || !matches!(&*region.part, "guest" | "sealed")
+        };
+        let (regions, outside) = self.regions(shard).into_iter().partition(is_inside);
         let mut status = v1::StatusResponse {
             region: self.gateway.identity().region().to_string(),
             node: self.gateway.identity().node().0,
@@ -51,7 +56,8 @@ impl Api {
             applied_index: group.applied,
             global_position: order.position,
             nodes: nodes(&group),
-            regions: self.regions(shard),
+            regions,
+            outside,
             log_bytes: shard.log_bytes(),
             log_syncs: shard.log_syncs(),
             unix_ms: self.gateway.clock().unix_ms(),
@@ -99,6 +105,8 @@ impl Api {
                 if let Some(link) = link.filter(|link| link.connected) {
                     status.round_trip_ms = link.rtt.map(short_ms);
                     status.clock_offset_ms = link.clock_offset_ms;
+                    // The log has no word of a guest.
+                    status.receipt_events = status.receipt_events.max(link.holds.events());
                 }
                 if !status.held {
                     status.problem = problem;
@@ -303,13 +311,25 @@ fn regions(
         status.region = member.to_string();
         status.watermark = region.watermark_of(member).0;
         let members = region.membership();
-        status.parked = !members.has(member);
+        let part = match members.status(member) {
+            None | Some(Part::Guest) => "guest",
+            Some(Part::Member) if members.is_standby(member) => "standby",
+            Some(Part::Member) => "member",
+            Some(Part::Parked) => "parked",
+            Some(Part::Sealed) => "sealed",
+        };
+        status.part = part.to_owned();
+        status.parked = part == "parked";
+        status.homes = region.homes().count_in(member) as u64;
         if let Some(last) = members.last_change_of(member) {
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());
+            status.alone = last.alone.clone().unwrap_or_default();
         }
         status
     };
-    region.regions().iter().map(status).collect()
+    let names: BTreeSet<_> =
+        region.membership().statuses().map(|(name, _)| name).chain(own).collect();
+    names.into_iter().map(status).collect()
 }
 
 fn own_status(region: &Region) -> v1::RegionStatus {

@@ -23,6 +23,8 @@ pub struct Config {
     pub shards: u16,
     /// True if this node joins a region that already exists.
     pub join: bool,
+    /// True if this node's region joins an installation that already exists.
+    pub guest: bool,
     /// True if every client of the API may change the members of the region.
     pub membership_on_api: bool,
     /// Ids of the first members of the region; all of `nodes` if empty.
@@ -208,6 +210,7 @@ impl Config {
         data_dir: PathBuf::new(),
         shards: 1,
         join: false,
+        guest: false,
         membership_on_api: false,
         bootstrap: Vec::new(),
         log_level: String::new(),

@@ -12,6 +12,7 @@ use anabranch_gossip::PeerRegion;
 use super::error::ConfigError;
 use super::file::{Config, Log, Member, Raft, RequestLimits, Route};
 use super::units::{Size, Span};
+use crate::env::is_address;
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
 
@@ -27,6 +28,7 @@ pub struct ValidConfig {
     pub(crate) tls: TlsFiles,
     pub(crate) voters: BTreeMap<u64, Node>,
     pub(crate) join: bool,
+    pub(crate) is_guest: bool,
     pub(crate) membership_on_api: bool,
     pub(crate) peers: Vec<PeerRegion>,
     pub(crate) routes: BTreeMap<String, String>,
@@ -146,6 +148,13 @@ impl Config {
         if self.data_dir.as_os_str().is_empty() {
             return Err(ConfigError::invalid("data-dir", "\"\"", "must name a folder"));
         }
+        if self.guest && self.regions.is_empty() {
+            return Err(ConfigError::invalid(
+                "guest",
+                true,
+                "needs regions: list those of the installation that this region joins",
+            ));
+        }
         check_nodes(&self.nodes)?;
         let own = own_node(&self)?;
         let listen = listening(&self, own)?;
@@ -158,6 +167,7 @@ impl Config {
             tls: tls_files(&self)?,
             voters: voters(&self)?,
             join: self.join,
+            is_guest: self.guest,
             membership_on_api: self.membership_on_api,
             peers: peers(&self, &region)?,
             routes: routes(&self.routes)?,
@@ -224,15 +234,11 @@ fn check_nodes(nodes: &[Member]) -> Result<(), ConfigError> {
 }
 
 fn check_address(key: String, address: &str) -> Result<(), ConfigError> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-    match port.and_then(|(_, port)| port.parse::<u16>().ok()) {
-        Some(1..) => Ok(()),
-        Some(0) | None => {
-            let allowed =
-                "must be host:port, reachable from the other nodes, with a port from 1 to 65535";
-            Err(ConfigError::invalid(key, format!("{address:?}"), allowed))
-        }
+    if is_address(address) {
+        return Ok(());
     }
+    let allowed = "must be host:port, reachable from the other nodes, with a port from 1 to 65535";
+    Err(ConfigError::invalid(key, format!("{address:?}"), allowed))
 }
 
 fn own_node(config: &Config) -> Result<&Member, ConfigError> {

@@ -18,7 +18,7 @@ pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
 pub use dial::dial;
 pub use files::raise_open_files;
-pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet};
+pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet, is_address};
 pub use offset_clock::OffsetClock;
 pub use routes::Routed;
 pub use seed::{OsSeeds, Seeds};

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::carry::HOPS_MAX;
 use super::rights::may_ask;
 use super::validate::check;
-use super::{AppendError, Failed, Gateway, of_shard};
+use super::{AppendError, Failed, Gateway, seen_in};
 use crate::admission::{Account, Held};
 use crate::raft::Passage;
 use crate::shard::{self, Shard};
@@ -223,11 +223,12 @@ impl Gateway {
         if shard.state().covers(&append.seen) || planted::is(Bug::AppendSessionIgnored) {
             return Ok(());
         }
+        let seen = seen_in(&append.seen, shard)?;
         let began = Instant::now();
         // The other half is for the append.
         let left = deadline.saturating_duration_since(began) / 2;
         let until = began + self.session_wait(append.seen_within).min(left);
-        let held = shard.await_context(&of_shard(&append.seen, shard.id()), until).await;
+        let held = shard.await_context(&seen, until).await;
         held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })
     }
 
@@ -370,7 +371,8 @@ fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
         // Other regions take no events from a parked one, until it returns.
         let is_parked = own.is_some_and(|own| !region.membership().has(own));
         let holders = if is_parked { 1 } else { members };
-        if members == 0 || u64::from(regions) <= holders {
+        // The sequencer tells callers of a region that accepts no appends at all.
+if members == 0 || region.inactive().is_some() || u64::from(regions) <= holders {
             return Ok(());
         }
         let problem = match own {

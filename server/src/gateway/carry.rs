@@ -28,7 +28,7 @@ use super::append::leader_of;
 use super::forward;
 use super::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
 use crate::admission::Caller;
-use crate::shard::Shard;
+use crate::shard::{Shard, founders_as_answer};
 
 /// Function that answers a call of the public API that the named region has passed to this one. The gateway
 /// itself knows no calls.
@@ -194,6 +194,12 @@ impl Answer for Answerer {
                     carried::appended(Err(Failed::from(unreadable).into()))
                 }
                 (Ok(_), Err(_)) => return Err(NotReady),
+                // Guests and sealed regions only read. A new member may know of its admission before this node.
+                (Ok(Carried::Append(_) | Carried::HandOver(_) | Carried::Rights(_)), Ok(shard))
+                    if !shard.state().region(|region| region.regions().contains(from)) =>
+                {
+                    return Err(NotReady);
+                }
                 (Ok(Carried::Append(append)), Ok(_)) => {
                     let appended = gateway.handle_carried(from, append, within).await;
                     carried::appended(appended.map_err(Into::into))
@@ -202,6 +208,12 @@ impl Answer for Answerer {
                     let answer = self.answer_call;
                     carried::answered(answer(gateway.clone(), from.clone(), call, within).await)
                 }
+                (Ok(Carried::Founders), Ok(shard)) => {
+                    shard.state().region(|region| founders_as_answer(region.founders()))
+                }
+                (Ok(Carried::HandOver(token)), Ok(shard)) => carried::answered(
+                    gateway.hand_over(from, shard, token, within).await.map_err(Into::into),
+                ),
                 (Ok(Carried::Rights(asked)), Ok(shard)) => {
                     let passed = gateway.handle_asked(from, shard, asked, within).await;
                     carried::rights_passed(passed.map_err(Into::into))
@@ -257,7 +269,9 @@ fn from_home(
         Refusal::NotLeader { .. } | Refusal::NoLeader { .. } => {
             Refusal::no_leader(format!("home region {}: {refusal}", home.region))
         }
-        Refusal::NotCaughtUp { .. } => unreachable(stream, home, own, refusal),
+        Refusal::NotCaughtUp { .. } | Refusal::Inactive { .. } | Refusal::WriteLost(_) => {
+            unreachable(stream, home, own, refusal)
+        }
         // A client is told the region that it asked.
         Refusal::HomeUnreachable { stream, home, why, .. } => {
             Refusal::HomeUnreachable { stream, home, region: own.clone(), why }

@@ -27,6 +27,7 @@ mod append;
 pub(crate) mod carry;
 mod failure;
 pub(crate) mod forward;
+mod hand_over;
 mod rights;
 mod settings;
 mod shards;
@@ -38,7 +39,7 @@ pub use append::{Append, Appended, Call};
 pub use carry::AnswerCall;
 pub use failure::{AppendError, Doubt, Failed};
 pub use settings::{Settings, Tls};
-pub use shards::{NoShard, Shards, of_shard};
+pub use shards::{NoShard, Shards, seen_in};
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

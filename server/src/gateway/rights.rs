@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_core::aggregate::{Action, Definition, Operation, Operations};
-use anabranch_core::event::{Event, Request, category};
+use anabranch_core::event::{Event, category};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::rights::{self, Counter};
 use anabranch_core::sequencer::Submission;
@@ -171,7 +171,7 @@ fn share(held: u128, wanted: u64) -> u64 {
 }
 
 /// Makes the append that passes rights on. They are this region's own: it does not ask others in turn.
-fn pass(counter: &Counter, amount: u64, to: &RegionName) -> Append {
+pub(super) fn pass(counter: &Counter, amount: u64, to: &RegionName) -> Append {
     let action = Action::Pass { amount, to: to.clone() };
     let operations = vec![Operation { field: counter.field.to_string(), key: None, action }];
     let payload = Operations { operations, observed: None }.to_json();
@@ -182,9 +182,7 @@ fn pass(counter: &Counter, amount: u64, to: &RegionName) -> Append {
         metadata: BTreeMap::new(),
         payload: payload.into(),
     };
-    let request = Request { producer: None, events: vec![event] };
-    let submission = Submission { request, expectations: Vec::new(), first_sent: None };
-    Append { own_rights_only: true, ..submission.into() }
+    Append { own_rights_only: true, ..Submission::from(event).into() }
 }
 
 /// Returns whether the stream has a home. Then only one region writes it, and others cannot pass anything on.

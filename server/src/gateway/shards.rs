@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anabranch_core::class;
 use anabranch_core::event::shard_of;
 use anabranch_core::refusal::Invalid;
+use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, ShardId};
 
 use crate::shard::Shard;
@@ -122,7 +123,17 @@ pub(super) fn of_all(streams: &BTreeSet<&str>, shards: u16) -> Result<ShardId, I
 }
 
 /// Returns the part of a context that is about one shard. A client's context may speak of several.
-pub fn of_shard(context: &Context, shard: ShardId) -> Context {
+fn of_shard(context: &Context, shard: ShardId) -> Context {
     let ours = context.iter().filter(|(origin, _)| origin.shard == shard);
     ours.map(|(origin, seq)| (origin.clone(), seq)).collect()
+}
+
+/// Returns the part of a session or a cursor that a shard has to hold before it answers.
+///
+/// # Errors
+/// [`WriteLost`] if the shard will never hold it.
+pub fn seen_in(seen: &Context, shard: &Shard) -> Result<Context, WriteLost> {
+    let seen = of_shard(seen, shard.id());
+    shard.state().region(|region| region.check_not_lost(&seen))?;
+    Ok(seen)
 }

@@ -221,6 +221,11 @@ impl ClockGuard {
         }
     }
 
+    /// Sets if the installation has only this region.
+    pub(super) fn set_alone(&mut self, alone: bool) {
+        self.alone = alone;
+    }
+
     /// Judges one reading of both clocks by what other regions told. Call it often, since slow drift is
     /// followed from check to check, for example when a time service slews the clock.
     pub(super) fn check(&mut self, now: Reading, times: &Times) -> Result<(), ClockDoubted> {

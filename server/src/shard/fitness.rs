@@ -152,6 +152,14 @@ impl Watch {
         }
     }
 
+    /// Sets the regions that there are now. The configuration may not name those that have joined.
+    pub(super) fn set_regions(&mut self, regions: &[RegionName]) {
+        let was_alone = self.others.is_empty();
+        self.others = regions.iter().filter(|other| **other != self.region).cloned().collect();
+        self.guard.set_alone(self.others.is_empty());
+        self.listened &= !was_alone;
+    }
+
     /// Checks the clocks while another node leads. This node hears no other region during that time.
     pub(super) fn look(&mut self, last: Stamp) {
         let now = read(&*self.clock);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::members::Status;
 use anabranch_core::import::{Batch, Held, Importer, Offered};
 use anabranch_core::region::Region;
 use anabranch_core::{Bundle, Context, Digest, Origin, RegionName, Seq};
@@ -286,6 +287,16 @@ impl InletSink {
     fn hear_whose_life(&self, via: &RegionName, known: &Region, origin: &Origin) {
         let is_member = known.regions().contains(via);
         let is_own = known.origin().is_some_and(|own| own.region == *via);
+        // A guest may have begun anew just when its earlier log was admitted.
+        if let Some(own) = known.origin()
+            && let Some(admitted) = known.membership().life(&own.region).filter(|life| *life != own)
+        {
+            self.inlet.about_us.lock().other_life.get_or_insert((
+                via.clone(),
+                admitted.clone(),
+                Seq(0),
+            ));
+        }
         if origin.region != *via || !is_member || is_own {
             return;
         }
@@ -355,7 +366,7 @@ impl Sink for InletSink {
     fn may_take(&self, origin: &Origin, via: &RegionName) -> bool {
         self.state.region(|region| match &*self.inlet.importer.lock() {
             Some(importer) => importer.may_take(region, origin, via),
-            None => true,
+            None => false,
         })
     }
 
@@ -379,7 +390,9 @@ impl Sink for InletSink {
 
     fn offer_digest(&self, via: &RegionName, digest: Digest) {
         self.state.region(|region| {
-            self.hear_about_us(via, region.origin(), &digest);
+            if !is_guest(region, via) {
+                self.hear_about_us(via, region.origin(), &digest);
+            }
             self.hear_whose_life(via, region, &digest.origin);
             if let Some(importer) = &mut *self.inlet.importer.lock() {
                 importer.offer_digest(region, digest);
@@ -390,10 +403,18 @@ impl Sink for InletSink {
     }
 
     fn hear_clock(&self, via: &RegionName, answer: ClockAnswer) {
+        if self.state.region(|region| is_guest(region, via)) {
+            return;
+        }
         let monotonic = self.clock.monotonic();
         self.inlet.about_us.lock().times.hear(via, answer, monotonic);
         self.inlet.offered.notify_one();
     }
+}
+
+/// Nothing that a guest says may stop a member from writing.
+fn is_guest(known: &Region, other: &RegionName) -> bool {
+    known.membership().status(other) == Some(Status::Guest)
 }
 
 #[cfg(test)]

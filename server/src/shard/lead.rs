@@ -9,6 +9,7 @@
 //! unknown, the prediction no longer holds, and the leader starts over with a new sequencer. Apply refuses the
 //! commands behind a refused one as well. So every caller hears what really became of its append.
 
+mod birth;
 mod may_write;
 mod turns;
 mod votes;
@@ -24,7 +25,7 @@ use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Outcome, Receipt, Region};
 use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed, Verdict};
-use anabranch_core::{Command, Incarnation, Origin, Refusal, RegionName};
+use anabranch_core::{Origin, Refusal, RegionName};
 use anabranch_gossip::{Gossip, Sink};
 use anabranch_log::{Log, Room};
 use futures_util::future::BoxFuture;
@@ -104,6 +105,7 @@ pub(super) struct Done {
 pub(super) struct Lead {
     pub(super) region: RegionName,
     pub(super) members: Vec<RegionName>,
+    pub(super) is_guest: bool,
     pub(super) shards: u16,
     pub(super) state: Arc<ShardState>,
     pub(super) raft: RaftGroup,
@@ -180,7 +182,7 @@ impl Lead {
         if self.state.region(|region| region.origin().is_none())
             && !self.found(term, leadership).await
         {
-            return;
+            return self.pull(false);
         }
         let sequencer = self.state.region(|region| Sequencer::new(region, self.drift_max));
         let own = self.state.region(|region| region.origin().cloned());
@@ -198,6 +200,7 @@ impl Lead {
             sequencer,
             memory: Memory::Whole,
             votes: Votes::default(),
+            changes: None,
             on_their_way: FuturesOrdered::new(),
             waiting: BTreeMap::new(),
             aside: FuturesUnordered::new(),
@@ -223,42 +226,6 @@ impl Lead {
             };
             gossip.pull(self.raft.shard(), on.then(sink));
         }
-    }
-
-    /// Writes the first command of a new log, once all first members are there. Returns true once the log has
-    /// it.
-    ///
-    /// Waiting for the members may take for ever. So it ends when the node stops, or when the leadership
-    /// ends.
-    async fn found(&self, term: u64, leadership: &mut watch::Receiver<Leadership>) -> bool {
-        let origin = Origin {
-            region: self.region.clone(),
-            incarnation: Incarnation(self.seeds.next_u128()),
-            shard: self.raft.shard(),
-        };
-        let members = self.members.clone();
-        let genesis = Command::Genesis { origin, members, shards: self.shards };
-        let mut stop = self.stop.clone();
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => false,
-            _ = leadership.wait_for(|now| !now.ready || now.term != term) => false,
-            born = self.bear(term, &genesis) => born,
-        }
-    }
-
-    async fn bear(&self, term: u64, genesis: &Command) -> bool {
-        // Once the log is born, an empty log of a voter means that the voter has lost its disk.
-        let waits_for = |nodes: &[u64]| {
-            tracing::info!(region = %self.region, ?nodes, "the new region waits for its first nodes");
-        };
-        self.raft.voters_are_there(waits_for).await;
-        let proposed = self.raft.propose_in(term, genesis.encode()).await;
-        let born = matches!(proposed, Ok(Proposed { outcome: Outcome::Accepted, .. }));
-        if born && let Command::Genesis { origin, members, .. } = genesis {
-            tracing::info!(%origin, ?members, "created the log of a new region");
-        }
-        born
     }
 
     fn look(&self) -> Look {
@@ -298,6 +265,8 @@ struct Reign {
     sequencer: Sequencer,
     memory: Memory,
     votes: Votes,
+    /// Number of changes of the members that this leadership has seen.
+    changes: Option<usize>,
     on_their_way: FuturesOrdered<Proposal>,
     waiting: BTreeMap<Ticket, Vec<Waiter>>,
     /// Tasks that run beside the commands.
@@ -335,8 +304,9 @@ impl Reign {
         let mut gossip = lead.gossip.clone();
         let inlet = Arc::clone(&lead.inlet);
         while !self.over {
+            self.follow_changes(lead);
             let fitness = self.fill(lead);
-            let waits = fitness == Fitness::Waits;
+            let waits = fitness == Fitness::Waits || self.sequencer.awaits_votes();
             let now = Instant::now();
             let gathers = self.turns.gathers_until(now);
             let look = self.turns.deadline(now, &fitness, || lead.wants_statements());
@@ -389,6 +359,10 @@ impl Reign {
 
     /// Sequences the appends that wait. Returns false if there are none.
     fn take_append(&mut self, lead: &mut Lead) -> bool {
+        // Votes may put this region on standby. No append may stand behind those in the log.
+        if self.sequencer.awaits_votes() {
+            return false;
+        }
         let Ok(job) = lead.jobs.try_recv() else { return false };
         self.sequence(lead, job);
         true

@@ -14,6 +14,7 @@ mod absent;
 mod append;
 mod clock_guard;
 mod fitness;
+mod founders;
 mod health;
 mod inlet;
 mod lead;
@@ -29,13 +30,14 @@ mod wishes;
 pub use append::{AppendError, Appended};
 pub use clock_guard::{ClockDoubted, Contradiction};
 pub use fitness::Forgetful;
+pub(crate) use founders::{ask_founders, founders_as_answer};
 pub use open::{OpenError, ShardConfig, ShardParts};
 pub use state::{Applied, ShardState};
 pub use tally::{Tally, Written};
+pub use wishes::Ballot;
 
 use std::sync::Arc;
 
-use anabranch_core::atlas::members::Wish;
 use anabranch_core::{Context, Digest, Durations, Origin, ShardId};
 use anabranch_gossip::Source;
 use anabranch_log::{Lack, Room};
@@ -50,7 +52,7 @@ use crate::views::aggregates::Aggregates;
 use crate::views::conflicts::Conflicts;
 use inlet::Inlet;
 use lead::Job;
-use wishes::{Ballot, Wishes};
+use wishes::Wishes;
 
 /// Handle of one shard. Clones share the shard.
 #[derive(Clone)]
@@ -146,11 +148,10 @@ impl Shard {
         self.inner.inlet.heard(&self.inner.state)
     }
 
-    /// Asks the leader of the shard to open a ballot for a change of the members. Without a wish, the ballot
-    /// withdraws what this region asked for before, unless a region has proposed it already. Has an effect
-    /// only on the node that leads.
-    pub fn call_vote(&self, wish: Option<Wish>) {
-        self.inner.wishes.put(Ballot { wish });
+    /// Asks the leader of the shard to open a ballot for a change of the members. Has an effect only on the
+    /// node that leads.
+    pub fn call_vote(&self, ballot: Ballot) {
+        self.inner.wishes.put(ballot);
         self.inner.inlet.offered.notify_one();
     }
 

@@ -40,8 +40,10 @@ pub struct ShardConfig {
     pub shard: ShardId,
     /// Folder of the shard on the disk.
     pub dir: PathBuf,
-    /// All member regions, this one included.
+    /// Regions that the configuration names, this one included. A new log is born with these as members.
     pub members: Vec<RegionName>,
+    /// True if a new log joins an installation that exists, instead.
+    pub is_guest: bool,
     /// Number of shards of the region.
     pub shards: u16,
     /// Timing of heartbeats and elections.
@@ -105,19 +107,6 @@ pub enum OpenError {
         shard: ShardId,
         /// Error of the store.
         source: StoreError,
-    },
-    /// The log was created for other member regions than the configuration names.
-    #[error(
-        "the log of shard {shard} was created with member regions {born:?}, but the configuration names \
-         {configured:?}; member regions cannot be changed in the configuration"
-    )]
-    Members {
-        /// Number of the shard.
-        shard: ShardId,
-        /// Member regions in the log.
-        born: Vec<RegionName>,
-        /// Member regions in the configuration.
-        configured: Vec<RegionName>,
     },
     /// The region was born with another number of shards.
     #[error(
@@ -228,6 +217,7 @@ impl Shard {
             watch,
             region: parts.identity.region().clone(),
             members: config.members.clone(),
+            is_guest: config.is_guest,
             shards: config.shards,
             state: Arc::clone(&state),
             raft: raft.clone(),
@@ -281,8 +271,10 @@ impl Shard {
     fn check_members(&self, config: &ShardConfig) -> Result<(), OpenError> {
         let shard = config.shard;
         let configured_region = self.inner.raft.identity().region().clone();
-        let (born_region, born) = self.inner.state.region(|region| {
-            (region.origin().map(|origin| origin.region.clone()), region.regions().to_vec())
+        let (born_region, strangers) = self.inner.state.region(|region| {
+            let strangers =
+                config.members.iter().filter(|name| region.membership().status(name).is_none());
+            (region.origin().map(|origin| origin.region.clone()), strangers.collect::<Vec<_>>())
         });
         let Some(born_region) = born_region else { return Ok(()) };
         if born_region != configured_region {
@@ -295,13 +287,14 @@ impl Shard {
             let configured = config.shards;
             return Err(OpenError::Shards { shard, born: born_shards, configured });
         }
-        let mut configured = config.members.clone();
-        configured.sort();
-        if born == configured {
-            Ok(())
-        } else {
-            Err(OpenError::Members { shard, born, configured })
+        if !strangers.is_empty() && !config.is_guest {
+            tracing::warn!(
+                ?strangers,
+                "the configuration names regions that this node's log does not know; their events are not \
+                 taken before they join (docs/regions.md)"
+            );
         }
+        Ok(())
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use anabranch_core::atlas::members::Status;
 use anabranch_core::{Bundle, Digest, Origin, RegionName, Seq};
-use anabranch_gossip::{ClockTrust, Source, SourceError};
+use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
 use tokio::sync::watch;
 
 use super::clock_guard::Reading;
@@ -72,6 +73,18 @@ impl Source for Outlet {
 
     fn withheld(&self, asker: &RegionName, origin: &Origin) -> Option<Seq> {
         self.state.region(|region| self.inlet.withheld(region, origin, asker))
+    }
+
+    fn invited(&self) -> Vec<PeerRegion> {
+        let peer = |(region, gossip): (&RegionName, &[String])| PeerRegion {
+            region: region.clone(),
+            addresses: gossip.to_vec(),
+        };
+        self.state.region(|region| region.membership().invited().map(peer).collect())
+    }
+
+    fn is_sealed(&self, name: &RegionName) -> bool {
+        self.state.region(|region| region.membership().status(name) == Some(Status::Sealed))
     }
 
     fn clock_trust(&self, unix_ms: u64) -> ClockTrust {

@@ -1,6 +1,6 @@
 //! Ballot that an operator needs, until the shard's leader opens it.
 
-use anabranch_core::atlas::members::Wish;
+use anabranch_core::atlas::members::Change;
 use parking_lot::Mutex;
 
 /// Latest ballot that an operator needs. A newer one replaces it.
@@ -11,9 +11,14 @@ pub(super) struct Wishes {
 
 /// Ballot to open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Ballot {
-    /// Change that the operator wants. `None` withdraws what this region asked for before.
-    pub(super) wish: Option<Wish>,
+pub struct Ballot {
+    /// Change that the operator wants. `None` withdraws what this region asked for before, unless a region
+    /// has proposed it already.
+    pub wish: Option<Change>,
+    /// Number of changes when the wish was checked. After another change, it has to be checked again.
+    pub after: u32,
+    /// Words of the operator, if this region is to decide without the only other member.
+    pub alone: Option<String>,
 }
 
 impl Wishes {

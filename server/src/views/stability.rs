@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anabranch_core::atlas::members::Status;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::{Bundle, Context, Origin, RegionName};
@@ -13,22 +14,51 @@ use anabranch_core::{Bundle, Context, Origin, RegionName};
 /// it was heard.
 #[derive(Debug, Default)]
 pub(crate) struct Stability {
-    /// All regions. Those that are parked count too: they may still bring events.
-    regions: Vec<RegionName>,
+    /// All regions that have written, or may write.
+    writers: Vec<Writer>,
+    /// Events that are known to every region that joins after `writers` was made.
+    limit: Context,
     known: BTreeMap<Origin, Context>,
     heard: Option<(u64, Vec<(Origin, Context)>)>,
     cut: Context,
     stale: bool,
 }
 
+#[derive(Debug)]
+struct Writer {
+    region: RegionName,
+    /// Events that it held before it wrote any.
+    first: Context,
+    /// Its last event, if it is sealed and no more will come. It does not count once that one is passed.
+    last: Option<Context>,
+}
+
+impl Writer {
+    fn all_of(state: &Region) -> Vec<Self> {
+        let writer = |region: &RegionName| {
+            let own = state.frontier().iter().filter(|(origin, _)| origin.region == *region);
+            let last = state
+                .is_settled(region)
+                .then(|| own.map(|(origin, seq)| (origin.clone(), seq)).collect());
+            Self {
+                region: region.clone(),
+                first: state.held_at_first(region).cloned().unwrap_or_default(),
+                last,
+            }
+        };
+        state.regions().iter().chain(state.membership().with(Status::Sealed)).map(writer).collect()
+    }
+}
+
 impl Stability {
     /// Takes the current reports of all regions, unless the previous ones are still waiting for their place
     /// in the log.
     pub(crate) fn hear(&mut self, region: &Region) {
+        self.writers = Writer::all_of(region);
+        self.limit = region.known_to_all();
         if self.heard.is_some() {
             return;
         }
-        self.regions = region.regions().to_vec();
         let own = region.origin().cloned().map(|origin| (origin, region.frontier().clone()));
         let peers = region.peers().map(|peer| (peer.origin.clone(), peer.frontier.clone()));
         self.heard = Some((region.position(), own.into_iter().chain(peers).collect()));
@@ -77,12 +107,13 @@ impl Stability {
             return &self.cut;
         }
         if std::mem::take(&mut self.stale) {
-            let of = |member: &RegionName| {
-                self.known.iter().find(|(origin, _)| origin.region == *member).map(|(_, held)| held)
-            };
-            let held: Option<Vec<&Context>> = self.regions.iter().map(of).collect();
-            let meet = |held: Vec<&Context>| held.into_iter().cloned().reduce(|a, b| a.meet(&b));
-            self.cut = held.and_then(meet).unwrap_or_default();
+            self.cut = self.writers.iter().fold(self.limit.clone(), |cut, writer| {
+                let mut held = writer.first.clone();
+                let known = self.known.iter().filter(|(origin, _)| origin.region == writer.region);
+                known.for_each(|(_, known)| held.merge(known));
+                let has_ended = writer.last.as_ref().is_some_and(|last| held.covers(last));
+                if has_ended { cut } else { cut.meet(&held) }
+            });
         }
         &self.cut
     }
@@ -102,7 +133,8 @@ mod tests {
     fn followed(site: &Site) -> Stability {
         let mut stability = Stability::default();
         site.state.region(|region| {
-            stability.regions = region.regions().to_vec();
+            stability.hear(region);
+            stability.heard = None;
         });
         let mut next = 0;
         let store = site.state.store();

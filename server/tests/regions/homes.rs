@@ -67,7 +67,7 @@ fn again(home: &str, epoch: u32) -> Event {
 fn released(stream: &str, to: &str) -> Event {
     let stream = Some(stream.into());
     let to = to.parse().unwrap();
-    Change::Released { category: "account".into(), stream, to, epoch: 2 }.event()
+    Change::Released { from: None, category: "account".into(), stream, to, epoch: 2 }.event()
 }
 
 fn right(action: Action) -> Event {

@@ -3,28 +3,28 @@
 use std::time::Duration;
 
 use anabranch_core::Refusal;
-use anabranch_core::atlas::members::Status;
 use anabranch_core::class::Change::Declared;
 use anabranch_core::sequencer::ClassRefused;
-use anabranch_server::regions::{self, ChangeError, Changed};
+use anabranch_server::regions::{self, ChangeError, Changed, Deciders, Goal};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 
 use super::SOON;
 use super::world::World;
 
+const PARK: Goal = Goal::Park(Deciders::Majority);
+
 /// Asks `at` to change what `region` is.
 async fn change(
     world: &World,
     at: usize,
     region: usize,
-    to: Status,
+    goal: Goal,
     within: Duration,
 ) -> Result<Changed, ChangeError> {
     let shard = world.shard(at);
     let name = world.name(region);
-    let links = || world.links(at);
-    regions::change(&shard, &name, to, links, Instant::now() + within).await
+    regions::change(&shard, world.gossip_of(at), &name, &goal, Instant::now() + within).await
 }
 
 /// Waits until the global order at `at` waits for europe, and for no other region.
@@ -51,14 +51,14 @@ async fn the_order_continues_without_a_parked_region_and_has_all_its_events_afte
     world.holds(0, 9 + 8, SOON).await;
     waits_for_europe(&world, 0).await;
 
-    let parked = change(&world, 0, 1, Status::Parked, SOON).await.expect("two of three agree");
+    let parked = change(&world, 0, 1, PARK, SOON).await.expect("two of three agree");
     assert_eq!(parked, Changed { change: 1, was_so: false });
     let without = world.settled(&[0, 2], SOON).await;
     assert!(without >= 9 + 8, "the order continues: {without}");
-    let again = change(&world, 2, 1, Status::Parked, SOON).await;
+    let again = change(&world, 2, 1, PARK, SOON).await;
     assert_eq!(again, Ok(Changed { change: 1, was_so: true }));
     world.until_hears(2, 1, false).await;
-    let silent = change(&world, 2, 1, Status::Member, SOON).await;
+    let silent = change(&world, 2, 1, Goal::Return, SOON).await;
     assert_eq!(silent, Err(ChangeError::Silent { region: world.name(1) }));
 
     // Europe hears that it is parked, and goes on writing. The others do not take that yet.
@@ -80,7 +80,7 @@ async fn the_order_continues_without_a_parked_region_and_has_all_its_events_afte
     // Its own global order waits for its return.
     waits_for_europe(&world, 1).await;
 
-    change(&world, 2, 1, Status::Member, SOON).await.expect("all can talk");
+    change(&world, 2, 1, Goal::Return, SOON).await.expect("all can talk");
     let all = world.settled(&[0, 1, 2], SOON).await;
     assert!(all >= without + 4 + 5, "its 9 events are in the order: {all} after {without}");
     world.append(1, "a-1", "as before").await;
@@ -94,27 +94,26 @@ async fn one_region_alone_parks_nobody_and_says_who_is_missing() {
     world.append(0, "a-1", "before").await;
     world.append(1, "a-1", "before").await;
     world.converged(2, SOON).await;
-    let links = world.links(0);
+    world.until_hears(0, 1, true).await;
     world.cut_off(0);
+    // A region that has not noticed the cut opens a ballot. It withdraws it, so nothing happens later.
+    let late = change(&world, 0, 1, PARK, Duration::from_secs(2)).await;
+    assert!(matches!(late, Err(ChangeError::Undecided { .. })), "{late:?}");
     world.until_hears(0, 1, false).await;
     world.until_hears(0, 2, false).await;
-    let refused = change(&world, 0, 1, Status::Parked, SOON).await.unwrap_err();
+    let refused = change(&world, 0, 1, PARK, SOON).await.unwrap_err();
     let text = refused.to_string();
     assert!(text.contains("2 of the members asia, europe, us"), "{text}");
     assert!(text.contains("does not hear europe, us"), "{text}");
-    let own = change(&world, 0, 0, Status::Parked, SOON).await.unwrap_err();
+    let own = change(&world, 0, 0, PARK, SOON).await.unwrap_err();
     assert!(matches!(own, ChangeError::Own { .. }), "{own}");
-    // A region that has not noticed the cut opens a ballot. It withdraws it, so nothing happens later.
-    let soon = Instant::now() + Duration::from_secs(2);
-    let (shard, europe) = (world.shard(0), world.name(1));
-    let late = regions::change(&shard, &europe, Status::Parked, || links.clone(), soon).await;
-    assert!(matches!(late, Err(ChangeError::Undecided { .. })), "{late:?}");
+    let shard = world.shard(0);
     world.heal(0);
     world.settled(&[0, 1, 2], SOON).await;
     assert_eq!(shard.state().region(|region| region.membership().change()), 0);
     drop(shard);
     // It is decided if someone asks again.
-    let parked = change(&world, 0, 1, Status::Parked, SOON).await.expect("all can talk");
+    let parked = change(&world, 0, 1, PARK, SOON).await.expect("all can talk");
     assert_eq!(parked.change, 1);
     world.settled(&[0, 2], SOON).await;
     world.stop().await;

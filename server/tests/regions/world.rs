@@ -10,8 +10,8 @@ use std::time::Duration;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, NodeId, RegionName, Request, ShardId};
 use anabranch_gossip::{
-    Cut, DevCa, Environment, Gossip, GossipConfig, LinkRules, LinkStatus, PeerRegion, Served,
-    ShapedUdp, SystemResolver, Tuning,
+    Cut, DevCa, Environment, Gossip, GossipConfig, LinkRules, PeerRegion, Served, ShapedUdp,
+    SystemResolver, Tuning,
 };
 use anabranch_log::LogOptions;
 use anabranch_log::derived::FileCheckpoints;
@@ -122,6 +122,7 @@ impl World {
         let clock: Arc<dyn Clock> = Arc::new(WrongClock { right: SystemClock::new(), off_ms });
         let (publish, gossip) = watch::channel(None);
         let config = ShardConfig {
+            is_guest: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members: self.names.clone(),
@@ -197,9 +198,8 @@ impl World {
         self.names[region].clone()
     }
 
-    /// Returns the links of a region to the others.
-    pub fn links(&self, nth: usize) -> Vec<LinkStatus> {
-        self.regions[nth].gossip.links(SHARD)
+    pub fn gossip_of(&self, nth: usize) -> &Gossip {
+        &self.regions[nth].gossip
     }
 
     /// Waits until these regions hold the same events, all final, in the same order. Returns the number of

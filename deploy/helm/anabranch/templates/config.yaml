@@ -10,6 +10,7 @@ data:
     region = {{ include "anabranch.region" . | quote }}
     data-dir = "/data"
     join = {{ .Values.join }}
+    guest = {{ .Values.guest }}
 
     [listen]
     api = "0.0.0.0:7101"

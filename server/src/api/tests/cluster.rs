@@ -102,6 +102,7 @@ impl Cluster {
         let identity = Arc::new(identity);
         let (publish, gossip) = watch::channel(None);
         let config = ShardConfig {
+            is_guest: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members,

@@ -73,7 +73,8 @@ impl World {
     async fn hand_over(&self, asked: usize, to: usize, epoch: u32) -> v1::AppendResponse {
         let category = "bed".into();
         let stream = Some("bed-1".into());
-        let released = Change::Released { category, stream, to: region(NAMES[to]), epoch };
+        let released =
+            Change::Released { from: None, category, stream, to: region(NAMES[to]), epoch };
         let released = append_of(vec![change(&released)]);
         let until = Instant::now() + SOON;
         loop {

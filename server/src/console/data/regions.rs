@@ -50,9 +50,18 @@ fn summary(
         "here": { "region": here.region, "node": here.node, "version": here.version },
         "now": own.unix_ms,
         "order": order(own),
+        "parts": parts(own),
         "regions": regions.collect::<Vec<_>>(),
         "links": links.collect::<Vec<_>>(),
     })
+}
+
+/// Returns the regions that are not ordinary members.
+fn parts(status: &StatusResponse) -> Value {
+    let special =
+        status.regions.iter().chain(&status.outside).filter(|region| region.part != "member");
+    let part = |region: &RegionStatus| json!({ "name": region.region, "part": region.part, "last": region.seq });
+    special.map(part).collect()
 }
 
 /// Returns how far the global order is, and which regions it waits for since when.

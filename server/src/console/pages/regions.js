@@ -18,6 +18,7 @@ export function page({ draw }) {
       headline(now),
       drawMap(now, pairs),
       problems(now),
+      parts(now),
       table(now, pairs),
     );
     sendEvents(before, now, pairs);
@@ -61,6 +62,18 @@ function problems({ regions, links, order }) {
   const items = [...told.values()].map(([name, text]) =>
     h("li", {}, regionLink(name), h("span", {}, problem(text))));
   return h("ul", { class: "problems", "aria-label": "Problems" }, items);
+}
+
+// Says which regions are not ordinary members, and what that means.
+function parts({ parts }) {
+  const meaning = ({ part, last }) => ({
+    guest: "is a guest. It catches up, and nothing waits for it.",
+    standby: "is on standby. It serves reads, and accepts no appends.",
+    parked: "is parked. The global order continues without it.",
+    sealed: `is sealed. If it acknowledged events after its number ${number(last)}, they are lost.`,
+  })[part];
+  if (!parts.length) return null;
+  return h("section", { "aria-label": "Parts" }, parts.map((one) => h("p", {}, h("strong", {}, one.name), " ", meaning(one))));
 }
 
 function table({ regions }, pairs) {

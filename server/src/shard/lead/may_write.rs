@@ -56,7 +56,8 @@ impl Lead {
             let answers = opens || link.is_some_and(|link| link.connected);
             *member == self.region || (answers && members.contains(member))
         };
-        self.members.iter().filter(|member| !hears(member)).cloned().collect()
+        self.state
+            .region(|region| region.writers().filter(|other| !hears(other)).cloned().collect())
     }
 }
 

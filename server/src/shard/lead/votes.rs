@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::members::Decided;
 use tokio::time::Instant;
 
 use super::{Lead, Reign};
+use crate::shard::Ballot;
 
 /// Time that a proposal may stay undecided before this region opens a ballot to finish it. The region that
 /// proposed it may be lost. Each further ballot waits twice as long, because votes may take long to arrive.
@@ -44,6 +46,22 @@ impl Votes {
 }
 
 impl Reign {
+    /// Logs new changes of the members, and compares clocks with the regions that there are now.
+    pub(super) fn follow_changes(&mut self, lead: &mut Lead) {
+        lead.state.region(|region| {
+            let decided = region.membership().decided();
+            let seen = self.changes.replace(decided.len());
+            if seen == self.changes {
+                return;
+            }
+            lead.watch.set_regions(region.regions());
+            for Decided { what, by, alone, .. } in &decided[seen.unwrap_or(decided.len())..] {
+                let by = &by.origin.region;
+                tracing::info!(region = %lead.region, %by, alone, "the regions have decided: {what}");
+            }
+        });
+    }
+
     /// Writes the vote that is due, or opens a ballot that an operator or a lost region needs. Returns false
     /// if there is nothing to write.
     pub(super) fn vote(&mut self, lead: &mut Lead, time_ms: u64) -> bool {
@@ -59,11 +77,14 @@ impl Reign {
                 Ok(None) => {}
                 due => return due,
             }
-            let ballot = lead.wishes.take();
-            if ballot.is_none() && !is_late {
-                return Ok(None);
+            match lead.wishes.take().filter(|ballot| ballot.after == region.membership().change()) {
+                Some(Ballot { wish: Some(wish), alone: Some(why), .. }) => {
+                    self.sequencer.decide_alone(unix_ms, region, wish, why)
+                }
+                Some(Ballot { wish, .. }) => self.sequencer.call_vote(unix_ms, region, wish),
+                None if is_late => self.sequencer.call_vote(unix_ms, region, None),
+                None => Ok(None),
             }
-            self.sequencer.call_vote(unix_ms, region, ballot.and_then(|ballot| ballot.wish))
         });
         // Without a clock that fits the log, this region writes nothing at all, and says so elsewhere.
         let Ok(Some(command)) = command else { return false };

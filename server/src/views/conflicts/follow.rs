@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::atlas::members;
+use anabranch_core::atlas::members::Status;
 use anabranch_core::codec::Reader;
 use anabranch_core::conflict::{Conflict, Declaration, RESOLVED, Resolution, Resolved, Run};
 use anabranch_core::declared::Declare;
@@ -365,7 +366,8 @@ impl<V: View> Handler for Follower<V> {
         }
         let (regions, held) = self.view.region(|region| {
             self.stability.hear(region);
-            (region.regions().len(), region.frontier().clone())
+            let sealed = region.membership().with(Status::Sealed).count();
+            (region.regions().len() + sealed, region.frontier().clone())
         });
         match regions {
             0 => {

@@ -1,0 +1,78 @@
+//! A region on standby hands all its homes and rights to another region.
+
+use std::time::Duration;
+
+use anabranch_core::refusal::{Inactive, Invalid};
+use anabranch_core::region::Region;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Context, Refusal, RegionName, SessionToken};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+
+use super::rights::pass;
+use super::{Append, Call, Failed, Gateway, wire};
+use crate::shard::Shard;
+
+/// Number of appends that are on their way at the same time.
+const AT_ONCE: usize = 64;
+
+impl Gateway {
+    /// Hands everything to the region `to`, once this node holds what `token` covers. Returns a token that
+    /// covers all that this region has written.
+    pub(super) async fn hand_over(
+        &self,
+        to: &RegionName,
+        shard: &Shard,
+        token: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, Failed> {
+        let deadline = Instant::now() + within;
+        let mut context = wire::read_token(token)?.context;
+        loop {
+            let held = shard.await_context(&context, deadline).await;
+            held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: within })?;
+            if shard.state().region(Region::inactive) != Some(Inactive::Standby) {
+                return Err(
+                    Refusal::NotNow(Invalid::new("region", "is not on standby", 0, 0)).into()
+                );
+            }
+            let own = self.identity().region();
+            let appends = shard.state().region(|region| gifts(region, own, to));
+            if appends.is_empty() {
+                let context = shard.state().region(|region| region.frontier().clone());
+                return Ok(SessionToken { context }.encode());
+            }
+            context = self.append_all(appends, within).await?;
+        }
+    }
+
+    async fn append_all(&self, appends: Vec<Append>, within: Duration) -> Result<Context, Failed> {
+        // As after the last hop: a gift is this region's own, so it is never carried to another home.
+        let call =
+            Call { hops: super::carry::HOPS_MAX, ..Call::new(self.own_account(), Some(within)) };
+        let mut appending =
+            stream::iter(appends).map(|append| self.append(call.clone(), append)).buffered(AT_ONCE);
+        let mut written = Context::new();
+        while let Some(appended) = appending.next().await {
+            written.merge(&appended?.token.context);
+        }
+        Ok(written)
+    }
+}
+
+/// Returns the next appends. Rights come before homes, because only the home of a counter can pass them on.
+fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
+    let mut rights = region.rights().all();
+    rights.retain(|(counter, _)| {
+        region.homes().of(&counter.stream).is_none_or(|home| home.region == *own)
+    });
+    if rights.is_empty() {
+        let releases = region.homes().releases(own, to, own);
+        return releases.iter().map(|release| Submission::from(release.event()).into()).collect();
+    }
+    rights
+        .iter()
+        .map(|(counter, held)| pass(counter, u64::try_from(*held).unwrap_or(u64::MAX), to))
+        .collect()
+}

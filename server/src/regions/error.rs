@@ -1,0 +1,126 @@
+//! Reasons why a change of the regions is refused, or not finished.
+
+use std::time::Duration;
+
+use anabranch_core::RegionName;
+
+/// Reason why a region does not have the wanted status.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// The installation has no such region.
+    #[error("{region} is not a region of this installation; they are {regions}")]
+    Unknown {
+        /// Region that was named.
+        region: RegionName,
+        /// All regions.
+        regions: String,
+    },
+    /// Another region has to be asked.
+    #[error("{region} cannot change its own part; ask a region that is a member: {members}")]
+    Own {
+        /// Region that was asked, about itself.
+        region: RegionName,
+        /// Other members.
+        members: String,
+    },
+    /// The region that was asked has no vote.
+    #[error(
+        "{region} is not a member, so it has no vote; ask a region that is a member: {members}"
+    )]
+    NoVote {
+        /// Region that was asked.
+        region: RegionName,
+        /// Members.
+        members: String,
+    },
+    /// The goal cannot be reached from the part that the region has.
+    #[error("{region} {problem}")]
+    Unfit {
+        /// Region that was named, or that was asked.
+        region: RegionName,
+        /// Obstacle, and the next step.
+        problem: &'static str,
+    },
+    /// The guest would bring back events that were reported lost.
+    #[error(
+        "{region} has taken events from {sealed} that the members gave up; stop the nodes of {sealed}, start \
+         {region} with empty data folders, and ask again"
+    )]
+    Revives {
+        /// Guest.
+        region: RegionName,
+        /// Sealed region.
+        sealed: RegionName,
+    },
+    /// The steps before are done. Asking again continues from there.
+    #[error("not finished after {waited:?}: {problem}; run the command again to continue")]
+    Unfinished {
+        /// Time since the change was asked for.
+        waited: Duration,
+        /// Thing that the next step waits for.
+        problem: String,
+    },
+    /// Nothing was ever heard from the region. A change has to name its log.
+    #[error(
+        "{region} has never been heard here, so there is nothing to park; start it, or correct its address"
+    )]
+    Unborn {
+        /// Region that was named.
+        region: RegionName,
+    },
+    /// The region would hold up the global order again.
+    #[error(
+        "{region} does not answer, and the global order would wait for it; ask again once \
+         `anabranch regions list` shows a link to it"
+    )]
+    Silent {
+        /// Region that was to return.
+        region: RegionName,
+    },
+    /// The region began anew, so the log that was parked is gone.
+    #[error(
+        "{region} runs with another log than the one that was parked, so it cannot return \
+         (docs/runbooks/region-set-back.md)"
+    )]
+    Reborn {
+        /// Region that was to return.
+        region: RegionName,
+    },
+    /// Regions still run a version that does not count votes. Such a region would continue to take events from
+    /// a parked region, and put late events at other places in the global order.
+    #[error("nothing was changed: {regions} must be upgraded first, every node of them")]
+    Old {
+        /// Regions that answer with an earlier version.
+        regions: String,
+    },
+    /// This region does not hear a majority of the members, so nothing was tried.
+    #[error(
+        "nothing was changed: {needed} of the members {members} have to agree, and this region does not hear \
+         {silent}; ask in a region that hears more of them, or try again later. If there are only \
+         two members, see --accept-loss in docs/regions.md"
+    )]
+    TooFew {
+        /// Number of members that have to agree.
+        needed: usize,
+        /// All members.
+        members: String,
+        /// Members that this region does not hear now.
+        silent: String,
+    },
+    /// It was withdrawn. If a region had proposed it before, it may still be decided.
+    #[error(
+        "not decided after {waited:?}, and withdrawn: {needed} of the members {members} have to agree (not \
+         heard here: {silent}); if they had begun to agree, the change may still be made: `anabranch regions \
+         list` shows it"
+    )]
+    Undecided {
+        /// Time since the change was asked for.
+        waited: Duration,
+        /// Number of members that have to agree.
+        needed: usize,
+        /// All members.
+        members: String,
+        /// Members that this region does not hear now.
+        silent: String,
+    },
+}

@@ -1,0 +1,112 @@
+//! Lets a new region join: it is invited, catches up while nothing waits for it, and is admitted.
+
+use std::time::Duration;
+
+use anabranch_core::atlas::members::{Change, Status};
+use anabranch_core::region::Region;
+use anabranch_core::{Context, Origin};
+use anabranch_gossip::LinkState;
+use tokio::time::Instant;
+
+use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, obstacle};
+use crate::shard::ask_founders;
+
+/// Time that a guest may be behind when it is admitted. From then on the global order waits for it.
+const CLOSE: Duration = Duration::from_secs(2);
+
+impl Procedure<'_> {
+    pub(super) async fn join(&self, addresses: &[String]) -> Result<(), ChangeError> {
+        self.decide(&Deciders::Majority, |state, _| self.invitation(state, addresses)).await?;
+        while self.look(|state, _| self.status(state))? == Status::Guest {
+            let Some(life) = self.check_birth().await? else {
+                self.pause(ASK_EVERY, self.look(|_, links| self.silence(links))).await?;
+                continue;
+            };
+            self.await_known().await?;
+            let began = Instant::now();
+            let wanted = self.look(|state, _| state.frontier().clone());
+            self.wait(|_, links| self.lack(links, &wanted)).await?;
+            if began.elapsed() <= CLOSE {
+                self.decide(&Deciders::Majority, |state, links| {
+                    self.admission(state, links, &life)
+                })
+                .await?;
+            }
+        }
+        self.await_known().await
+    }
+
+    fn invitation(
+        &self,
+        state: &Region,
+        addresses: &[String],
+    ) -> Result<Option<Change>, ChangeError> {
+        let members = state.membership();
+        let is_invited = members.invited().any(|invited| invited == (self.region, addresses));
+        match members.status(self.region) {
+            Some(Status::Guest | Status::Member) if is_invited => Ok(None),
+            None | Some(Status::Guest) => {
+                Ok(Some(Change::Invite { region: self.region.clone(), gossip: addresses.to_vec() }))
+            }
+            Some(other) => Err(self.unfit(obstacle(other))),
+        }
+    }
+
+    /// Returns the log of the guest, if it answers. That log must count votes from the same founders on.
+    async fn check_birth(&self) -> Result<Option<Origin>, ChangeError> {
+        let life = self.look(|_, links| Some(links.direct(self.region)?.digest.clone()?.origin));
+        match ask_founders(self.gossip, self.shard.id(), self.region).await {
+            None => Ok(None),
+            Some(founders) if self.look(|state, _| state.founders() == founders) => Ok(life),
+            Some(_) => Err(self.unfit(
+                "was born as an installation of its own; set `guest = true` in its \
+                 configuration, start it with empty data folders, and ask again",
+            )),
+        }
+    }
+
+    /// Says why there is no session with the guest.
+    fn silence(&self, links: &Links) -> String {
+        let region = self.region;
+        let why = match links.0.iter().find(|link| link.region == *region).map(|link| &link.state) {
+            Some(LinkState::Down { last_error }) if !last_error.is_empty() => last_error,
+            _ => "no answer yet",
+        };
+        format!(
+            "{region} is invited, but has no session with {} ({why}). Its nodes need `guest \
+             = true`, and certificates from the authority of this installation",
+            self.own
+        )
+    }
+
+    /// Says how far the guest is from holding `wanted`, unless it does.
+    fn lack(&self, links: &Links, wanted: &Context) -> Option<String> {
+        let Some(link) = links.direct(self.region) else { return Some(self.silence(links)) };
+        let held = link.holds.meet(wanted).events();
+        (held < wanted.events())
+            .then(|| format!("{} holds {held} of {} events so far", self.region, wanted.events()))
+    }
+
+    /// Returns the change that admits the guest. `None` if it is admitted, or has to be checked again.
+    fn admission(
+        &self,
+        state: &Region,
+        links: &Links,
+        life: &Origin,
+    ) -> Result<Option<Change>, ChangeError> {
+        let members = state.membership();
+        let Some(link) = links.direct(self.region) else { return Ok(None) };
+        // Once it knows the newest change, it takes events of sealed regions from members only.
+        let knows_all = members.known_to(&link.holds) == members.change();
+        let is_same = link.digest.as_ref().is_some_and(|word| word.origin == *life);
+        if self.status(state)? != Status::Guest || !knows_all || !is_same {
+            return Ok(None);
+        }
+        match state.revived_by(&link.holds) {
+            Some(sealed) => {
+                Err(ChangeError::Revives { region: self.region.clone(), sealed: sealed.clone() })
+            }
+            None => Ok(Some(Change::admit(life.clone()))),
+        }
+    }
+}

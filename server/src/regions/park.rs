@@ -1,0 +1,60 @@
+//! Parks a region, and lets it return.
+
+use anabranch_core::Origin;
+use anabranch_core::atlas::members::{Change, Status};
+use anabranch_core::region::Region;
+
+use super::{ChangeError, Deciders, Links, Procedure, obstacle};
+
+impl Procedure<'_> {
+    pub(super) async fn park(&self, deciders: &Deciders) -> Result<(), ChangeError> {
+        if *deciders != Deciders::Majority {
+            self.listen().await?;
+        }
+        let wish = |state: &Region, _: &Links| match self.status(state)? {
+            Status::Parked => Ok(None),
+            Status::Member => Ok(Some(Change::Park { life: self.life(state)? })),
+            other => Err(self.unfit(obstacle(other))),
+        };
+        self.decide(deciders, wish).await
+    }
+
+    pub(super) async fn let_return(&self) -> Result<(), ChangeError> {
+        let wish = |state: &Region, links: &Links| match self.status(state)? {
+            Status::Member => Ok(None),
+            Status::Parked => self.readmission(state, links).map(Some),
+            other => Err(self.unfit(obstacle(other))),
+        };
+        self.decide(&Deciders::Majority, wish).await
+    }
+
+    fn readmission(&self, state: &Region, links: &Links) -> Result<Change, ChangeError> {
+        let life = self.life(state)?;
+        let region = self.region.clone();
+        let Some(word) = links.direct(&region).and_then(|link| link.digest.as_ref()) else {
+            return Err(ChangeError::Silent { region });
+        };
+        if word.origin != life {
+            return Err(ChangeError::Reborn { region });
+        }
+        // If both regions have decided alone, neither takes the events of the other.
+        let alone = state.membership().last_change_of(&region).filter(|last| last.alone.is_some());
+        if alone.is_some_and(|last| !word.frontier.covers_dot(&last.by)) {
+            return Err(self.unfit(
+                "does not know yet that it is parked; ask again once it has caught up. If it \
+                 has parked this region too, it never will: see docs/regions.md",
+            ));
+        }
+        Ok(Change::admit(life))
+    }
+
+    /// Returns the log of the region, as a change has named it, or as this region knows it.
+    fn life(&self, state: &Region) -> Result<Origin, ChangeError> {
+        let mut heard = state.peers().map(|word| &word.origin);
+        let life = state
+            .membership()
+            .life(self.region)
+            .or_else(|| heard.find(|origin| origin.region == *self.region));
+        life.cloned().ok_or_else(|| ChangeError::Unborn { region: self.region.clone() })
+    }
+}

@@ -1,0 +1,125 @@
+//! Moves the appends of a region elsewhere, for a while or for good. Nothing is lost.
+
+use std::time::Duration;
+
+use anabranch_core::atlas::members::{Change, Status};
+use anabranch_core::region::Region;
+use anabranch_core::{Context, RegionName, SessionToken};
+use anabranch_proto::carried;
+use tokio::time::Instant;
+
+use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, listed, obstacle};
+
+/// Time that a region has to hand everything over before it is asked again. It continues where it was.
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
+const SILENT: &str = "does not answer here, so it cannot hand anything over; ask a region that reaches it, \
+                      or park it";
+
+impl Procedure<'_> {
+    pub(super) async fn stand_by(&self) -> Result<(), ChangeError> {
+        self.look(|state, _| self.check_active(state))?;
+        self.stop_appends().await?;
+        self.take_everything().await
+    }
+
+    /// This region begins only once it holds every append of the other one. So an expected revision means the
+    /// same before and after.
+    pub(super) async fn switch_over(&self) -> Result<(), ChangeError> {
+        self.stop_appends().await?;
+        self.promote(self.own).await?;
+        self.take_everything().await
+    }
+
+    pub(super) async fn promote(&self, region: &RegionName) -> Result<(), ChangeError> {
+        let wish = |state: &Region, _: &Links| {
+            if !state.membership().has(region) {
+                return Err(self.unfit(obstacle(self.status(state)?)));
+            }
+            Ok(state
+                .membership()
+                .is_standby(region)
+                .then(|| Change::Promote { region: region.clone() }))
+        };
+        self.decide(&Deciders::Majority, wish).await
+    }
+
+    pub(super) async fn leave(&self) -> Result<(), ChangeError> {
+        while self.look(|state, _| self.status(state))? != Status::Sealed {
+            // The parked region might need the one that leaves, to learn of later members.
+            if let Some(region) =
+                self.look(|state, _| state.membership().with(Status::Parked).next().cloned())
+            {
+                return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
+            }
+            let before = self.look(|state, _| state.membership().change());
+            self.stand_by().await?;
+            // After any change, the region is checked again: it may have been promoted in between.
+            let wish = |state: &Region, _: &Links| {
+                Ok((state.membership().change() == before).then(|| self.sealing()))
+            };
+            self.decide(&Deciders::Majority, wish).await?;
+        }
+        self.inherit().await
+    }
+
+    /// Puts the region on standby, and waits until its last append is here.
+    async fn stop_appends(&self) -> Result<(), ChangeError> {
+        let wish = |state: &Region, links: &Links| match self.status(state)? {
+            Status::Member if state.membership().is_standby(self.region) => Ok(None),
+            Status::Member if links.direct(self.region).is_none() => Err(self.unfit(SILENT)),
+            Status::Member => Ok(Some(Change::StandBy { region: self.region.clone() })),
+            other => Err(self.unfit(obstacle(other))),
+        };
+        self.decide(&Deciders::Majority, wish).await?;
+        // Other members are not awaited: in a switch-over, no region accepts appends meanwhile.
+        let region = self.region;
+        self.wait(|state, _| {
+            state
+                .unheard()
+                .contains(region)
+                .then(|| format!("{region} has not confirmed that it is on standby"))
+        })
+        .await
+    }
+
+    /// Takes the homes and rights of the region, and waits until every member holds all its events.
+    async fn take_everything(&self) -> Result<(), ChangeError> {
+        let region = self.region;
+        let written = loop {
+            match self.ask_to_hand_over().await {
+                Ok(written) => break written,
+                Err(error) => {
+                    let problem = format!(
+                        "{region} is on standby, but has not handed everything over: {error}"
+                    );
+                    self.pause(ASK_EVERY, problem).await?;
+                }
+            }
+        };
+        let lacking = |state: &Region, links: &Links| {
+            let own = state.digest();
+            let words = || links.0.iter().flat_map(|link| &link.digest).chain(&own);
+            let holds = |member: &RegionName| {
+                words().any(|word| word.origin.region == *member && word.frontier.covers(&written))
+            };
+            let lacking: Vec<_> = state.members().iter().filter(|member| !holds(member)).collect();
+            (!lacking.is_empty()).then(|| {
+                format!(
+                    "{region} is on standby, but its last events have not reached {}",
+                    listed(lacking)
+                )
+            })
+        };
+        self.wait(lacking).await
+    }
+
+    async fn ask_to_hand_over(&self) -> anyhow::Result<Context> {
+        let context = self.look(|state, _| state.frontier().clone());
+        let question = carried::ask_hand_over(SessionToken { context }.encode());
+        let within = HAND_OVER_WITHIN.min(self.deadline.saturating_duration_since(Instant::now()));
+        let answer = self.gossip.ask(self.region, self.shard.id(), question, within).await?;
+        let token = carried::read_answered(answer)?
+            .map_err(|status| anyhow::anyhow!("{}", status.message()))?;
+        Ok(SessionToken::decode(token)?.context)
+    }
+}

@@ -1,0 +1,144 @@
+//! The step in which the regions decide one change ([`anabranch_core::atlas::members`]).
+
+use std::time::Duration;
+
+use anabranch_core::RegionName;
+use anabranch_core::atlas::members::Change;
+use anabranch_core::region::Region;
+use tokio::time::{Instant, timeout_at};
+
+use super::{ChangeError, Deciders, Links, Procedure, listed};
+use crate::shard::{Ballot, Shard};
+
+/// Time that the regions have to decide in the first ballot, before this region opens another one. A new ballot
+/// replaces the one before, whose votes may still be on their way. So each ballot has twice the time.
+const BALLOT_WITHIN: Duration = Duration::from_secs(3);
+
+impl Procedure<'_> {
+    /// Opens ballots as long as `wish` names a change. After every change of the members, `wish` looks again.
+    pub(super) async fn decide(
+        &self,
+        deciders: &Deciders,
+        wish: impl Fn(&Region, &Links) -> Result<Option<Change>, ChangeError>,
+    ) -> Result<(), ChangeError> {
+        let mut applied = self.shard.state().applied();
+        let mut ballot_within = BALLOT_WITHIN;
+        let mut ballot_until = Instant::now();
+        let mut asked = Asked { shard: self.shard, after: None };
+        loop {
+            applied.borrow_and_update();
+            let ballot = self.look(|state, links| {
+                let Some(wish) = wish(state, links)? else { return Ok(None) };
+                let after = state.membership().change();
+                if asked.after != Some(after) {
+                    self.check_vote(state, links, deciders)?;
+                }
+                let alone = match deciders {
+                    Deciders::Majority => None,
+                    Deciders::Alone(why) => Some(why.clone()),
+                };
+                Ok(Some(Ballot { wish: Some(wish), after, alone }))
+            })?;
+            let Some(ballot) = ballot else { return Ok(()) };
+            let now = Instant::now();
+            if now >= self.deadline {
+                return Err(self.look(|state, links| self.undecided(state, links)));
+            }
+            if now >= ballot_until || asked.after != Some(ballot.after) {
+                asked.after = Some(ballot.after);
+                self.shard.call_vote(ballot);
+                ballot_until = now + ballot_within;
+                ballot_within = ballot_within.saturating_mul(2).min(self.deadline - now);
+            }
+            // Either something is applied, or it is time for the next ballot.
+            let _ = timeout_at(ballot_until.min(self.deadline), applied.changed()).await;
+        }
+    }
+
+    /// Refuses if a region that answers does not count votes, or if too few votes can arrive here.
+    fn check_vote(
+        &self,
+        state: &Region,
+        links: &Links,
+        deciders: &Deciders,
+    ) -> Result<(), ChangeError> {
+        let members = state.membership();
+        if !members.has(self.own) {
+            return Err(ChangeError::NoVote {
+                region: self.own.clone(),
+                members: listed(members.names()),
+            });
+        }
+        let old = links.0.iter().filter(|link| link.connected && !link.counts_votes);
+        let old: Vec<_> = old.map(|link| &link.region).collect();
+        if !old.is_empty() {
+            return Err(ChangeError::Old { regions: listed(old) });
+        }
+        if *deciders != Deciders::Majority {
+            return self.check_alone(state, links);
+        }
+        let silent = self.silent(state, links);
+        let needed = members.majority();
+        if members.names().len() - silent.len() >= needed {
+            return Ok(());
+        }
+        Err(ChangeError::TooFew {
+            needed,
+            members: listed(members.names()),
+            silent: listed(silent),
+        })
+    }
+
+    fn check_alone(&self, state: &Region, links: &Links) -> Result<(), ChangeError> {
+        if state.members().len() != 2 || !state.membership().has(self.region) {
+            Err(self.unfit(
+                "is not the only other member, so a majority decides; ask without --accept-loss",
+            ))
+        } else if links.is_alive(self.region) {
+            Err(self.unfit("answers, so it can vote; ask without --accept-loss"))
+        } else if !state.holds_all_final() {
+            Err(self.unfit(
+                "was lost in the middle of the last change, and may have shown events that are \
+                 not here; the global order cannot continue without it",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn undecided(&self, state: &Region, links: &Links) -> ChangeError {
+        let members = state.membership();
+        ChangeError::Undecided {
+            waited: self.waited(),
+            needed: members.majority(),
+            silent: listed(self.silent(state, links)),
+            members: listed(members.names()),
+        }
+    }
+
+    /// Returns the members that this region does not hear, not even through another region.
+    fn silent<'a>(&self, state: &'a Region, links: &Links) -> Vec<&'a RegionName> {
+        state
+            .members()
+            .iter()
+            .filter(|member| *member != self.own && !links.hears(member))
+            .collect()
+    }
+}
+
+/// Operator's request. If it ends before the change is decided, it is withdrawn. Otherwise the regions could
+/// make the change when they hear each other again, perhaps hours later.
+struct Asked<'a> {
+    shard: &'a Shard,
+    /// Number of changes when the last ballot was opened.
+    after: Option<u32>,
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        let after = self.shard.state().region(|state| state.membership().change());
+        if self.after == Some(after) {
+            self.shard.call_vote(Ballot { wish: None, after, alone: None });
+        }
+    }
+}
