@@ -79,8 +79,16 @@ impl Connect {
         if self.endpoint.len() > 1 {
             self.check_region().await?;
         }
-        let mut builder = Client::builder().region(HOME, self.endpoint.clone());
-        builder = builder.session(self.kept.open()?);
+        self.build(Client::builder().region(HOME, self.endpoint.clone()).session(self.kept.open()?))
+    }
+
+    /// Returns a client of another region, with the same settings for TLS and a session of its own.
+    pub fn other_client(&self, endpoint: &str) -> Result<Client> {
+        check(endpoint, self.tls.ca.is_some())?;
+        self.build(Client::builder().region(HOME, [endpoint]))
+    }
+
+    fn build(&self, mut builder: anabranch_client::Builder) -> Result<Client> {
         if let Some(ca) = &self.tls.ca {
             builder = builder.ca_pem(read(ca)?);
         }

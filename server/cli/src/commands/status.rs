@@ -112,6 +112,10 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     }
     text += &format!("{}\n", nodes(&status.nodes, status.leader));
     text += &format!("{}\n", regions(&status.regions));
+    let all = status.regions.iter().chain(&status.outside);
+    for region in all.filter(|region| !matches!(&*region.part, "member" | "")) {
+        text += &format!("  {}: {} (anabranch regions list)\n", region.region, region.part);
+    }
     for region in status.regions.iter().filter(|region| !region.problem.is_empty()) {
         text += &format!("  problem of {}: {}\n", region.region, clean(&region.problem));
     }

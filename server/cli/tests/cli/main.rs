@@ -6,6 +6,7 @@ mod classes;
 mod conflicts;
 mod export;
 mod health;
+mod lifecycle;
 mod link;
 mod load;
 mod newcomer;

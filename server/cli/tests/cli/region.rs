@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anabranch_server::config::Config;
 use tempfile::{TempDir, tempdir};
 
 use crate::link::Link;
@@ -23,6 +24,26 @@ pub struct Region {
 }
 
 impl Region {
+    /// Writes the configuration of a region that knows these others. It does not run yet.
+    pub fn new(dir: &Path, name: &str, others: &[(&str, String)]) -> Self {
+        let ports = ports();
+        let others = others
+            .iter()
+            .map(|(name, at)| format!("[[regions]]\nname = \"{name}\"\ngossip = [\"{at}\"]\n"));
+        write_config(dir, name, ports, &others.collect::<String>());
+        Self {
+            config: dir.join(format!("{name}.toml")),
+            endpoint: format!("http://127.0.0.1:{}", ports[0]),
+            clock_offset: None,
+            process: None,
+        }
+    }
+
+    /// Returns the address for other regions.
+    pub fn gossip(&self) -> String {
+        Config::read(&self.config).unwrap().nodes.remove(0).gossip
+    }
+
     pub fn start(&mut self) {
         self.start_by(anabranch::<&str>([]));
     }
@@ -37,7 +58,15 @@ impl Region {
     }
 
     /// Starts the node with a command that has its own variables or output.
-    pub fn start_by(&mut self, mut command: Command) {
+    pub fn start_by(&mut self, command: Command) {
+        self.spawn(command);
+        let ready =
+            || run(["append", "probe", "Probed", "--endpoint", &self.endpoint]).status.success();
+        eventually("the region takes appends", ready);
+    }
+
+    /// Starts the node, and does not wait for it.
+    pub fn spawn(&mut self, mut command: Command) {
         if !command.get_envs().any(|(name, value)| name == "ANABRANCH_LOG_LEVEL" && value.is_some())
         {
             command.env("ANABRANCH_LOG_LEVEL", "warn");
@@ -47,11 +76,6 @@ impl Region {
             command.arg("--test-clock-offset").arg(file);
         }
         self.process = Some(command.spawn().unwrap());
-        let ready = || {
-            let output = run(["append", "probe", "Probed", "--endpoint", &self.endpoint]);
-            output.status.success()
-        };
-        eventually("the region takes appends", ready);
     }
 
     /// Returns the path of the configuration file.
@@ -104,19 +128,12 @@ fn ports() -> [u16; 3] {
 pub fn one_region() -> (TempDir, Region) {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
-    let ports = ports();
-    write_config(dir.path(), "eu", ports, "");
-    let mut region = Region {
-        config: dir.path().join("eu.toml"),
-        endpoint: format!("http://127.0.0.1:{}", ports[0]),
-        clock_offset: None,
-        process: None,
-    };
+    let mut region = Region::new(dir.path(), "eu", &[]);
     region.start();
     (dir, region)
 }
 
-fn two_regions() -> (TempDir, [Region; 2]) {
+pub fn two_regions() -> (TempDir, [Region; 2]) {
     let (dir, mut regions) = two_regions_down();
     regions.iter_mut().for_each(Region::start);
     (dir, regions)

@@ -1,0 +1,118 @@
+//! `anabranch regions recover`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anabranch_client::{
+    Client, Context, Cursor, Event, EventId, From, Order, ReadError, WriteLost, event,
+};
+use anabranch_proto::convert::required;
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::say;
+use crate::commands::Exit;
+use crate::commands::connect::Connect;
+use crate::commands::print::clean;
+
+/// Key of the metadata that names the lost event.
+const RECOVERED_FROM: &str = "recovered-from";
+
+/// Append the events that only a sealed region has
+///
+/// Start the sealed region from its old disks first. Its lost events are appended to the ends of their streams,
+/// without conditions. Events whose id is in their stream already are left out, so you can run this again.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Address of a node of the sealed region
+    #[arg(long, value_name = "URL")]
+    from: String,
+    /// Only list the events
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Lists the lost events, and appends them.
+pub async fn run(args: Args) -> Result<Exit> {
+    let member = args.connect.client().await?;
+    let sealed = args.connect.other_client(&args.from)?;
+    let there = sealed.status().await?;
+    let region = &there.region;
+    let part = say::find(&member.status().await?, region).map(|known| known.part.clone());
+    ensure!(
+        part.as_deref() == Some("sealed"),
+        "{region} is not sealed, so none of its events are lost"
+    );
+    ensure!(there.leader != 0, "{region} has no leader yet; start a majority of its nodes");
+    let mut context: Context = required("frontier", there.frontier.clone())?.try_into()?;
+    let Some(lost) = first_loss(&member, &context, region).await? else {
+        println!("no event of {region} is lost");
+        return Ok(Exit::Done);
+    };
+    lost.remove_from(&mut context);
+    let mut events =
+        sealed.read_all().from(From::Cursor(Cursor { order: Order::Regional, context })).events();
+    let mut known = Known::default();
+    let mut appended = 0;
+    while let Some(event) = events.next().await.transpose()? {
+        if event.dot.origin != lost.first.origin {
+            continue;
+        }
+        let outcome = if event.stream.starts_with('$') || event.kind.starts_with('$') {
+            "left out: it rests on what only the sealed region knew"
+        } else if known.has(&member, &event).await? {
+            "is there already"
+        } else if args.dry_run {
+            "would be appended"
+        } else {
+            append(&member, &event).await?;
+            appended += 1;
+            "appended"
+        };
+        println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
+    }
+    println!("events of {region} that were appended: {appended}");
+    Ok(Exit::Done)
+}
+
+/// Asks a member which of the region's own events in `held` are lost.
+async fn first_loss(member: &Client, held: &Context, region: &str) -> Result<Option<WriteLost>> {
+    let own = held.iter().filter(|(origin, _)| origin.region.as_str() == region);
+    let context = own.map(|(origin, seq)| (origin.clone(), seq)).collect();
+    let after = From::Cursor(Cursor { order: Order::Regional, context });
+    match member.read_all().from(after).limit(1).collect().await {
+        Ok(_) => Ok(None),
+        Err(ReadError::WriteLost(lost)) => Ok(Some(lost)),
+        Err(ReadError::NotCaughtUp { .. }) => {
+            bail!(
+                "events of {region} may still come; finish `anabranch regions seal {region}` first"
+            )
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn append(member: &Client, lost: &Event) -> Result<()> {
+    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
+    let new = lost.metadata.iter().fold(new, |new, (key, value)| new.metadata(key, value));
+    let appended =
+        member.append(&lost.stream, new.metadata(RECOVERED_FROM, lost.dot.to_string())).await;
+    appended.map(drop).with_context(|| format!("append {} to {}", lost.dot, lost.stream))
+}
+
+/// Ids in the streams that were read so far. A region itself remembers ids only for a while.
+#[derive(Default)]
+struct Known(BTreeMap<String, BTreeSet<EventId>>);
+
+impl Known {
+    async fn has(&mut self, member: &Client, lost: &Event) -> Result<bool> {
+        if !self.0.contains_key(&lost.stream) {
+            let ids = self.0.entry(lost.stream.clone()).or_default();
+            let mut events = member.read_stream(&lost.stream).events();
+            while let Some(event) = events.next().await.transpose()? {
+                ids.extend(event.own_id);
+            }
+        }
+        Ok(self.0[&lost.stream].contains(&lost.id()))
+    }
+}

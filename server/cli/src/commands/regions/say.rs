@@ -1,0 +1,268 @@
+//! Words of `anabranch regions`: what is, what would be, and what was done.
+
+use anabranch_client::Stamp;
+use anabranch_client::wire::change_region_request::Goal;
+use anabranch_client::wire::{RegionStatus, StatusResponse};
+use anabranch_server::hex::to_hex;
+use comfy_table::Table;
+use serde_json::{Value, json};
+
+use crate::commands::print::{clean, utc};
+use crate::commands::status::table;
+
+/// Returns what the status says of a region.
+pub fn find<'a>(status: &'a StatusResponse, region: &str) -> Option<&'a RegionStatus> {
+    all(status).find(|known| known.region == region)
+}
+
+fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
+    status.regions.iter().chain(&status.outside)
+}
+
+/// Describes a change that was made. `status` is from after it.
+pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
+    let already = if was_so { "already " } else { "" };
+    let own = &status.region;
+    let Some(RegionStatus { seq, .. }) = find(status, region) else {
+        return format!("{region} is no longer invited");
+    };
+    match goal {
+        Goal::Park => format!(
+            "{region} is {already}parked: the global order continues without it. Nothing of it is given up. \
+             When it answers again: anabranch regions return {region}"
+        ),
+        Goal::Return => format!(
+            "{region} is {already}a member: events that it wrote while it was parked come into the global \
+             order now"
+        ),
+        Goal::Join => {
+            format!("{region} is {already}a member: it has caught up, and accepts appends")
+        }
+        Goal::Seal => format!(
+            "{region} is {already}sealed, and its homes are taken over. Its events up to number {seq} are kept. \
+             If it has acknowledged later ones, they are lost unless its disks are found: anabranch regions recover"
+        ),
+        Goal::StandBy | Goal::SwitchOver => format!(
+            "{region} is {already}on standby, and {own} accepts appends. {own} has the homes and rights of {region}"
+        ),
+        Goal::Promote => format!("{region} {already}accepts appends"),
+        Goal::Leave if was_so => {
+            format!("{region} is already sealed, and its homes are taken over")
+        }
+        Goal::Leave => format!(
+            "{region} has left, and nothing is lost. {own} has its homes and rights. You can stop its nodes"
+        ),
+        Goal::Unspecified => unreachable!("every command has a goal"),
+    }
+}
+
+/// Describes what a change would do.
+pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
+    let RegionStatus { region: name, homes, part, .. } = region;
+    let voters = members(status).count();
+    let others: Vec<_> = members(status).filter(|member| member.region != *name).collect();
+    let effect = match goal {
+        Goal::Park if region.parked => return said(status, name, goal, true),
+        Goal::Return if others.len() < voters => return said(status, name, goal, true),
+        _ if part == "sealed" => {
+            return format!("{name} is sealed for good; it has {homes} homes left");
+        }
+        _ => effect(status, region, goal),
+    };
+    let is_member = !matches!(goal, Goal::Park | Goal::Seal | Goal::Leave);
+    let answers = members(status).filter(|member| is_heard(member)).count();
+    let left = others.len() + usize::from(is_member);
+    let mut text = format!(
+        "{effect}\n{} of {voters} members have to agree, {answers} answer now. Afterwards, {} of {left} members \
+         have to agree to the next change.",
+        voters / 2 + 1,
+        left / 2 + 1
+    );
+    if let ([last], 1) = (&*others, left) {
+        text += &format!(
+            "\n{} will be the only member: if it is lost, no parked region can return, and the global order \
+             stops in all of them.",
+            last.region
+        );
+    }
+    text
+}
+
+fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
+    let RegionStatus { region: name, seq, homes, .. } = region;
+    let own = &status.region;
+    let unheard = region.known_seq.saturating_sub(*seq);
+    let gifts = format!("{own} would get its rights and {homes} homes.");
+    match goal {
+        Goal::Park => format!(
+            "would park {name}: the global order and votes no longer wait for it.\n{seq} events of {name} are held \
+             here, and {unheard} more are known of. {name} still accepts appends, but not those that wait for \
+             other regions."
+        ),
+        Goal::Return => format!(
+            "would make {name} a member again: the global order waits until the events that {name} wrote \
+             meanwhile are in the other regions. At least {unheard} events are missing here.{}",
+            behind(region)
+        ),
+        Goal::Join => format!(
+            "would invite {name}, and admit it once it has caught up. It holds {} of {} events. Nothing waits \
+             for it before.",
+            region.receipt_events, status.position
+        ),
+        Goal::Seal => format!(
+            "would seal {name} for good. Its events that no other region holds are lost: {seq} are held here, \
+             and {unheard} more are known of.\n{own} would take over {homes} homes. Its rights to bounded \
+             counters stay unused."
+        ),
+        Goal::StandBy | Goal::SwitchOver => {
+            format!("would put {name} on standby: it refuses appends. {gifts}")
+        }
+        Goal::Promote => format!("would let {name} accept appends."),
+        Goal::Leave => format!("would let {name} leave for good, without a loss. {gifts}"),
+        Goal::Unspecified => unreachable!("every command has a goal"),
+    }
+}
+
+fn behind(region: &RegionStatus) -> String {
+    let name = &region.region;
+    match region.lag_ms / 1000 {
+        0 => String::new(),
+        seconds => format!(
+            "\n{name} lacks events that are {seconds} s old. The global order stops everywhere until {name} \
+             has caught up, so wait until it has."
+        ),
+    }
+}
+
+fn members(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
+    status.regions.iter().filter(|region| matches!(&*region.part, "member" | "standby"))
+}
+
+fn is_heard(region: &RegionStatus) -> bool {
+    matches!(&*region.link, "own" | "direct" | "relayed")
+}
+
+/// Returns all regions as a table.
+pub fn as_table(status: &StatusResponse) -> Table {
+    let mut table = table(&["region", "life", "status", "link", "events", "since"]);
+    for region in all(status) {
+        let life: String = to_hex(&region.incarnation).chars().take(8).collect();
+        let since = match region.since {
+            0 => "the beginning".to_owned(),
+            stamp => format!("{}, by {}", utc(Stamp(stamp).unix_ms()), region.by),
+        };
+        table.add_row([
+            region.region.clone(),
+            if life.is_empty() { "-".to_owned() } else { life },
+            region.part.clone(),
+            region.link.clone(),
+            region.seq.to_string(),
+            since,
+        ]);
+    }
+    table
+}
+
+/// Describes what the next change needs, and what is wrong.
+pub fn summary(status: &StatusResponse) -> String {
+    let voters = members(status).count();
+    let needed = voters / 2 + 1;
+    let changes = status.region_changes;
+    let mut text = format!(
+        "{changes} changes so far; {needed} of {voters} members have to agree to the next one"
+    );
+    for region in all(status).filter(|region| !region.alone.is_empty()) {
+        text += &format!(
+            "\n{} decided alone about {}: {}",
+            region.by,
+            region.region,
+            clean(&region.alone)
+        );
+    }
+    if !status.blocked_by.is_empty() {
+        text += &format!("\nthe global order waits for {}", status.blocked_by.join(", "));
+    }
+    for region in status.regions.iter().filter(|region| !region.problem.is_empty()) {
+        text += &format!("\n{}: {}", region.region, clean(&region.problem));
+    }
+    text
+}
+
+/// Returns all regions as JSON.
+pub fn as_json(status: &StatusResponse) -> Value {
+    let region = |region: &RegionStatus| {
+        json!({
+            "region": region.region,
+            "incarnation": to_hex(&region.incarnation),
+            "status": region.part,
+            "parked": region.parked,
+            "homes": region.homes,
+            "decided_alone": region.alone,
+            "since_unix_ms": (region.since > 0).then(|| Stamp(region.since).unix_ms()),
+            "by": (region.since > 0).then_some(&region.by),
+            "link": region.link,
+            "events": region.seq,
+            "problem": region.problem,
+        })
+    };
+    json!({
+        "asked": status.region,
+        "changes": status.region_changes,
+        "blocked_by": status.blocked_by,
+        "regions": Value::from_iter(all(status).map(region)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status() -> StatusResponse {
+        let region = |region: &str, link: &str, parked| RegionStatus {
+            region: region.to_owned(),
+            link: link.to_owned(),
+            parked,
+            part: "member".to_owned(),
+            seq: 7,
+            known_seq: 9,
+            ..Default::default()
+        };
+        let regions = vec![
+            region("asia", "direct", false),
+            region("eu", "down", false),
+            region("us", "own", false),
+        ];
+        StatusResponse { regions, ..Default::default() }
+    }
+
+    #[test]
+    fn a_dry_run_says_who_has_to_agree_now_and_next() {
+        let status = status();
+        let text = would(&status, &status.regions[1], Goal::Park);
+        assert!(text.contains("2 of 3 members have to agree, 2 answer now"), "{text}");
+        assert!(text.contains("Afterwards, 2 of 2 members"), "{text}");
+        assert!(text.contains("7 events of eu are held here, and 2 more are known of"), "{text}");
+        assert!(!text.contains("only member"), "{text}");
+        let text = would(&status, &status.regions[1], Goal::Return);
+        assert!(text.contains("already a member"), "{text}");
+        let mut status = status;
+        status.regions[0].part = "parked".to_owned();
+        let text = would(&status, &status.regions[1], Goal::Park);
+        assert!(text.contains("us will be the only member"), "{text}");
+        status.regions[0].lag_ms = 7_200_000;
+        let text = would(&status, &status.regions[0], Goal::Return);
+        assert!(text.contains("asia lacks events that are 7200 s old"), "{text}");
+    }
+
+    #[test]
+    fn the_list_says_who_is_parked_and_what_the_next_change_needs() {
+        let mut status = status();
+        status.regions[1].part = "parked".to_owned();
+        status.region_changes = 1;
+        let table = as_table(&status).to_string();
+        let eu = table.lines().find(|line| line.contains("eu")).unwrap();
+        assert!(eu.contains("parked") && eu.contains("down"), "{table}");
+        let text = summary(&status);
+        assert_eq!(text, "1 changes so far; 2 of 2 members have to agree to the next one");
+    }
+}

@@ -1,0 +1,189 @@
+//! Regions that join, stand by, leave and are sealed: real processes, and the commands of docs/regions.md.
+
+use std::path::Path;
+
+use anabranch_client::{AppendError, Client, ReadError, Refusal, event};
+
+use crate::page::{blocks, run_block};
+use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+use crate::{anabranch, certificates, done, run, text};
+
+/// Runs the block of the page that begins with this command, at a region. `exports` sets further variables.
+fn follow(first: &str, at: &Region, exports: &str) {
+    let mut blocks = blocks("docs/regions.md").into_iter();
+    let block = blocks
+        .find(|block| block.starts_with(&format!("$ anabranch regions {first}")))
+        .expect(first);
+    run_block(
+        &block,
+        &format!(
+            "export ANABRANCH_CONFIG={} ANABRANCH_ENDPOINT={} {exports}",
+            at.config(),
+            at.endpoint
+        ),
+    );
+}
+
+/// Runs a command at a region. Returns what it printed.
+fn try_at(region: &Region, command: &str) -> Result<String, String> {
+    let mut command = anabranch(command.split(' '));
+    command.env("ANABRANCH_CONFIG", region.config()).env("ANABRANCH_ENDPOINT", &region.endpoint);
+    let output = command.output().unwrap();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[track_caller]
+fn at(region: &Region, command: &str) -> String {
+    try_at(region, command).unwrap()
+}
+
+#[track_caller]
+fn refused(region: &Region, command: &str, words: &str) {
+    let said = try_at(region, command).unwrap_err();
+    assert!(said.contains(words), "{said}");
+}
+
+fn agree(region: &Region) {
+    let verified = at(region, "verify --wait 60");
+    assert!(verified.starts_with("equal: all "), "{verified}");
+}
+
+fn until_silent(region: &Region) {
+    eventually("the link is down", || at(region, "regions list").contains(" down "));
+}
+
+/// Starts a region that wants to join, with a certificate of the authority in `dir`.
+fn guest(dir: &Path, name: &str, (other, member): (&str, &Region)) -> Region {
+    certificates(dir, name);
+    let mut guest = Region::new(dir, name, &[(other, member.gossip())]);
+    let config = std::fs::read_to_string(guest.config()).unwrap();
+    std::fs::write(guest.config(), format!("guest = true\n{config}")).unwrap();
+    guest.spawn(anabranch::<&str>([]));
+    guest
+}
+
+#[tokio::test]
+async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
+    let (dir, mut eu) = one_region();
+    let voucher = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/definitions/voucher.toml");
+    done(["aggregate", "define", voucher, "--endpoint", &eu.endpoint]);
+    done(["aggregate", "do", "voucher-1", "free += 1", "--endpoint", &eu.endpoint]);
+    at(&eu, "classes declare user eu --wait");
+    at(&eu, "append user-1 Named --expect none");
+    refused(&eu, "regions leave eu", "cannot change its own part");
+    let mut us = guest(dir.path(), "us", ("eu", &eu));
+    follow("join", &eu, &format!("NEW={}", us.gossip()));
+    at(&us, "append cart-1 Added --regions 2");
+    // The configuration of eu does not name us. Its log does.
+    assert_eq!(eu.stop(), Some(0));
+    eu.start();
+    agree(&eu);
+    follow("list", &eu, "");
+
+    follow("standby", &eu, "");
+    refused(&us, "append cart-1 Added", "us accepts no appends, because it is on standby");
+    let client =
+        Client::builder().region("eu", [&eu.endpoint]).fallback_region("us", [&us.endpoint]);
+    let client = client.build().unwrap();
+    assert_eq!(client.append("cart-1", event("Before")).await.unwrap().region(), "eu");
+    follow("switch-over", &us, "");
+    assert_eq!(client.append("cart-1", event("After")).await.unwrap().region(), "us");
+    follow("promote", &us, "");
+    at(&eu, "append cart-1 Last");
+
+    follow("leave", &us, "");
+    refused(&eu, "append cart-1 Added", "eu accepts no appends, because it is sealed");
+    eu.kill();
+    assert_eq!(us.stop(), Some(0));
+    us.start();
+    at(&us, "append user-1 Renamed --expect 0");
+    done(["aggregate", "do", "voucher-1", "free -= 1", "--endpoint", &us.endpoint]);
+    refused(&us, "regions join eu --gossip a:1", "its name cannot be used again");
+
+    // No founder is left to tell the history.
+    let asia = guest(dir.path(), "asia", ("us", &us));
+    at(&us, &format!("regions join asia --gossip {}", asia.gossip()));
+    agree(&us);
+    assert_eq!(at(&asia, "read --stream cart-1 --order global").lines().count(), 4);
+}
+
+#[test]
+fn a_region_that_does_not_belong_is_not_admitted() {
+    let (dir, eu) = one_region();
+    refused(&eu, "regions join us --gossip nowhere", "must list host:port");
+    let elsewhere = tempfile::tempdir().unwrap();
+    let foreign = guest(elsewhere.path(), "us", ("eu", &eu));
+    let join = format!("regions join us --within 2 --gossip {}", foreign.gossip());
+    eventually("the reason is named", || {
+        try_at(&eu, &join).unwrap_err().contains("invalid peer certificate")
+    });
+
+    certificates(dir.path(), "us");
+    let mut founder = Region::new(dir.path(), "us", &[("eu", eu.gossip())]);
+    founder.start();
+    refused(&eu, &format!("regions join us --gossip {}", founder.gossip()), "set `guest = true`");
+    assert_eq!(at(&eu, "regions seal us"), "us is no longer invited\n");
+    assert_eq!(at(&eu, "read --stream probe --order global").lines().count(), 1);
+}
+
+#[tokio::test]
+async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_back() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    eventually("us hears all", || try_at(&us, "classes declare user eu --wait").is_ok());
+    at(&eu, "append user-1 Named --expect none --regions 3");
+    refused(&us, "regions seal eu", "eu answers");
+    asia.kill();
+    us.kill();
+    let client =
+        Client::builder().region("eu", [&eu.endpoint]).fallback_region("us", [&us.endpoint]);
+    let client = client.build().unwrap();
+    let written = client.append("order-7", event("Paid")).await.unwrap();
+    eu.kill();
+    us.start();
+    refused(&us, "regions seal eu", "2 of the members asia, eu, us have to agree");
+    asia.start();
+    eventually("eu is silent", || try_at(&us, "regions park eu").is_ok());
+
+    follow("seal", &us, "");
+    at(&asia, "append user-1 Renamed --expect 0");
+    let client = client.in_region("us").unwrap();
+    let Err(ReadError::WriteLost(lost)) = client.read_stream("order-7").collect().await else {
+        panic!("the loss is not named")
+    };
+    assert_eq!((&lost.first, lost.last), (&written.first, written.last_seq()));
+    let refusal = client.append("order-7", event("Shipped")).await.unwrap_err();
+    assert!(matches!(refusal, AppendError::Refused(Refusal::WriteLost(_))), "{refusal}");
+    client.session().give_up(&lost);
+    assert_eq!(client.read_stream("order-7").collect().await.unwrap(), []);
+
+    eu.spawn(anabranch::<&str>([]));
+    eventually("eu learns its fate", || {
+        text(&run(["status", "-e", &eu.endpoint]).stdout).contains("eu: sealed")
+    });
+    follow("recover", &us, &format!("OLD={}", eu.endpoint));
+    assert!(
+        at(&us, &format!("regions recover --from {}", eu.endpoint)).contains("is there already")
+    );
+    agree(&us);
+    assert_eq!(at(&asia, "read --stream order-7").lines().count(), 1);
+}
+
+#[test]
+fn the_standby_of_two_regions_takes_over_alone() {
+    let (_dir, [mut eu, us]) = two_regions();
+    eventually("eu hears us", || try_at(&eu, "regions standby us").is_ok());
+    agree(&us);
+    refused(&us, "regions park eu --accept-loss Ann", "eu answers, so it can vote");
+    eu.kill();
+    until_silent(&us);
+    refused(&us, "regions park eu", "--accept-loss");
+    follow("park eu --accept-loss", &us, "");
+    at(&us, "append cart-1 Added");
+    eventually("the order continues", || {
+        at(&us, "read --stream cart-1 --order global").contains("Added")
+    });
+    assert!(at(&us, "regions list").contains("us decided alone about eu: Ann"));
+    eu.start();
+    eventually("eu returns", || try_at(&us, "regions return eu").is_ok());
+    agree(&us);
+}
