@@ -203,10 +203,13 @@ pub struct Expectations {
     pub lost: BTreeSet<String>,
     /// Regions that lost every disk and started again under the same name.
     pub rebuilt: BTreeSet<String>,
-    /// Regions that the others parked. Those that were not lost have returned, and the events that they wrote
-    /// meanwhile have a late place in the global order.
+    /// Regions that the others parked or sealed. Those that were not lost have returned, and the events that they
+    /// wrote meanwhile have a late place in the global order.
     #[serde(default)]
     pub parked: BTreeSet<String>,
+    /// Regions that left in good order. They count as lost, but all that they acknowledged must survive.
+    #[serde(default)]
+    pub left: BTreeSet<String>,
     /// True if the regions remember so few requests that they forget producers completely, including the
     /// newest epoch of a producer.
     pub forgets_producers: bool,

@@ -77,6 +77,12 @@ pub enum Refusal {
         /// Amount that the region could take.
         held: u64,
     },
+    /// The session has seen events that were lost with a sealed region.
+    WriteLost {
+        /// First event that is lost.
+        #[serde(with = "text")]
+        first: Dot,
+    },
     /// No node accepted the request in time.
     Unavailable,
     /// Another reason.

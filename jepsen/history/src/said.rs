@@ -21,7 +21,8 @@ pub const SEATS: &str = "seats";
 pub const LEFT: &str = "left";
 
 /// Types of the events by which regions decide which of them are members.
-const VOTES: [&str; 4] = [members::CALLED, members::PROMISED, members::PROPOSED, members::AGREED];
+const VOTES: [&str; 5] =
+    [members::CALLED, members::PROMISED, members::PROPOSED, members::AGREED, members::ALONE];
 
 /// Returns true if the stream gets a home region during a run.
 pub fn is_homed(stream: &str) -> bool {
@@ -42,13 +43,12 @@ impl Said {
     ///
     /// Returns `None` for definitions too: their content follows from the event's name.
     pub fn of(id: EventId, kind: &str, payload: &[u8]) -> Option<Self> {
-        // Regions write votes by themselves. One that is asked for rights also writes the event that passes
-        // them on.
+        // Regions write votes by themselves. They also write the events that pass rights and homes on.
         let read = match Class::of(Name::of(id).writer) {
-            _ if kind == rights::EVENT_TYPE || VOTES.contains(&kind) => true,
-            Some(Class::Resident) => {
-                [class::DECLARED, class::RELEASED, class::ENDED].contains(&kind)
+            _ if [rights::EVENT_TYPE, class::RELEASED].contains(&kind) || VOTES.contains(&kind) => {
+                true
             }
+            Some(Class::Resident) => [class::DECLARED, class::ENDED].contains(&kind),
             Some(Class::Changer) => kind == aggregate::EVENT_TYPE,
             _ => false,
         };
@@ -77,7 +77,7 @@ impl Said {
 
     /// Returns true if a region may have written the event by itself, without a client.
     pub fn is_of_the_store(&self) -> bool {
-        VOTES.contains(&&*self.kind) || self.passes_on()
+        VOTES.contains(&&*self.kind) || self.kind == class::RELEASED || self.passes_on()
     }
     /// Returns true if the event only passes rights on to other regions.
     fn passes_on(&self) -> bool {

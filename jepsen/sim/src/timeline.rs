@@ -102,9 +102,14 @@ fn colour(kind: Kind) -> &'static str {
         Kind::ClockJump | Kind::ClockDrift | Kind::ClockSkew => "#b08900",
         Kind::Membership | Kind::EmptyNode => "#3d8f7c",
         Kind::Overload => "#555",
-        Kind::LostRegion | Kind::RebuiltRegion | Kind::RestoredRegion | Kind::ParkedRegion => {
-            "#111"
-        }
+        Kind::LostRegion
+        | Kind::RebuiltRegion
+        | Kind::RestoredRegion
+        | Kind::ParkedRegion
+        | Kind::JoinedRegion
+        | Kind::SealedRegion
+        | Kind::StandbyRegion
+        | Kind::LeftRegion => "#111",
     }
 }
 

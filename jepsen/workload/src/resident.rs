@@ -277,13 +277,19 @@ impl Homes {
         let stream_to = |to: RegionName| {
             let stream = Some(stream.to_owned());
             let epoch = last + 1;
-            Change::Released { category: of.clone(), stream, to, epoch }
+            Change::Released { from: None, category: of.clone(), stream, to, epoch }
         };
         let change = match wanted {
             Wanted::HandOver if current == here => stream_to(other),
             Wanted::HandOverAll if home == here => {
                 let epoch = epoch + 1;
-                Change::Released { category: of.clone(), stream: None, to: other, epoch }
+                Change::Released {
+                    from: None,
+                    category: of.clone(),
+                    stream: None,
+                    to: other,
+                    epoch,
+                }
             }
             Wanted::End if home == here && together => {
                 Change::Ended { category: of.clone(), epoch: newest + 1 }
@@ -332,7 +338,7 @@ mod tests {
         };
         let stream = Some(DEED.to_owned());
         let released = |stream, to: &RegionName, epoch| {
-            Some(Change::Released { category: of(), stream, to: to.clone(), epoch })
+            Some(Change::Released { from: None, category: of(), stream, to: to.clone(), epoch })
         };
         assert_eq!(take(Wanted::HandOver, &eu, &us), released(stream.clone(), &us, 2));
         assert_eq!(take(Wanted::HandOverAll, &eu, &eu), None, "eu is the home already");

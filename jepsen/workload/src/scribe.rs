@@ -370,6 +370,7 @@ fn refused(refusal: &Refused) -> Option<Refusal> {
             let retry_after = refusal.retry_after().unwrap_or_default();
             Refusal::Overloaded { what: refusal.to_string(), retry_after }
         }
+        Refused::WriteLost(lost) => Refusal::WriteLost { first: lost.first.clone() },
         Refused::Fenced { epoch } => Refusal::Fenced { epoch: *epoch },
         Refused::NotHome { home, .. } => {
             Refusal::NotHome { home: home.region.to_string(), epoch: home.epoch }
@@ -381,6 +382,7 @@ fn refused(refusal: &Refused) -> Option<Refusal> {
         }
         // They say nothing of the append: a clock that is wrong, a region set back to an old copy.
         Refused::ClockWrong { .. }
+        | Refused::Inactive { .. }
         | Refused::Forgetful { .. }
         | Refused::HomeUnreachable { .. } => Refusal::Unavailable,
         _ => Refusal::Other,

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
 use crate::evidence::Seen;
+use crate::note::{Note, Refusal};
 use crate::op::{Ack, Asked, Op};
 
 /// Looks for every acknowledged event in the logs that must have it.
@@ -35,7 +36,8 @@ pub fn check(case: &Case<'_>) -> Verdict {
         let home = ack.first.origin.region.as_str();
         let forgot = forgetful.contains(home);
         // If more regions held the append than were lost, one of them is left.
-        let may_be_gone = forgot && ack.regions as usize <= forgetful.len();
+        let has_left = case.evidence.expectations.left.contains(home);
+        let may_be_gone = forgot && !has_left && ack.regions as usize <= forgetful.len();
         for log in case.last_logs() {
             let must = log.region == home && !forgot;
             lost_here(&mut verdict, log, (at, op, ack), must, forgot);
@@ -61,6 +63,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
             });
         }
     }
+    check_reported_losses(&mut verdict, case);
     verdict.notes = lost
         .into_iter()
         .map(|(region, events)| {
@@ -68,6 +71,23 @@ pub fn check(case: &Case<'_>) -> Verdict {
         })
         .collect();
     verdict
+}
+
+/// Checks that an event which a client was told is lost is in no region that is left.
+fn check_reported_losses(verdict: &mut Verdict, case: &Case<'_>) {
+    for note in &case.evidence.history.notes {
+        let Note::Refused { by: Refusal::WriteLost { first }, .. } = note else { continue };
+        verdict.reach("appends refused because their session held a lost event", 1);
+        for log in case.last_logs() {
+            verdict.check(log.seen(first).is_none(), || {
+                Broken::new(format!(
+                    "a client was told that {first} is lost, but {} has it",
+                    log.name
+                ))
+                .dot(first)
+            });
+        }
+    }
 }
 
 /// Returns true if this is the event that was acknowledged.
@@ -161,6 +181,25 @@ mod tests {
         let verdict = judge(check, &evidence);
         assert_eq!(verdict.notes, ["2 acknowledged events were lost together with region eu"]);
         assert_eq!(verdict.broken, 1, "{:?}", verdict.words);
+    }
+
+    #[test]
+    fn a_region_that_leaves_may_lose_nothing() {
+        let mut evidence = sound();
+        evidence.expectations.lost.insert("eu".into());
+        evidence.regions.remove("eu");
+        evidence.regions.get_mut("us").unwrap().regional.remove(0);
+        assert!(judge(check, &evidence).holds());
+        evidence.expectations.left.insert("eu".into());
+        assert_eq!(judge(check, &evidence).broken, 1);
+    }
+
+    #[test]
+    fn an_event_that_was_reported_lost_must_be_gone() {
+        let mut evidence = sound();
+        let by = Refusal::WriteLost { first: evidence.regions["us"].regional[0].dot.clone() };
+        evidence.history.notes.push(Note::Refused { tag: evidence.history.ops[0].tag, by });
+        assert!(judge(check, &evidence).words[0].contains("is lost, but"));
     }
 
     #[test]

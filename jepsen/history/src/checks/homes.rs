@@ -31,7 +31,7 @@ use anabranch_core::event::category;
 
 use super::{Broken, Verdict};
 use crate::case::Case;
-use crate::evidence::Seen;
+use crate::evidence::{Expectations, Seen};
 use crate::note::{Note, Refusal};
 use crate::op::{Expectation, Op, Outcome};
 use crate::said::is_homed;
@@ -353,9 +353,15 @@ impl<'a> Stream<'_, 'a> {
         let Some(since) = of_era.map(|it| it.op.returned).min() else { return };
         let asked_for = |end| self.op(end).map_or(Duration::ZERO, |(_, op)| op.called);
         let until = era.ended.map_or(Duration::MAX, asked_for);
-        // A rebuilt region does not know of any home until it has imported the declaration.
-        let rebuilt = &self.case.evidence.expectations.rebuilt;
-        let asked = self.case.ops().filter(|(_, op)| !rebuilt.contains(&op.region));
+        // A rebuilt region does not know of any home until it has imported the declaration. A region that
+        // is sealed while it is cut off does not know that it has lost its homes.
+        let Expectations { rebuilt, lost, parked, left, .. } = &self.case.evidence.expectations;
+        let is_sealed =
+            |region| lost.contains(region) && parked.contains(region) && !left.contains(region);
+        let asked = self
+            .case
+            .ops()
+            .filter(|(_, op)| !rebuilt.contains(&op.region) && !is_sealed(&op.region));
         for (at, op) in asked.filter(|(_, op)| op.called > since && op.returned < until) {
             let Outcome::Conflict { conflicts } = &op.outcome else { continue };
             let found = conflicts.iter().filter(|found| found.expectation.stream == self.name);
@@ -426,7 +432,7 @@ mod tests {
     fn released(to: &str, epoch: u32) -> Option<Change> {
         let category = "deed".into();
         let to = region(to);
-        Some(Change::Released { category, stream: None, to, epoch })
+        Some(Change::Released { from: None, category, stream: None, to, epoch })
     }
     fn ended(epoch: u32) -> Option<Change> {
         Some(Change::Ended { category: "deed".into(), epoch })

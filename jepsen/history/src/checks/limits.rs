@@ -61,9 +61,11 @@ fn as_it_must_be(probe: Probe, outcome: &Outcome, refusal: Option<&Refusal>) -> 
             let (of, number) = breaks;
             Some(field.contains(of) && *limit == number)
         }
-        (Outcome::Refused { .. }, Some(Refusal::Overloaded { .. } | Refusal::Unavailable), _) => {
-            None
-        }
+        (
+            Outcome::Refused { .. },
+            Some(Refusal::Overloaded { .. } | Refusal::Unavailable | Refusal::WriteLost { .. }),
+            _,
+        ) => None,
         (Outcome::Refused { .. }, _, _) => Some(false),
         // The append expected only that a stream does not exist, and no client writes to that stream.
         (Outcome::Conflict { .. }, _, _) => Some(false),

@@ -17,7 +17,7 @@ use anyhow::Context;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{NodeAt, Shape, region_name};
+pub use shape::{LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;
@@ -102,11 +102,10 @@ impl Cluster {
     fn config(&self, NodeAt(region, node): NodeAt) -> Config {
         let name = region_name(region);
         let members = self.seats[region].iter().map(|seat| member(seat)).collect();
-        let others = (0..self.shape.regions()).filter(|other| *other != region);
-        let peer = |other: usize| Peer {
-            name: region_name(other),
-            gossip: self.seats[other].iter().map(|seat| address(seat.ip, GOSSIP_PORT)).collect(),
-        };
+        // Only the log tells where a guest is.
+        let founders = (0..self.shape.regions()).filter(|other| !self.shape.guests.contains(other));
+        let others = founders.filter(|other| *other != region);
+        let peer = |other: usize| Peer { name: region_name(other), gossip: self.gossip_of(other) };
         Config {
             cluster: "simulation".into(),
             region: name.clone(),
@@ -119,11 +118,17 @@ impl Cluster {
                 ..Log::default()
             },
             nodes: members,
+            guest: self.shape.guests.contains(&region),
             join: node >= self.shape.nodes[region],
             bootstrap: (1..=self.shape.nodes[region] as u64).collect(),
             regions: others.map(peer).collect(),
             ..Config::default()
         }
+    }
+
+    /// Returns the gossip addresses of a region.
+    pub fn gossip_of(&self, region: usize) -> Vec<String> {
+        self.seats[region].iter().map(|seat| address(seat.ip, GOSSIP_PORT)).collect()
     }
 
     fn start(&mut self) {

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::RegionName;
-use anabranch_core::atlas::members::Status;
 use anabranch_server::config::ValidConfig;
 use anabranch_server::node::{Environment, Node};
 use anabranch_server::raft::Node as Member;
-use anabranch_server::regions;
+use anabranch_server::regions::{self, Goal};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -22,6 +21,8 @@ use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds,
 
 /// Longest wait for a change of members. After that the change is requested again.
 const CHANGE_WAIT: Duration = Duration::from_secs(3);
+/// Longest wait for a change of the regions.
+const REGIONS_WAIT: Duration = Duration::from_secs(6);
 /// Pause before an operator asks again for the wanted status of regions.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -46,8 +47,10 @@ pub struct Seat {
     pub clock: SimClock,
     /// Gate that is closed while the node is paused.
     pub gate: Gate,
-    /// Status that an operator at this node wants for other regions. Nothing is asked for while it is empty.
-    pub regions: watch::Sender<BTreeMap<RegionName, Status>>,
+    /// Goals that an operator at this node has for other regions. Nothing is asked for while it is empty.
+    pub regions: watch::Sender<BTreeMap<RegionName, Goal>>,
+    /// Goals that this node has last reported as reached.
+    pub reached: Mutex<BTreeMap<RegionName, Goal>>,
     seed: u64,
     weather: Weather,
     journal: Journal,
@@ -92,7 +95,19 @@ impl Seat {
         let clock = SimClock::new();
         let sitting = Mutex::default();
         let regions = watch::Sender::default();
-        Self { at, ip, storage, clock, gate, regions, seed, weather, journal, sitting }
+        Self {
+            at,
+            ip,
+            storage,
+            clock,
+            gate,
+            regions,
+            reached: Mutex::default(),
+            seed,
+            weather,
+            journal,
+            sitting,
+        }
     }
 
     /// Sets the configuration for the next start.
@@ -208,7 +223,7 @@ impl Seat {
         loop {
             let regions = wanted.borrow_and_update().clone();
             for (region, to) in &regions {
-                self.change_region(node, region, *to).await;
+                self.change_region(node, region, to).await;
             }
             if regions.is_empty() {
                 // The sender lives as long as the seat, so this is always a change.
@@ -220,18 +235,18 @@ impl Seat {
         }
     }
 
-    async fn change_region(&self, node: &Node, region: &RegionName, to: Status) {
-        for shard in node.shards().values() {
-            let has_it =
-                shard.state().region(|state| state.membership().status(region) == Some(to));
-            if has_it || !shard.raft().leadership().borrow().ready {
-                continue;
+    async fn change_region(&self, node: &Node, region: &RegionName, goal: &Goal) {
+        for shard in node.shards().values().filter(|shard| shard.raft().leadership().borrow().ready)
+        {
+            let until = Instant::now() + REGIONS_WAIT;
+            let changed = regions::change(shard, node.gossip(), region, goal, until).await;
+            let is_old = changed.is_ok()
+                && self.reached.lock().insert(region.clone(), goal.clone()).as_ref() == Some(goal);
+            if !is_old {
+                let said =
+                    changed.map_or_else(|error| error.to_string(), |done| format!("{done:?}"));
+                self.journal.note(format!("{} asks for {goal:?} of {region}: {said}", self.at));
             }
-            let links = || node.gossip().links(shard.id());
-            let until = Instant::now() + CHANGE_WAIT;
-            let changed = regions::change(shard, region, to, links, until).await;
-            let said = changed.map_or_else(|error| error.to_string(), |done| format!("{done:?}"));
-            self.journal.note(format!("{} asks for {region} to be {to:?}: {said}", self.at));
         }
     }
 

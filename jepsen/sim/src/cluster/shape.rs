@@ -1,5 +1,6 @@
 //! Shape of a simulated cluster. It is drawn from the seed before anything runs.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::world::seeds;
 const NODES_MAX: usize = 12;
 /// First seed of the lean clusters. They have the same regions and faults, but at most [`LEAN_NODES_MAX`] nodes.
 /// The time of a run grows with regions times nodes, while a fault of nodes needs only one large region.
-const LEAN_FROM: u64 = 100_000;
+pub const LEAN_FROM: u64 = 100_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -23,6 +24,8 @@ const LEAN_NODES_MAX: usize = 6;
 pub struct Shape {
     /// Number of nodes in each region.
     pub nodes: Vec<usize>,
+    /// Numbers of the regions that are not founders.
+    pub guests: BTreeSet<usize>,
     /// Step of simulated time. Messages arrive at steps.
     pub tick: Duration,
     /// One-way delay between nodes of one region.
@@ -59,6 +62,7 @@ impl Shape {
         }
         Self {
             nodes,
+            guests: BTreeSet::new(),
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,

@@ -44,6 +44,10 @@ pub enum Kind {
     LeaderCut,
     LostDisk,
     ParkedRegion,
+    JoinedRegion,
+    SealedRegion,
+    StandbyRegion,
+    LeftRegion,
 }
 
 impl Kind {
@@ -82,8 +86,16 @@ impl Kind {
     ];
 
     /// Kinds that only scenes use.
-    const SCENES: [Self; 4] =
-        [Self::LeaderPause, Self::LeaderCut, Self::LostDisk, Self::ParkedRegion];
+    const SCENES: [Self; 8] = [
+        Self::LeaderPause,
+        Self::LeaderCut,
+        Self::LostDisk,
+        Self::ParkedRegion,
+        Self::JoinedRegion,
+        Self::SealedRegion,
+        Self::StandbyRegion,
+        Self::LeftRegion,
+    ];
 
     /// Returns all kinds.
     pub fn all() -> impl Iterator<Item = Self> {
@@ -137,6 +149,10 @@ impl Kind {
             Self::LeaderCut => "leader cut off",
             Self::LostDisk => "disk lost, node back under its old id",
             Self::ParkedRegion => "region parked by the others",
+            Self::JoinedRegion => "region joins",
+            Self::SealedRegion => "region sealed by the others",
+            Self::StandbyRegion => "region put on standby",
+            Self::LeftRegion => "region leaves",
         }
     }
 }
@@ -229,10 +245,12 @@ pub enum What {
     /// Deletes a node's disk. The node comes back under its old id, and the region's spare node then replaces
     /// it.
     LostDisk(NodeAt),
-    /// Makes an operator in one region ask the members to park another one. At the end, the operator asks
-    /// them to let the region return, unless it is lost for good.
-    ParkedRegion {
-        /// Number of the region to park.
+    /// Makes an operator in one region ask for a change of another one, until it is made. At the end, a parked
+    /// region returns unless it is lost, and one on standby is promoted.
+    Operator {
+        /// Kind of the change.
+        kind: Kind,
+        /// Number of the region that is changed.
         region: usize,
         /// Number of the region where the operator asks.
         by: usize,
@@ -264,7 +282,7 @@ impl What {
             Self::RebuiltRegion(_) => Kind::RebuiltRegion,
             Self::RestoredRegion(_) => Kind::RestoredRegion,
             Self::LostDisk(_) => Kind::LostDisk,
-            Self::ParkedRegion { .. } => Kind::ParkedRegion,
+            Self::Operator { kind, .. } => *kind,
         }
     }
 
@@ -273,6 +291,7 @@ impl What {
         match self {
             Self::LostRegion(region)
             | Self::RebuiltRegion(region)
+            | Self::Operator { kind: Kind::SealedRegion | Kind::LeftRegion, region, .. }
             | Self::RestoredRegion(region) => Some(*region),
             _ => None,
         }
@@ -300,7 +319,7 @@ impl What {
             | Self::LostRegion(_)
             | Self::RebuiltRegion(_)
             | Self::RestoredRegion(_)
-            | Self::ParkedRegion { .. }
+            | Self::Operator { .. }
             | Self::Leader { .. } => Vec::new(),
         }
     }
@@ -369,7 +388,7 @@ impl fmt::Display for What {
             | Self::Leader { region, .. } => {
                 write!(f, "{kind}: {}", region_name(*region))
             }
-            Self::ParkedRegion { region, by } => {
+            Self::Operator { region, by, .. } => {
                 write!(f, "{kind}: {}, asked in {}", region_name(*region), region_name(*by))
             }
         }

@@ -2,6 +2,7 @@
 //! this time: restarts processes that exited, and requests changes of membership until they are done.
 
 mod fault;
+mod operators;
 mod plan;
 mod scene;
 
@@ -9,15 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anabranch_core::RegionName;
-use anabranch_core::atlas::members::Status;
 use anabranch_log::disk::{Disk, MemoryDisk};
 use tokio::sync::watch;
 
 pub use fault::{Fault, Kind, What};
 pub use plan::{Choice, Plan};
 
-use crate::cluster::{Cluster, NodeAt, Order, region_name};
+use crate::cluster::{Cluster, NodeAt, Order};
 
 /// Interval at which exited processes are restarted and missing changes of membership are requested.
 const TEND_EVERY: Duration = Duration::from_millis(1_000);
@@ -105,9 +104,11 @@ impl Nemesis {
     /// A region that came back with older data may still have events that no other region has. These events
     /// must not arrive while the other regions are compared.
     pub fn leave_behind(&mut self, cluster: &mut Cluster) {
-        let regions = self.given_up().into_iter();
-        let nodes: Vec<NodeAt> = regions.flat_map(|region| cluster.region_nodes(region)).collect();
-        for at in nodes {
+        self.given_up().into_iter().for_each(|region| self.switch_off(cluster, region));
+    }
+
+    fn switch_off(&mut self, cluster: &mut Cluster, region: usize) {
+        for at in cluster.region_nodes(region) {
             if self.gone.insert(at) {
                 cluster.power_off(at);
             }
@@ -161,39 +162,7 @@ impl Nemesis {
         let mut replaced = self.replaced.iter().filter(|at| !left_to.contains(&at.0));
         touched.all(|(region, wanted)| &voters_of(cluster, *region) == wanted)
             && replaced.all(|at| self.gone.contains(at))
-            && self.operators().all(|(by, region)| {
-                status_of(cluster, by, region) == Some(self.status_at_the_end(region))
-            })
-    }
-
-    /// Returns the regions that operators park, each after the region where its operator asks.
-    fn operators(&self) -> impl Iterator<Item = (usize, usize)> {
-        self.plan.active().filter_map(|(_, fault)| match fault.what {
-            What::ParkedRegion { region, by } => Some((by, region)),
-            _ => None,
-        })
-    }
-
-    /// Returns the regions that operators park.
-    pub fn parked(&self) -> BTreeSet<usize> {
-        self.operators().map(|(_, region)| region).collect()
-    }
-
-    /// Returns the status that a region has in the end if an operator parked it. Only a region that cannot
-    /// come back stays parked.
-    fn status_at_the_end(&self, region: usize) -> Status {
-        if self.given_up().contains(&region) { Status::Parked } else { Status::Member }
-    }
-
-    /// Makes an operator in the region `by` want this status of another region.
-    fn want(&self, cluster: &Cluster, by: usize, region: usize, status: Status) {
-        let region = name_of(region);
-        // The spare node may become the leader, too.
-        for seat in cluster.seats().filter(|seat| seat.at.0 == by) {
-            seat.regions.send_modify(|wanted| {
-                wanted.insert(region.clone(), status);
-            });
-        }
+            && self.operators_are_done(cluster)
     }
 
     /// Returns true if all nodes of the region are voters. Only then may one of them be lost for good or
@@ -319,8 +288,8 @@ impl Nemesis {
                 self.copies.insert(*region, copies);
                 true
             }
-            What::ParkedRegion { region, by } => {
-                self.want(cluster, *by, *region, Status::Parked);
+            What::Operator { kind, region, by } => {
+                operators::begin(cluster, *kind, *region, *by);
                 true
             }
         }
@@ -366,14 +335,13 @@ impl Nemesis {
                     cluster.power_off(at);
                     cluster.seat(at).storage.set_back(&copy);
                 }
-                cluster.region_nodes(*region).into_iter().for_each(|at| cluster.restart(at));
+                let nodes = cluster.region_nodes(*region).into_iter();
+                nodes.filter(|at| !self.gone.contains(at)).for_each(|at| cluster.restart(at));
             }
             What::RottenBit(at, _) => {
                 self.bring_up(cluster, nth, *at);
             }
-            What::ParkedRegion { region, by } => {
-                self.want(cluster, *by, *region, self.status_at_the_end(*region));
-            }
+            What::Operator { kind, region, by } => self.end_operator(cluster, *kind, *region, *by),
             What::FailedSync(_)
             | What::LostDisk(_)
             | What::EmptyNode(_)
@@ -528,19 +496,6 @@ fn leader_of(cluster: &Cluster, region: usize) -> Option<NodeAt> {
     };
     let leads = cluster.region_nodes(region).into_iter().filter_map(|at| Some((term(&at)?, at)));
     leads.max().map(|(_, at)| at)
-}
-
-fn name_of(region: usize) -> RegionName {
-    RegionName::new(&region_name(region)).expect("names of simulated regions are valid")
-}
-
-/// Returns the status of `region`, according to the leader of the region `by`.
-fn status_of(cluster: &Cluster, by: usize, region: usize) -> Option<Status> {
-    let leader = leader_of(cluster, by)?;
-    cluster.seat(leader).with(|node| {
-        let shard = node.shards().values().next()?;
-        shard.state().region(|state| state.membership().status(&name_of(region)))
-    })?
 }
 
 /// Returns all connections between a node and the others of its region, in both directions.

@@ -10,7 +10,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::fault::{Fault, Kind, What};
 use super::scene;
-use crate::cluster::{NodeAt, Shape};
+use crate::cluster::{LEAN_FROM, NodeAt, Shape};
 use crate::world::{Conditions, seeds};
 
 /// Time without faults at the beginning. The cluster forms, and the first appends are made.
@@ -50,6 +50,22 @@ impl Plan {
         self.faults.iter().enumerate().filter(|(nth, _)| !self.left_out.contains(nth))
     }
 
+    /// Returns the regions that are not founders.
+    pub fn guests(&self) -> BTreeSet<usize> {
+        self.operators()
+            .filter(|(kind, ..)| *kind == Kind::JoinedRegion)
+            .map(|(_, region, _)| region)
+            .collect()
+    }
+
+    /// Returns what operators ask for: the kind, the region, and the region where they ask.
+    pub fn operators(&self) -> impl Iterator<Item = (Kind, usize, usize)> {
+        self.active().filter_map(|(_, fault)| match fault.what {
+            What::Operator { kind, region, by } => Some((kind, region, by)),
+            _ => None,
+        })
+    }
+
     /// Returns true if a spare node replaces another node.
     pub fn needs_spare(&self) -> bool {
         let replaces = |what: &What| {
@@ -71,8 +87,18 @@ impl Plan {
         }
         let mut faults = draw.faults;
         if from.only.is_empty() && !from.plain {
-            let for_good = faults.iter().find(|fault| is_for_good(fault.what.kind())).cloned();
+            let for_good = swarm.iter().any(|kind| is_for_good(*kind));
             faults.extend(scene::draw(seeds::rng(seed, "scenes"), shape, lasts, for_good));
+            // Runs of the corpus keep their faults.
+            if seed >= LEAN_FROM {
+                let lost = faults.iter().find_map(|fault| Some((fault.what.gives_up()?, fault.at)));
+                faults.extend(scene::of_operators(
+                    seeds::rng(seed, "operators"),
+                    shape,
+                    lasts,
+                    lost,
+                ));
+            }
         }
         faults.sort_by_key(|fault| (fault.at, fault.until));
         Self { swarm, faults, left_out: BTreeSet::new() }
@@ -89,17 +115,20 @@ fn is_for_good(kind: Kind) -> bool {
             | Kind::EmptyNode
             | Kind::RottenBit
             | Kind::LostDisk
+            | Kind::ParkedRegion
+            | Kind::JoinedRegion
+            | Kind::SealedRegion
+            | Kind::StandbyRegion
+            | Kind::LeftRegion
     )
 }
 
 /// Returns true if this kind is possible in a cluster of this shape.
-pub(super) fn is_possible(kind: Kind, shape: &Shape) -> bool {
+fn is_possible(kind: Kind, shape: &Shape) -> bool {
     match kind {
         Kind::EmptyNode | Kind::RottenBit | Kind::LostDisk => shape.spare().is_some(),
         Kind::Membership | Kind::LeaderCut => shape.nodes.iter().any(|nodes| *nodes >= 3),
         Kind::NodeCut | Kind::OneWayNodeCut => shape.nodes.iter().any(|nodes| *nodes >= 2),
-        // Of two regions, both have to agree.
-        Kind::ParkedRegion => shape.regions() >= 3,
         _ => true,
     }
 }
@@ -268,9 +297,13 @@ impl Draw<'_> {
                 let region = self.region_with(3);
                 (What::Leader { kind, region }, self.millis(500, 6_000))
             }
-            Kind::ParkedRegion => {
+            Kind::ParkedRegion
+            | Kind::JoinedRegion
+            | Kind::SealedRegion
+            | Kind::StandbyRegion
+            | Kind::LeftRegion => {
                 let (by, region) = self.two_regions();
-                (What::ParkedRegion { region, by }, self.millis(2_000, 12_000))
+                (What::Operator { kind, region, by }, self.millis(2_000, 12_000))
             }
             Kind::LostRegion
             | Kind::RebuiltRegion
@@ -358,7 +391,7 @@ mod tests {
     #[test]
     fn every_kind_occurs_and_all_faults_end_in_time() {
         let mut seen = BTreeSet::new();
-        for seed in 0..300 {
+        for seed in 99_900..100_200 {
             let plan = plan(seed);
             assert!((1..=9).contains(&plan.swarm.len()), "seed {seed}");
             for fault in &plan.faults {
@@ -366,7 +399,9 @@ mod tests {
                 assert!(fault.at >= CALM_BEFORE, "seed {seed}: {fault}");
                 seen.insert(fault.what.kind());
             }
-            let for_good = plan.faults.iter().filter(|fault| is_for_good(fault.what.kind()));
+            let drawn =
+                plan.faults.iter().filter(|fault| !matches!(fault.what, What::Operator { .. }));
+            let for_good = drawn.filter(|fault| is_for_good(fault.what.kind()));
             assert!(for_good.count() <= 1, "seed {seed}");
         }
         assert_eq!(seen, Kind::all().collect());

@@ -8,7 +8,6 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::fault::{Fault, Kind, What};
-use super::plan;
 use crate::cluster::{NodeAt, Shape};
 
 /// Time before the first scene.
@@ -29,40 +28,29 @@ enum Scene {
     AloneAndAhead,
     /// A node loses its disk while another node of the region is behind.
     DiskLost,
-    /// The members park a region. Either it is lost, or it is cut off, writes on, and returns with events that
-    /// nobody has seen. Sometimes a second operator wants something else.
-    RegionParked,
 }
 
-/// Draws the faults of a scene, if this run has one. `for_good` is the fault of the run that cannot be undone.
-/// If there is one, the scene adds no other.
+/// Draws the faults of a scene, if this run has one. With `for_good`, the run already has a fault that cannot
+/// be undone, so the scene gets none.
 pub(super) fn draw(
     mut random: SmallRng,
     shape: &Shape,
     lasts: Duration,
-    for_good: Option<Fault>,
+    for_good: bool,
 ) -> Vec<Fault> {
     if !random.random_bool(PART) || lasts < CALM_BEFORE * 4 {
         return Vec::new();
     }
-    let scenes = [
-        Scene::LeadersFall,
-        Scene::CacheRelied,
-        Scene::AloneAndAhead,
-        Scene::DiskLost,
-        Scene::RegionParked,
-    ];
+    let scenes = [Scene::LeadersFall, Scene::CacheRelied, Scene::AloneAndAhead, Scene::DiskLost];
     let large: Vec<usize> = (0..shape.regions()).filter(|at| shape.nodes[*at] >= 3).collect();
     let possible = |scene: &Scene| match scene {
         Scene::LeadersFall => !large.is_empty(),
-        Scene::DiskLost => shape.spare().is_some() && for_good.is_none(),
-        Scene::RegionParked => plan::is_possible(Kind::ParkedRegion, shape),
+        Scene::DiskLost => shape.spare().is_some() && !for_good,
         Scene::CacheRelied | Scene::AloneAndAhead => true,
     };
-    // DiskLost is possible least often. AloneAndAhead has few runs in which it can show anything. RegionParked
-    // has the most rules to protect. So these are chosen more often.
+    // DiskLost is possible least often. AloneAndAhead has few runs in which it can show anything. So both are
+    // chosen more often.
     let weight = |scene: &Scene| match scene {
-        Scene::RegionParked => 4,
         Scene::DiskLost | Scene::AloneAndAhead => 2,
         Scene::LeadersFall | Scene::CacheRelied => 1,
     };
@@ -72,9 +60,7 @@ pub(super) fn draw(
     let region = match scene {
         Scene::LeadersFall => *large.choose(&mut random).expect("the scene is possible"),
         Scene::DiskLost => shape.spare().expect("the scene is possible"),
-        Scene::CacheRelied | Scene::AloneAndAhead | Scene::RegionParked => {
-            random.random_range(0..shape.regions())
-        }
+        Scene::CacheRelied | Scene::AloneAndAhead => random.random_range(0..shape.regions()),
     };
     let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
     match scene {
@@ -82,10 +68,35 @@ pub(super) fn draw(
         Scene::CacheRelied => stage.cache_relied(),
         Scene::AloneAndAhead => stage.alone_and_ahead(),
         Scene::DiskLost => stage.disk_lost(),
-        Scene::RegionParked => stage.region_parked(for_good),
     }
     let over_in_time = |fault: &Fault| fault.at < lasts && fault.until <= lasts;
     stage.faults.retain(over_in_time);
+    stage.faults
+}
+
+/// Draws what operators ask for about regions, if anything. `lost` is the region that another fault takes away
+/// for good, with the time.
+pub(super) fn of_operators(
+    mut random: SmallRng,
+    shape: &Shape,
+    lasts: Duration,
+    lost: Option<(usize, Duration)>,
+) -> Vec<Fault> {
+    if !random.random_bool(PART) || lasts < CALM_BEFORE * 4 {
+        return Vec::new();
+    }
+    let region = lost.map_or(random.random_range(0..shape.regions()), |(region, _)| region);
+    let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
+    match (lost, stage.random.random_range(0..10)) {
+        (Some((_, at)), 0..3) => stage.region_lost(Kind::ParkedRegion, at),
+        (Some((_, at)), _) => stage.region_lost(Kind::SealedRegion, at),
+        (None, 0..2) => stage.region_parked(),
+        (None, 2..3) => stage.sealed_alive(),
+        (None, 3..6) => stage.at_any_time(Kind::JoinedRegion),
+        (None, 6..8) => stage.at_any_time(Kind::StandbyRegion),
+        (None, _) => stage.at_any_time(Kind::LeftRegion),
+    }
+    stage.another_joins();
     stage.faults
 }
 
@@ -173,35 +184,70 @@ impl Stage<'_> {
         self.put(ahead, lasts, jump);
     }
 
-    fn region_parked(&mut self, for_good: Option<Fault>) {
-        if let Some(lost) = for_good.filter(|fault| fault.what.gives_up().is_some()) {
-            self.region = lost.what.gives_up().expect("it was just checked");
-            // Sometimes the region is parked while it still works, and lost after that.
-            let at = (lost.at + self.millis(0, 5_000)).saturating_sub(Duration::from_secs(2));
-            return self.park(at, self.lasts.saturating_sub(at));
+    /// Sometimes the operator asks while the region still works.
+    fn region_lost(&mut self, kind: Kind, at: Duration) {
+        let at = (at + self.millis(0, 5_000)).saturating_sub(Duration::from_secs(2));
+        self.ask(kind, at, self.lasts);
+    }
+
+    /// The region is only cut off. It acknowledges appends while it is sealed, and then it is connected again.
+    fn sealed_alive(&mut self) {
+        let at = self.begin();
+        let cut = self.millis(6_000, 11_000);
+        self.cut_off(at, cut);
+        self.ask(Kind::SealedRegion, at, self.lasts);
+    }
+
+    fn at_any_time(&mut self, kind: Kind) {
+        let at = self.begin();
+        let until = at + self.millis(3_000, 12_000);
+        self.ask(kind, at, until);
+    }
+
+    /// Lets a region join while the other changes are made, if three founders are left to decide those.
+    fn another_joins(&mut self) {
+        let asked = self.faults.iter().filter_map(|fault| match fault.what {
+            What::Operator { region, by, .. } => Some([region, by]),
+            _ => None,
+        });
+        let asked: Vec<_> = asked.collect();
+        let free = (0..self.shape.regions()).find(|other| !asked.as_flattened().contains(other));
+        if let (Some(region), [[_, by]], 4..) = (free, &*asked, self.shape.regions()) {
+            let at = self.begin();
+            self.put(
+                at,
+                Duration::ZERO,
+                What::Operator { kind: Kind::JoinedRegion, region, by: *by },
+            );
         }
+    }
+
+    /// The region is cut off, writes on, and returns with events that nobody has seen. Sometimes a second
+    /// operator wants something else.
+    fn region_parked(&mut self) {
         let at = self.begin();
         let cut = self.millis(3_000, 10_000);
         self.cut_off(at, cut);
         let parked = at + self.millis(500, 3_000);
         // The return is asked for during the cut, or after it.
         let returns = (parked + self.millis(2_000, 12_000)).min(self.lasts);
-        self.park(parked, returns - parked);
-        if self.random.random_bool(0.5) {
+        self.ask(Kind::ParkedRegion, parked, returns);
+        if self.shape.regions() > 2 && self.random.random_bool(0.5) {
             let parked = parked + self.millis(0, 2_000);
             let returns = (parked + self.millis(1_000, 8_000)).min(self.lasts);
             // This may be the same region, or the one where the first operator is.
             self.region = self.random.random_range(0..self.shape.regions());
-            self.park(parked, returns.saturating_sub(parked));
+            self.ask(Kind::ParkedRegion, parked, returns);
         }
     }
 
-    /// Makes an operator in some other region park the scene's region.
-    fn park(&mut self, at: Duration, for_: Duration) {
+    /// Makes an operator in some other region ask for a change of the scene's region.
+    fn ask(&mut self, kind: Kind, at: Duration, until: Duration) {
         let region = self.region;
         let step = self.random.random_range(1..self.shape.regions());
         let by = (region + step) % self.shape.regions();
-        self.put(at, for_, What::ParkedRegion { region, by });
+        let at = at.min(self.lasts - Duration::from_secs(1));
+        self.put(at, until.min(self.lasts).saturating_sub(at), What::Operator { kind, region, by });
     }
 
     fn disk_lost(&mut self) {

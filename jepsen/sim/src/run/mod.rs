@@ -112,9 +112,10 @@ pub fn run(settings: &Settings) -> anyhow::Result<Findings> {
 }
 
 fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
-    let shape = Shape::draw(settings.seed);
+    let mut shape = Shape::draw(settings.seed);
     let mut plan = Plan::draw(settings.seed, &shape, settings.lasts, &settings.choice);
     plan.left_out = settings.without.clone();
+    shape.guests = plan.guests();
     let journal = Journal::new(settings.echo);
     journal.note(format!("seed {}: {shape}", settings.seed));
     let cluster = Cluster::new(settings.seed, shape, plan.needs_spare(), journal.clone())?;
@@ -252,6 +253,8 @@ impl Run {
         while !self.nemesis.is_settled(&self.cluster) && self.cluster.elapsed() < settle {
             self.step()?;
         }
+        let is_done = self.nemesis.operators_are_done(&self.cluster);
+        let unfinished = (!is_done).then(|| "a change of the regions did not finish".to_owned());
         self.nemesis.leave_behind(&mut self.cluster);
         let given_up = self.nemesis.given_up();
         let gone = self.nemesis.gone().clone();
@@ -280,7 +283,7 @@ impl Run {
             within: self.settings.patience,
             served,
             agreed: agreed.is_ok().then_some(took),
-            not_converged: agreed.err().unwrap_or_default(),
+            not_converged: agreed.err().into_iter().flatten().chain(unfinished).collect(),
         })
     }
 
@@ -336,9 +339,14 @@ impl Run {
             What::RebuiltRegion(region) => Some(region_name(region)),
             _ => None,
         });
+        let asked = |kinds: &[Kind]| {
+            let asked = self.nemesis.plan().operators().filter(|(kind, ..)| kinds.contains(kind));
+            asked.map(|(_, region, _)| region_name(region)).collect()
+        };
         Expectations {
             rebuilt: rebuilt.collect(),
-            parked: self.nemesis.parked().into_iter().map(region_name).collect(),
+            parked: asked(&[Kind::ParkedRegion, Kind::SealedRegion, Kind::LeftRegion]),
+            left: asked(&[Kind::LeftRegion]),
             lost,
             forgets_producers: self.cluster.shape().remembered < REMEMBERED_BYTES,
             right_clocks: self.right_clocks(),
