@@ -5,6 +5,7 @@
 //! of each event is smaller.
 
 use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::load::SETTLES_WITHIN;
 use crate::processes::Place;
 use crate::replay::read;
 use crate::target::{Target, scratch};
-use crate::writers::{self, Load};
+use crate::watchers;
+use crate::writers::{self, Load, Writer};
 
 const NODE: Place = Place { region: 0, node: 0 };
 const BATCH: usize = 1_000;
@@ -25,6 +27,8 @@ const BATCH: usize = 1_000;
 const SINGLES_CLIENTS: usize = 64;
 const SINGLES_SHARE: u64 = 10;
 const PAYLOAD: usize = 256;
+const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+const SCRAPES: u64 = 100;
 const WITHIN: Duration = Duration::from_secs(600);
 
 /// Amount of work.
@@ -44,6 +48,8 @@ pub struct Instructions {
     batches: Taken,
     singles: Taken,
     replay: Taken,
+    traced: Taken,
+    scrape: Taken,
 }
 
 /// Instructions, and calls that allocate or reallocate memory.
@@ -75,7 +81,8 @@ pub async fn run(args: &InstructionsArgs) -> anyhow::Result<Instructions> {
     processes.kill(NODE).await?;
     let binary = processes.binary().to_owned();
     let data = processes.data(NODE)?.to_owned();
-    let mut node = Counted::start(&binary, &data)?;
+    let console = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let mut node = Counted::start(&binary, &data, console)?;
     let mut there = target.ready().await?;
     let mut append = async |batch, clients, at_most| -> anyhow::Result<Taken> {
         let load = Load { batch, clients, payload: PAYLOAD, within: WITHIN, at_most };
@@ -89,7 +96,23 @@ pub async fn run(args: &InstructionsArgs) -> anyhow::Result<Instructions> {
     let singles = append(1, SINGLES_CLIENTS, args.events / SINGLES_SHARE).await?;
     let batches = append(BATCH, 1, args.events / BATCH as u64).await?;
     let events = read(&target, Order::Regional).await?;
-    Ok(Instructions { batches, singles, replay: node.taken()?.each(events) })
+    let replay = node.taken()?.each(events);
+    for _ in 0..SCRAPES {
+        watchers::scrape(console).await?;
+    }
+    let scrape = node.taken()?.each(SCRAPES);
+    let events = write_traced(&target, args.events / SINGLES_SHARE).await?;
+    Ok(Instructions { batches, singles, replay, scrape, traced: node.taken()?.each(events) })
+}
+
+/// Makes single appends that are all sampled. Returns their number.
+async fn write_traced(target: &Target, at_most: u64) -> anyhow::Result<u64> {
+    let mut all: Vec<(String, Box<dyn Writer>)> = Vec::new();
+    for nth in 0..SINGLES_CLIENTS {
+        all.push((format!("traced-{nth}"), Box::new(target.client(0)?.in_trace(SAMPLED))));
+    }
+    let load = Load { batch: 1, clients: all.len(), payload: PAYLOAD, within: WITHIN, at_most };
+    Ok(writers::write_by(all, load).await?.events)
 }
 
 /// Node under callgrind. Dropping the value kills the node.
@@ -102,12 +125,18 @@ struct Counted {
 
 impl Counted {
     /// Starts the node with the data in this folder.
-    fn start(binary: &Path, data: &Path) -> anyhow::Result<Self> {
+    fn start(binary: &Path, data: &Path, console: SocketAddr) -> anyhow::Result<Self> {
         let out = data.with_extension("callgrind");
         let mut valgrind = Command::new("valgrind");
         valgrind.arg("--tool=callgrind").arg(format!("--callgrind-out-file={}", out.display()));
+        // Valgrind runs one thread at a time. By default, a busy thread can starve the others.
+        valgrind.arg("--fair-sched=yes");
         valgrind.arg(binary).args(["serve", "--log-level", "warn", "--config"]);
         valgrind.arg(data.with_extension("toml")).stdin(Stdio::null());
+        valgrind.env("ANABRANCH_LISTEN_CONSOLE", console.to_string());
+        valgrind.env("ANABRANCH_TRACES_TO", format!("http://{}", watchers::collect()?));
+        // A span that is dropped would cost less.
+        valgrind.env("OTEL_BSP_MAX_QUEUE_SIZE", "200000");
         let child = valgrind.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         Ok(Self { child: child.context("start valgrind: is it installed?")?, out, dumps: 0 })
     }
@@ -171,6 +200,8 @@ impl fmt::Display for Instructions {
             ("an append of 1,000", self.batches),
             ("single appends of 64 clients", self.singles),
             ("a replay in regional order", self.replay),
+            ("single appends, all traced", self.traced),
+            ("(one scrape of the metrics)", self.scrape),
         ];
         for (what, Taken { instructions, allocations }) in rows {
             writeln!(f, "| {what} | {instructions:.0} | {allocations:.2} |")?;

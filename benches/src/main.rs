@@ -1,6 +1,6 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
-use anabranch_bench::{aggregates, compare, floors, instructions, load, served, suite};
+use anabranch_bench::{aggregates, compare, disasters, floors, instructions, load, served, suite};
 use clap::{Parser, Subcommand};
 
 /// Measures appends, replays and lag, beside what the disk itself can do.
@@ -23,6 +23,8 @@ enum What {
     Floors(floors::FloorsArgs),
     /// Counts the instructions that a node needs for an event (needs valgrind).
     Instructions(instructions::InstructionsArgs),
+    /// Kills nodes and regions, and measures what their clients notice.
+    Disasters(disasters::DisastersArgs),
     /// Runs all cases of RESULTS.md and writes them as a table.
     Suite(suite::SuiteArgs),
     /// Measures other stores and Anabranch in turn, in one run (`benches/peers.sh` downloads the others).
@@ -51,6 +53,7 @@ fn main() -> anyhow::Result<()> {
                 Ok(())
             }
             What::Floors(args) => floors::run(&args).await,
+            What::Disasters(args) => disasters::run(&args).await,
             What::Suite(args) => suite::run(&args).await,
             What::Compare(args) => compare::run(&args).await,
         }

@@ -25,6 +25,8 @@ pub struct Processes {
     /// Nodes, in the order of the regions and then of their numbers.
     nodes: Vec<Node>,
     endpoints: Vec<Endpoints>,
+    folder: PathBuf,
+    first_port: u16,
 }
 
 struct Node {
@@ -56,19 +58,50 @@ impl Processes {
     ) -> anyhow::Result<Self> {
         let binary = find_or_build(None)?;
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
-        let ca = DevCa::load_or_generate(&folder.join("ca"))?;
-        let mut all = Self { binary, nodes: Vec::new(), endpoints: Vec::new() };
-        for (at, region) in (0..).zip(regions) {
-            let papers = Papers { regions, at, nodes, folder, first_port };
-            ca.issue(region, &[])?.write(&papers.pem("cert"), &papers.pem("key"))?;
-            for node in 1..=nodes {
-                let data = papers.write(node)?;
-                all.nodes.push(Node { child: start(&all.binary, &data)?, data });
-            }
-            let nodes = (1..=nodes).map(|node| format!("http://{}", papers.address(at, node, 0)));
-            all.endpoints.push(Endpoints { region: region.clone(), nodes: nodes.collect() });
+        let mut all = Self {
+            binary,
+            nodes: Vec::new(),
+            endpoints: Vec::new(),
+            folder: folder.to_owned(),
+            first_port,
+        };
+        for at in (0..).take(regions.len()) {
+            all.start_region(&Papers { regions, at, nodes, folder, first_port, is_guest: false })?;
         }
         Ok(all)
+    }
+
+    /// Starts one more region, which waits for an invitation. Returns its gossip addresses.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub fn start_guest(&mut self, name: RegionName) -> anyhow::Result<Vec<String>> {
+        let regions: Vec<_> =
+            self.endpoints.iter().map(|site| site.region.clone()).chain([name]).collect();
+        let papers = Papers {
+            regions: &regions,
+            at: self.endpoints.len() as u16,
+            nodes: self.endpoints[0].nodes.len() as u16,
+            folder: &self.folder.clone(),
+            first_port: self.first_port,
+            is_guest: true,
+        };
+        self.start_region(&papers)?;
+        Ok((1..=papers.nodes).map(|node| papers.address(papers.at, node, 2)).collect())
+    }
+
+    fn start_region(&mut self, papers: &Papers<'_>) -> anyhow::Result<()> {
+        let region = papers.region();
+        let ca = DevCa::load_or_generate(&papers.folder.join("ca"))?;
+        ca.issue(region, &[])?.write(&papers.pem("cert"), &papers.pem("key"))?;
+        for node in 1..=papers.nodes {
+            let data = papers.write(node)?;
+            self.nodes.push(Node { child: start(&self.binary, &data)?, data });
+        }
+        let nodes =
+            (1..=papers.nodes).map(|node| format!("http://{}", papers.address(papers.at, node, 0)));
+        self.endpoints.push(Endpoints { region: region.clone(), nodes: nodes.collect() });
+        Ok(())
     }
 
     /// Returns the path of the nodes' binary.
@@ -191,6 +224,7 @@ struct Papers<'a> {
     nodes: u16,
     folder: &'a Path,
     first_port: u16,
+    is_guest: bool,
 }
 
 impl Papers<'_> {
@@ -221,6 +255,9 @@ impl Papers<'_> {
             "cluster = \"bench\"\nregion = \"{region}\"\nnode = {node}\ndata-dir = \"{data}\"\n\n\
              [tls]\nca = \"{ca}\"\ncert = \"{cert}\"\nkey = \"{key}\"\n"
         );
+        if self.is_guest {
+            toml.insert_str(0, "guest = true\n");
+        }
         for id in 1..=self.nodes {
             let [api, raft, gossip] = [0, 1, 2].map(|kind| self.address(self.at, id, kind));
             let _ = write!(
