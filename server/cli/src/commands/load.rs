@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at, sleep, timeout_at};
 
 use super::Exit;
 use super::connect::Connect;
@@ -18,8 +18,10 @@ use super::stop::Stop;
 
 /// Number of appends that may wait for an answer. While a region does not answer, no more are sent.
 const WAITING_MAX: usize = 100;
-/// Time that the client tries an append. Short, so that the command ends soon after it is told to.
+/// Time that the client tries an append.
 const TRY: Duration = Duration::from_secs(5);
+/// Time that the last appends have for their answers. The nodes may be stopping, too.
+const END_WITHIN: Duration = Duration::from_secs(2);
 /// Interval between two lines of the report.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
@@ -96,7 +98,11 @@ impl Tally {
 /// Appends events until a signal arrives or the time is over.
 pub async fn run(args: Args) -> Result<Exit> {
     let mut stop = Stop::listen()?;
-    let client = args.connect.patient_client().await?;
+    let client = tokio::select! {
+        biased;
+        () = stop.asked() => return Ok(Exit::Done),
+        client = args.connect.patient_client() => client?,
+    };
     let end = async {
         match args.seconds {
             Some(seconds) => sleep(Duration::from_secs(seconds)).await,
@@ -127,8 +133,13 @@ pub async fn run(args: Args) -> Result<Exit> {
             }
         }
     }
-    while let Some(answer) = waiting.join_next().await {
+    let give_up = Instant::now() + END_WITHIN;
+    while let Ok(Some(answer)) = timeout_at(give_up, waiting.join_next()).await {
         tally.add(answer?);
+    }
+    if !waiting.is_empty() {
+        tally.unknown += waiting.len() as u64;
+        tally.error.get_or_insert_with(|| "no answer before the end".to_owned());
     }
     tally.print();
     match tally {
