@@ -50,7 +50,7 @@ pub(crate) struct Final {
 }
 
 impl Final {
-    /// Nothing becomes final in a region that is no member. It does not know the places of its own events.
+    /// Nothing becomes final in a region that is not a member. It does not know the places of its own events.
     pub(crate) fn of(region: &Region) -> Self {
         let members = region.membership();
         if !region.origin().is_some_and(|own| members.has(&own.region)) {

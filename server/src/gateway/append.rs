@@ -372,7 +372,7 @@ fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
         let is_parked = own.is_some_and(|own| !region.membership().has(own));
         let holders = if is_parked { 1 } else { members };
         // The sequencer tells callers of a region that accepts no appends at all.
-if members == 0 || region.inactive().is_some() || u64::from(regions) <= holders {
+        if members == 0 || region.inactive().is_some() || u64::from(regions) <= holders {
             return Ok(());
         }
         let problem = match own {
