@@ -296,7 +296,7 @@ impl Sending {
                 let doubt = Status::unknown("the attempt that this one repeats");
                 (client.region_named(&retry_key.region)?, retry_key.tag, Some(doubt))
             }
-            (None, Some(slot)) if policy.may_move => (client.base().region(now), slot.tag, None),
+            (None, Some(slot)) if policy.may_move => (client.first_region(), slot.tag, None),
             (None, Some(slot)) => (client.base().home(), slot.tag, None),
             (None, None) => unreachable!("an append either has a sequence or repeats one"),
         };
@@ -340,7 +340,7 @@ impl Sending {
         loop {
             let failure = match self.attempt(&node).await {
                 Ok(appended) => {
-                    self.client.base().settled(self.began, self.region, Instant::now());
+                    self.client.base().settled(self.began, self.region);
                     return Ok(self.seen(appended));
                 }
                 Err(failure) => failure,

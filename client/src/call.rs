@@ -29,7 +29,7 @@ impl Route {
     /// region that the client has moved to.
     pub(crate) fn new(client: &Client, patience: Option<Duration>, portable: bool) -> Self {
         let now = Instant::now();
-        let region = if portable { client.base().region(now) } else { client.base().home() };
+        let region = if portable { client.first_region() } else { client.base().home() };
         let chosen = &client.regions()[region];
         let retry = ReadRetry::new(now, chosen.size(), policy(client, now, patience, portable));
         Self { began: region, region, at: chosen.turn(), retry }
@@ -52,7 +52,7 @@ impl Route {
     /// Notes that the node has answered, so that other calls start there.
     pub(crate) fn settled(&self, client: &Client) {
         client.regions()[self.region].answered(self.at);
-        client.base().settled(self.began, self.region, Instant::now());
+        client.base().settled(self.began, self.region);
     }
     /// Handles a failure and chooses the next node. Returns the time to wait before the next attempt.
     pub(crate) fn after(

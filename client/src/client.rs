@@ -10,10 +10,11 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use crate::append::{Append, Regions};
+use crate::base::Base;
 use crate::builder::Builder;
 use crate::error::AppendError;
 use crate::event::IntoEvents;
-use crate::nodes::{Base, Dialer, Region};
+use crate::nodes::{Dialer, Region};
 use crate::producer::{Line, Producer};
 use crate::read::Read;
 use crate::session::Session;

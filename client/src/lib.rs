@@ -38,6 +38,7 @@
 
 mod aggregates;
 mod append;
+mod base;
 mod builder;
 mod call;
 mod classes;

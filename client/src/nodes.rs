@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
 use crate::connect::Connector;
@@ -14,9 +13,6 @@ use crate::lane::Lane;
 /// Most addresses of leaders that a region remembers in addition to its configured nodes. The oldest is
 /// forgotten first.
 const LEARNED_MAX: usize = 16;
-
-/// Time after which a client that has moved to another region tries its own region again.
-const RETURN_AFTER: Duration = Duration::from_secs(30);
 
 /// Factory for channels to nodes.
 pub(crate) struct Dialer {
@@ -171,61 +167,5 @@ impl Region {
         }
         nodes.push(node.clone());
         Some(node)
-    }
-}
-
-/// Region where a client's calls start: its own, or the one that it has moved to.
-pub(crate) struct Base {
-    home: usize,
-    moved: Mutex<Option<(usize, Instant)>>,
-}
-
-impl Base {
-    pub(crate) fn new(home: usize) -> Self {
-        Self { home, moved: Mutex::new(None) }
-    }
-    pub(crate) fn home(&self) -> usize {
-        self.home
-    }
-    /// Returns the region to start with. From time to time, it is the own region again, to check whether
-    /// that has recovered.
-    pub(crate) fn region(&self, now: Instant) -> usize {
-        let mut moved = self.moved.lock();
-        match &mut *moved {
-            None => self.home,
-            Some((_, since)) if now.duration_since(*since) >= RETURN_AFTER => {
-                *since = now;
-                self.home
-            }
-            Some((region, _)) => *region,
-        }
-    }
-    /// Notes that a call succeeded in `region` after it started in `began`.
-    pub(crate) fn settled(&self, began: usize, region: usize, now: Instant) {
-        let mut moved = self.moved.lock();
-        if region == self.home {
-            *moved = None;
-        } else if began != region {
-            *moved = Some((region, now));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_moved_client_probes_its_home_now_and_then_and_returns_when_it_answers() {
-        let base = Base::new(0);
-        let start = Instant::now();
-        assert_eq!(base.region(start), 0);
-        base.settled(0, 1, start);
-        assert_eq!(base.region(start), 1, "it stays where it was served");
-        let later = start + RETURN_AFTER;
-        assert_eq!(base.region(later), 0, "one call checks whether the home is back");
-        assert_eq!(base.region(later), 1, "the others stay");
-        base.settled(0, 0, later);
-        assert_eq!(base.region(later), 0);
     }
 }

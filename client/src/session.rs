@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::{DecodeError, SessionToken};
+use anabranch_core::{Context, DecodeError, SessionToken};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -71,6 +71,9 @@ impl Session {
         lost.remove_from(&mut self.token.lock().context);
     }
 
+    pub(crate) fn seen(&self) -> Context {
+        self.token.lock().context.clone()
+    }
     /// Returns the token for a request, which has no bytes if the session is empty.
     pub(crate) fn to_send(&self) -> Bytes {
         let token = self.token.lock();
