@@ -83,8 +83,8 @@ impl GroupConfig {
             enable_leader_restore: Some(planted::is(Bug::LeaderRestored)),
             // A node that was cut off must not replace a working leader when it comes back.
             enable_pre_vote: Some(true),
-            // A log that became shorter means a lost disk. Raft must not hide that.
-            allow_log_reversion: Some(false),
+            // A log that became shorter reaches Raft only after `healing` has allowed it.
+            allow_log_reversion: Some(true),
             // The log itself takes the place of snapshots, and is never purged.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anabranch_core::ShardId;
 use anabranch_log::{Log, Room};
 use anabranch_proto::internal::Frame;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal as OpenraftFatal, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -24,11 +24,12 @@ use tokio_util::task::TaskTracker;
 use super::config::{GroupConfig, InvalidTimings};
 use super::encoding::vote_from;
 use super::fatal::Fatal;
+use super::healing::{self, Accounts, Debt};
 use super::identity::Identity;
 use super::link::{Dialer, RaftTls};
 use super::machine::{Machine, StateMachine};
 use super::memory::{self, Forgotten, HELD_AT_BIRTH};
-use super::network::{Acknowledged, Factory};
+use super::network::Factory;
 use super::passage::{Passage, Passages};
 use super::propose::{ProposeError, ReadIndexError, refused};
 use super::status::{GroupStatus, Leadership, Metrics, follow, voters_of};
@@ -71,6 +72,7 @@ struct Inner {
     /// Newest log entry, according to other nodes, that lists the members without this node.
     members_without: Arc<AtomicU64>,
     passages: Passages,
+    debt: Debt,
 }
 
 /// Reason why a group did not start.
@@ -101,6 +103,10 @@ fn absent(metrics: &Metrics) -> Option<Vec<u64>> {
     Some(voters_of(metrics).into_iter().filter(|id| *id != metrics.id && !holds(id)).collect())
 }
 
+fn last_of(log: &Log) -> u64 {
+    log.last().map_or(0, |last| last.index)
+}
+
 impl RaftGroup {
     /// Opens the group over its log. Before it returns, it applies all committed entries after the machine's
     /// checkpoint. The group takes part in Raft once the node's listener forwards messages to it.
@@ -125,13 +131,19 @@ impl RaftGroup {
         let voters = watch::Sender::new(BTreeSet::new());
         let whole = Arc::new(AtomicBool::new(false));
         let members_without = Arc::<AtomicU64>::default();
+        let accounts = Accounts::default();
+        let own_log = log.clone();
+        let debt = Debt::new(move || last_of(&own_log));
+        let (set_back, reported) = mpsc::channel(1);
         let factory = Factory {
             identity: Arc::clone(&config.identity),
             shard: config.shard,
             dialer: Dialer::new(net, tls, patience),
             patience,
             voters: voters.subscribe(),
-            acknowledged: Acknowledged::default(),
+            accounts: accounts.clone(),
+            debt: debt.clone(),
+            set_back,
             whole: Arc::clone(&whole),
             members_without: Arc::clone(&members_without),
         };
@@ -147,7 +159,11 @@ impl RaftGroup {
         let (publish, leadership) = watch::channel(seen);
         voters.send_replace(voters_of(&metrics.borrow_watched()));
         let tasks = TaskTracker::new();
-        tasks.spawn(follow(metrics, publish, voters, fatal.clone()));
+        let following = follow(metrics, publish, voters, fatal.clone());
+        let forgiving = healing::forgive(raft.clone(), accounts, reported);
+        tasks.spawn(
+            futures_util::future::select(Box::pin(following), Box::pin(forgiving)).map(drop),
+        );
         tasks.close();
         let GroupConfig { identity, shard, seed, timings } = config;
         let inner = Inner {
@@ -165,6 +181,7 @@ impl RaftGroup {
             told_whole: Mutex::new(None),
             members_without,
             passages,
+            debt,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -192,6 +209,10 @@ impl RaftGroup {
         }
         let status = self.status();
         status.voters.len() == 1 || status.quorum_silent.is_none_or(|silent| silent <= patience)
+    }
+    /// Returns true if this node's disk was set back, and the node has not caught up yet.
+    pub fn is_healing(&self) -> bool {
+        self.inner.debt.is_open()
     }
     /// Sets the flag that this node sends to the others while it is the leader: true if the region's log has
     /// forgotten nothing, as far as other regions know.
@@ -316,8 +337,8 @@ impl RaftGroup {
         *self.inner.heard.lock() = Instant::now();
     }
 
-    /// Refuses an append if this node has lost entries or votes that it had acknowledged. Then also stops the
-    /// shard.
+    /// Refuses an append if this node has lost entries or votes that it had acknowledged. Also stops the shard if
+    /// the whole disk was lost.
     pub(super) fn check_append(
         &self,
         frame: &Frame,
@@ -325,9 +346,15 @@ impl RaftGroup {
     ) -> Result<(), Forgotten> {
         self.heard_a_leader();
         let vote = self.vote();
-        self.stop_if_forgotten(memory::check_append(frame, request, self.held(), vote.as_ref()))?;
+        self.on_checked(memory::check_append(
+            frame,
+            request,
+            last_of(&self.inner.log),
+            vote.as_ref(),
+        ))?;
         let is_late = vote.is_some_and(|vote| vote > request.vote);
         if !is_late {
+            self.inner.debt.owe(frame.owed);
             *self.inner.told_whole.lock() = frame.whole.then(Instant::now);
         }
         Ok(())
@@ -335,7 +362,10 @@ impl RaftGroup {
 
     /// Does the same for a request for a vote.
     pub(super) fn check_vote(&self, frame: &Frame, asked: &VoteRequest) -> Result<(), Forgotten> {
-        self.stop_if_forgotten(memory::check_vote(frame, asked, self.held()))
+        if self.is_healing() {
+            return Err(Forgotten::Healing);
+        }
+        self.on_checked(memory::check_vote(frame, asked, last_of(&self.inner.log)))
     }
 
     /// Refuses a term that no election can have reached since the last term that this node knows.
@@ -349,13 +379,11 @@ impl RaftGroup {
         vote_from(self.inner.log.hard_state().vote).ok().flatten()
     }
 
-    fn held(&self) -> u64 {
-        self.inner.log.last().map_or(0, |last| last.index)
-    }
-
-    fn stop_if_forgotten(&self, checked: Result<(), Forgotten>) -> Result<(), Forgotten> {
-        if let Err(forgotten @ (Forgotten::Lost { .. } | Forgotten::SetBack { .. })) = &checked {
-            self.inner.fatal.raise(&forgotten.to_string());
+    fn on_checked(&self, checked: Result<(), Forgotten>) -> Result<(), Forgotten> {
+        match &checked {
+            Err(lost @ Forgotten::Lost { .. }) => self.inner.fatal.raise(&lost.to_string()),
+            Err(Forgotten::SetBack { acknowledged, .. }) => self.inner.debt.owe(*acknowledged),
+            _ => {}
         }
         checked
     }

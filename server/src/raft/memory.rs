@@ -13,8 +13,8 @@
 //! - A leader also tells every follower up to which entry that follower has acknowledged the log. If the
 //!   follower holds less, its disk was set back.
 //!
-//! Such a node stops, and tells the operator what to do: remove it from the region, and let it join again
-//! under a new id.
+//! A node without its disk stops, and tells the operator what to do: remove it from the region, and let it
+//! join again under a new id. A node that was set back [heals](super::healing).
 
 use anabranch_core::planted::{self, Bug};
 use anabranch_proto::internal::Frame;
@@ -41,12 +41,13 @@ pub(super) enum Forgotten {
         /// Node that reported it.
         told_by: u64,
     },
+    /// Its log was longer before, and is catching up.
+    #[error("the disk of this node was set back, so it does not vote until it has caught up")]
+    Healing,
     /// Its log was longer before.
     #[error(
         "the log of this node ends with entry {held}, but it acknowledged entry {acknowledged} to node \
-         {told_by}: its disk was set back to an older copy. The node has forgotten what it \
-         acknowledged, so it must not vote. Stop it, and restore its newest disk, or let it join \
-         with an empty data folder under a new node id (docs/runbooks/lost-disk.md)"
+         {told_by}: its disk was set back to an older copy"
     )]
     SetBack {
         /// Node that reported it.

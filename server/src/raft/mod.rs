@@ -17,6 +17,7 @@ mod config;
 mod encoding;
 mod fatal;
 mod group;
+mod healing;
 mod identity;
 mod link;
 mod listen;

@@ -1,6 +1,6 @@
 //! Sends Raft's messages to other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,15 +16,16 @@ use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Timeout,
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse};
 use openraft::type_config::alias::SnapshotOf;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::caller::Alarm;
+use super::healing::{Accounts, Debt};
 use super::identity::Identity;
 use super::link::{Dialer, Link};
 use super::machine::no_snapshots;
+use super::memory::Forgotten;
 use super::types::{
     AppendReply, AppendRequest, LogId, Node, RpcError, TypeConfig, Vote, VoteReply, VoteRequest,
     index_of,
@@ -46,27 +47,14 @@ pub(super) struct Factory {
     pub(super) patience: Duration,
     /// Voters of the group, as far as this node knows.
     pub(super) voters: watch::Receiver<BTreeSet<u64>>,
-    pub(super) acknowledged: Acknowledged,
+    pub(super) accounts: Accounts,
+    pub(super) debt: Debt,
+    /// Takes the ids of nodes that say that their disk was set back.
+    pub(super) set_back: mpsc::Sender<u64>,
     /// True if the region's log has forgotten nothing. This node tells the others while it is the leader.
     pub(super) whole: Arc<AtomicBool>,
     /// Newest log entry, according to other nodes, that lists the members without this node.
     pub(super) members_without: Arc<AtomicU64>,
-}
-
-/// For each other node, the last entry that it acknowledged, from 1, and the vote of the leader to which it
-/// did. Both conversations with a node share this.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Acknowledged(Arc<Mutex<BTreeMap<u64, (Vote, u64)>>>);
-
-impl Acknowledged {
-    fn by(&self, node: u64, vote: &Vote) -> u64 {
-        let known = self.0.lock().get(&node).copied();
-        known.filter(|(to, _)| to == vote).map_or(0, |(_, index)| index)
-    }
-    fn note(&self, node: u64, vote: Vote, index: u64) {
-        let index = self.by(node, &vote).max(index);
-        self.0.lock().insert(node, (vote, index));
-    }
 }
 
 /// Purpose of a connection. openraft has two conversations with each node, and each uses its own connection,
@@ -88,7 +76,9 @@ impl Factory {
             patience: self.patience,
             usage,
             voters: self.voters.clone(),
-            acknowledged: self.acknowledged.clone(),
+            accounts: self.accounts.clone(),
+            debt: self.debt.clone(),
+            set_back: self.set_back.clone(),
             whole: Arc::clone(&self.whole),
             members_without: Arc::clone(&self.members_without),
             refused: None,
@@ -116,7 +106,9 @@ pub(super) struct Peer {
     patience: Duration,
     usage: Use,
     voters: watch::Receiver<BTreeSet<u64>>,
-    acknowledged: Acknowledged,
+    accounts: Accounts,
+    debt: Debt,
+    set_back: mpsc::Sender<u64>,
     whole: Arc<AtomicBool>,
     members_without: Arc<AtomicU64>,
     /// Reason of its last refusal; `None` once it accepts something again.
@@ -131,9 +123,11 @@ impl Peer {
 
     /// Returns the frame of an append, with the facts that its receiver must remember to accept it.
     pub(super) fn append_frame(&self, request: &AppendRequest) -> Frame {
+        let account = self.accounts.of(self.target, &request.vote);
         Frame {
             voter: self.voters.borrow().contains(&self.target),
-            acknowledged: self.acknowledged.by(self.target, &request.vote),
+            acknowledged: account.acknowledged,
+            owed: account.owed,
             whole: self.whole.load(Ordering::Relaxed),
             ..self.frame(wire::append_request(request))
         }
@@ -141,7 +135,7 @@ impl Peer {
 
     /// Notes that the other node has everything up to `matching`, as it told the leader of `vote`.
     pub(super) fn on_acknowledged(&self, vote: Vote, matching: &LogId) {
-        self.acknowledged.note(self.target, vote, index_of(matching));
+        self.accounts.note(self.target, vote, index_of(matching));
     }
 
     /// Returns the time to wait for the answer to an append. openraft gives up on a heartbeat after its
@@ -192,6 +186,8 @@ impl Peer {
                     );
                 }
             }
+            // If the queue is full, the node says it again with the next heartbeat.
+            Code::DataLoss => drop(self.set_back.try_send(self.target)),
             Code::NotFound => self.link.on_heard(),
             _ => self.link.on_broken(),
         }
@@ -232,6 +228,9 @@ impl Peer {
     where
         F: Future<Output = Result<Response<Frame>, Status>>,
     {
+        if action == RPCTypes::Vote && self.debt.is_open() {
+            return Err(Unreachable::new(&Forgotten::Healing).into());
+        }
         let client = self.client()?;
         let deadline = option.soft_ttl();
         match tokio::time::timeout(deadline, call(client)).await {

@@ -227,7 +227,10 @@ fn refuse(error: &Misdirected) -> Status {
 }
 
 fn forgot(error: &Forgotten) -> Status {
-    Status::failed_precondition(error.to_string())
+    match error {
+        Forgotten::SetBack { .. } => Status::data_loss(error.to_string()),
+        _ => Status::failed_precondition(error.to_string()),
+    }
 }
 
 fn undecodable(error: &DecodeError) -> Status {

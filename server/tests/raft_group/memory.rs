@@ -3,7 +3,7 @@
 use anabranch_core::Incarnation;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, SOON, eventually};
+use crate::cluster::{Cluster, SOON, TIMINGS, eventually};
 
 async fn born() -> Cluster {
     let mut cluster = Cluster::start(3).await;
@@ -50,7 +50,7 @@ async fn a_voter_that_lost_its_disk_gets_no_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_an_older_disk_learns_it_from_the_leader() {
+async fn a_node_with_an_older_disk_catches_up_and_votes_again() {
     let mut cluster = born().await;
     let set_back = cluster.follower().await;
     let older = cluster.nodes[&set_back].disk.fork(0);
@@ -60,10 +60,36 @@ async fn a_node_with_an_older_disk_learns_it_from_the_leader() {
     node.stop().await;
     node.disk.restore(&older);
     node.start().await;
-    let why = cluster.nodes[&set_back].stopped_because().await;
-    assert!(why.contains("set back to an older copy"), "{why}");
-    cluster.node(set_back).stop_failed().await;
-    cluster.write("the others go on").await.unwrap();
+    cluster.converge().await;
+    let leader = cluster.leader().await;
+    cluster.node(leader).crash().await;
+    cluster.write("it is needed for a quorum").await.unwrap();
+}
+
+/// Only the leader and the node that is set back have acknowledged an entry.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_an_older_disk_helps_no_node_to_lead_without_what_it_forgot() {
+    let mut cluster = born().await;
+    let lags = cluster.follower().await;
+    cluster.node(lags).stop().await;
+    let leader = cluster.leader().await;
+    let set_back = cluster.follower().await;
+    let older = cluster.nodes[&set_back].disk.fork(0);
+    cluster.write("acknowledged by the other two").await.unwrap();
+    let node = cluster.node(set_back);
+    node.stop().await;
+    node.disk.restore(&older);
+    node.start().await;
+    eventually("it is told", || cluster.nodes[&set_back].group().is_healing()).await;
+    cluster.node(leader).crash().await;
+    cluster.node(lags).start().await;
+    let elected = timeout(TIMINGS.election_max * 5, cluster.leader()).await;
+    assert!(elected.is_err(), "{elected:?} leads");
+    cluster.node(leader).start().await;
+    cluster.converge().await;
+    let payloads = cluster.nodes[&set_back].tally.lock().payloads();
+    assert!(payloads.iter().any(|payload| payload.starts_with(b"acknowledged")), "{payloads:?}");
+    assert!(!cluster.nodes[&set_back].group().is_healing());
 }
 
 /// A region is only created when all of its first members are there. Until then, an empty log does not mean a

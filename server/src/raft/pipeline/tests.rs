@@ -83,7 +83,9 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
         patience: PATIENCE,
         voters: watch::channel(Default::default()).1,
         whole: Arc::default(),
-        acknowledged: Default::default(),
+        debt: super::super::healing::Debt::new(|| 0),
+        set_back: mpsc::channel(1).0,
+        accounts: Default::default(),
         members_without: Default::default(),
     };
     let node = Node { raft_address: address, api_address: String::new() };
