@@ -39,6 +39,7 @@ use crate::env::{
 use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::raft::{self, Identity, RaftService, RaftTls};
+use crate::regions;
 use crate::shard::{Shard, ShardConfig, ShardParts};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
@@ -267,7 +268,8 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the tasks that record the incarnation of each shard's log, and report a shard that stops.
+    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, and park
+    /// silent regions.
     fn watch_over(&self) {
         for shard in self.inner.shards.values() {
             let born = record_birth(
@@ -277,6 +279,10 @@ impl Node {
             );
             let fatal = report_fatal(shard.clone(), self.inner.failed.clone());
             let ended = self.inner.ended.clone();
+            if let Some(after) = self.inner.config.park_after {
+                let parking = regions::park_after(after, shard.clone(), self.inner.gossip.clone());
+                tokio::spawn(ended.clone().run_until_cancelled_owned(parking));
+            }
             tokio::spawn(async move {
                 ended.run_until_cancelled(async { tokio::join!(born, fatal) }).await;
             });
@@ -401,7 +407,7 @@ fn check_life(folder: &DataFolder, shard: &Shard, identity: &Identity) -> Result
 }
 
 fn incarnation(shard: &Shard) -> Option<Incarnation> {
-    shard.state().region(|region| region.origin().map(|origin| origin.incarnation))
+    shard.state().region(|region| region.born())
 }
 
 async fn close_all(shards: &BTreeMap<ShardId, Shard>) {

@@ -79,10 +79,12 @@ impl Said {
     pub fn is_of_the_store(&self) -> bool {
         VOTES.contains(&&*self.kind) || self.kind == class::RELEASED || self.passes_on()
     }
-    /// Returns true if the event only passes rights on to other regions.
+    /// Returns true if the event only moves rights between regions.
     fn passes_on(&self) -> bool {
         let operations = Operations::from_json(self.payload.as_bytes()).map(|all| all.operations);
-        let is_pass = |operation: &Operation| matches!(operation.action, Action::Pass { .. });
+        let is_pass = |operation: &Operation| {
+            matches!(operation.action, Action::Pass { .. } | Action::Inherit { .. })
+        };
         self.kind == rights::EVENT_TYPE && operations.is_ok_and(|all| all.iter().all(is_pass))
     }
     /// Returns the change of class that the event makes in this stream, if it makes one.
@@ -112,6 +114,10 @@ impl Said {
                 Action::Pass { amount, to } => {
                     changes.push((by.clone(), -i128::from(amount)));
                     changes.push((to, i128::from(amount)));
+                }
+                Action::Inherit { amount, from } => {
+                    changes.push((from, -i128::from(amount)));
+                    changes.push((by.clone(), i128::from(amount)));
                 }
                 _ => {}
             }

@@ -109,7 +109,8 @@ fn colour(kind: Kind) -> &'static str {
         | Kind::JoinedRegion
         | Kind::SealedRegion
         | Kind::StandbyRegion
-        | Kind::LeftRegion => "#111",
+        | Kind::LeftRegion
+        | Kind::RenewedRegion => "#111",
     }
 }
 

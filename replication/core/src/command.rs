@@ -15,7 +15,7 @@ use crate::bundle::{Bundle, BundleHeader};
 use crate::codec::{DecodeError, Put, Reader, varint_len};
 use crate::digest::Digest;
 use crate::event::Request;
-use crate::id::{Origin, RegionName};
+use crate::id::{Incarnation, Origin, RegionName};
 use crate::stamp::Stamp;
 
 /// Bundle, with the revisions that its events get in the streams of this region.
@@ -61,6 +61,12 @@ pub enum Command {
         /// Stamp of the promise.
         stamp: Stamp,
     },
+    /// This log has forgotten events of its own. It continues as a guest under a new incarnation, and
+    /// imports these events like those of any other region.
+    Renew {
+        /// New incarnation.
+        incarnation: Incarnation,
+    },
 }
 
 /// Genesis of a region with one shard.
@@ -70,6 +76,7 @@ const IMPORT: u8 = 3;
 const CLOSE: u8 = 4;
 /// Genesis with a number of shards. Versions that do not know it have one shard only.
 const GENESIS_OF_SHARDS: u8 = 5;
+const RENEW: u8 = 6;
 
 impl PlacedBundle {
     fn encoded_len(&self) -> usize {
@@ -157,6 +164,10 @@ impl Command {
                 out.put_byte(CLOSE);
                 out.put_u64(stamp.0);
             }
+            Self::Renew { incarnation } => {
+                out.put_byte(RENEW);
+                out.put_u128(incarnation.0);
+            }
         }
         out.into()
     }
@@ -192,6 +203,7 @@ impl Command {
                 Self::Import { position, bundles, digests }
             }
             CLOSE => Self::Close { stamp: Stamp(reader.u64("close stamp")?) },
+            RENEW => Self::Renew { incarnation: Incarnation(reader.u128("incarnation")?) },
             value => {
                 return Err(DecodeError::Invalid { what: "command kind", value: value.into() });
             }
@@ -205,7 +217,7 @@ impl Command {
         match self {
             Self::Local { placed, .. } => std::slice::from_ref(placed),
             Self::Import { bundles, .. } => bundles,
-            Self::Genesis { .. } | Self::Close { .. } => &[],
+            Self::Genesis { .. } | Self::Close { .. } | Self::Renew { .. } => &[],
         }
     }
 

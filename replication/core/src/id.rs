@@ -70,6 +70,21 @@ impl std::str::FromStr for RegionName {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Incarnation(pub u128);
 
+impl Incarnation {
+    /// Last bytes of the incarnation of a guest. Those of a founder are random.
+    const GUEST: u64 = u64::from_be_bytes(*b"\0\0\0guest");
+
+    /// Returns the incarnation for a log that counts only once the members have admitted it. Such a log
+    /// is never taken for a founder's, even if it has a founder's name.
+    pub fn of_guest(random: u64) -> Self {
+        Self(u128::from(random) << 64 | u128::from(Self::GUEST))
+    }
+    /// Returns true if [`of_guest`](Self::of_guest) has made it.
+    pub fn is_of_guest(self) -> bool {
+        self.0 as u64 == Self::GUEST
+    }
+}
+
 impl fmt::Debug for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)

@@ -103,6 +103,8 @@ pub struct Importer {
     drift_max: Duration,
     queues: BTreeMap<Origin, Queue>,
     digests: BTreeMap<Origin, Heard>,
+    /// Logs that the neighbours run now.
+    neighbours: BTreeMap<RegionName, Origin>,
     /// Number of changes of the members under which the bundles were taken.
     change: u32,
     /// Origin whose bundle was taken last. The next turn starts after it, so that every origin is
@@ -151,7 +153,14 @@ impl Importer {
     pub fn new(drift_max: Duration) -> Self {
         assert!(drift_max > Duration::ZERO, "a drift bound of 0 holds back every bundle");
         let digests = BTreeMap::new();
-        Self { drift_max, queues: BTreeMap::new(), digests, change: 0, served: None }
+        Self {
+            drift_max,
+            queues: BTreeMap::new(),
+            digests,
+            neighbours: BTreeMap::new(),
+            change: 0,
+            served: None,
+        }
     }
 
     /// Returns the number to pull from: the first event of `origin` that is neither in the log nor
@@ -184,6 +193,7 @@ impl Importer {
 
     /// Takes a bundle that came from the region `via`. Its chain hash was checked against its bytes.
     pub fn offer_from(&mut self, region: &Region, via: &RegionName, bundle: Bundle) -> Offered {
+        self.follow_members(region);
         let origin = bundle.origin().clone();
         if !self.admits(region, &origin) {
             return Offered::Held(Held::NotMember { origin });
@@ -191,7 +201,6 @@ impl Importer {
         if !self.may_take(region, &origin, via) {
             return Offered::Held(Held::Parked { origin, via: via.clone() });
         }
-        self.follow_members(region);
         let head = region.head(&origin);
         let queue = self
             .queues
@@ -215,7 +224,7 @@ impl Importer {
         // one, does not continue the chain, or has a stamp that is not higher.
         let continues = bundle.first() == queue.next && bundle.header().prev == queue.chain;
         let rises = bundle.stamp() > queue.stamp || planted::is(Bug::NewLeaderForgetsStamps);
-        if !continues || !rises {
+        if !continues || !rises || region.has_passed(&bundle) {
             return queue.hold_fork(origin, bundle.first());
         }
         queue.next = bundle.last().next();
@@ -226,8 +235,14 @@ impl Importer {
         Offered::Queued
     }
 
+    /// Notes the log that a neighbour runs. Call it before offering bundles that came from there.
+    pub fn meet(&mut self, neighbour: &Origin) {
+        self.neighbours.insert(neighbour.region.clone(), neighbour.clone());
+    }
+
     /// Takes the digest of a region, which may have come through another region.
     pub fn offer_digest(&mut self, region: &Region, digest: Digest) {
+        self.follow_members(region);
         if !self.admits(region, &digest.origin) {
             return;
         }
@@ -270,21 +285,24 @@ impl Importer {
     /// still takes.
     pub fn may_take(&self, region: &Region, origin: &Origin, via: &RegionName) -> bool {
         let members = region.membership();
+        if !members.is_present(origin) {
+            return false;
+        }
         if members.has(&origin.region) || planted::is(Bug::ParkedGivesItself) {
             return true;
         }
-        if !members.was_admitted(&origin.region) {
-            return false;
-        }
         // A guest that has not come to its invitation yet reads old changes. The members of that time
         // may all be gone. What it holds is checked before it is admitted.
-        if region.origin().is_some_and(|own| members.status(&own.region).is_none()) {
+        if region.status().is_none() {
             return true;
         }
         let knows = |word: &Digest| {
             word.origin.region == *via && members.known_to(&word.frontier) == members.change()
         };
-        members.has(via) && self.heard().chain(region.peers()).any(knows)
+        // A guest may run under the name of a member.
+        let is_member =
+            self.neighbours.get(via).map_or(members.has(via), |life| members.has_life(life));
+        is_member && self.heard().chain(region.peers()).any(knows)
     }
 
     /// Drops the queued events of parked regions if the members have changed. They are pulled again
@@ -292,7 +310,8 @@ impl Importer {
     fn follow_members(&mut self, region: &Region) {
         let members = region.membership();
         if self.change != members.change() {
-            self.queues.retain(|origin, _| members.has(&origin.region));
+            self.queues.retain(|origin, _| members.has_life(origin));
+            self.digests.retain(|origin, _| members.is_present(origin));
             self.change = members.change();
         }
     }
@@ -301,7 +320,7 @@ impl Importer {
     /// the region is parked now.
     fn is_outdated(&self, region: &Region, origin: &Origin) -> bool {
         let members = region.membership();
-        self.change != members.change() && !members.has(&origin.region)
+        self.change != members.change() && !members.has_life(origin)
     }
 
     /// Returns true if [`Region::admits`] the origin, and no other incarnation of that region is
@@ -321,7 +340,10 @@ impl Importer {
     pub fn holders(&self, region: &Region, origin: &Origin, seq: Seq) -> usize {
         let own = usize::from(region.frontier().seq(origin) >= seq);
         let mut regions: BTreeMap<&RegionName, Seq> = BTreeMap::new();
-        let counts = |word: &&Digest| region.regions().contains(&word.origin.region);
+        let counts = |word: &&Digest| {
+            region.regions().contains(&word.origin.region)
+                && region.membership().is_present(&word.origin)
+        };
         for digest in self.heard().chain(region.peers()).filter(counts) {
             let held = regions.entry(&digest.origin.region).or_default();
             *held = (*held).max(digest.frontier.seq(origin));

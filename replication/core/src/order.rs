@@ -53,7 +53,7 @@ impl Final {
     /// Nothing becomes final in a region that is not a member. It does not know the places of its own events.
     pub(crate) fn of(region: &Region) -> Self {
         let members = region.membership();
-        if !region.origin().is_some_and(|own| members.has(&own.region)) {
+        if !region.is_member() {
             return Self::default();
         }
         let majority = if planted::is(Bug::FinalWithoutMajority) { 1 } else { members.majority() };
@@ -104,7 +104,7 @@ impl Finality {
 /// included too, unless the silent members and those that are known to hold everything form a
 /// majority.
 fn blocked_by(region: &Region, majority: usize) -> Vec<RegionName> {
-    if let Some(own) = region.origin().filter(|own| !region.membership().has(&own.region)) {
+    if let Some(own) = region.origin().filter(|_| !region.is_member()) {
         return vec![own.region.clone()];
     }
     let newest = region.heads().map(|(_, head)| head.stamp).max().unwrap_or_default();

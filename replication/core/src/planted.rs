@@ -166,6 +166,12 @@ bugs! {
     StandbyAppends = "standby-appends",
     /// A region decides alone against a change that it had agreed to (law 6).
     AloneForgetsAgreement = "alone-forgets-agreement",
+    /// A new log of a region is taken for the one that the region was founded with (law 6).
+    NewLifeIsFounder = "new-life-is-founder",
+    /// A sealed region is invited again while events of its old life may still come (law 5).
+    NameReusedEarly = "name-reused-early",
+    /// Any region takes over the rights of a sealed one, without waiting for its events (law 7).
+    RightsTakenUnfenced = "rights-taken-unfenced",
 }
 
 impl Bug {
@@ -187,6 +193,9 @@ impl Bug {
         Self::HeirDoesNotWait,
         Self::StandbyAppends,
         Self::AloneForgetsAgreement,
+        Self::NewLifeIsFounder,
+        Self::NameReusedEarly,
+        Self::RightsTakenUnfenced,
     ];
 }
 

@@ -69,7 +69,7 @@ fn bundle() -> Bundle {
     Author::new(origin("eu")).write(at(7), cut(&[("us", 4)]), &requests())
 }
 
-fn commands() -> [(&'static str, Command); 5] {
+fn commands() -> [(&'static str, Command); 6] {
     let theirs = Author::new(origin("us")).one(at(3));
     let digests = vec![digest("us", at(5), &[("us", 1), ("asia", 2)])];
     let genesis_of = |shards| match genesis("eu") {
@@ -82,6 +82,7 @@ fn commands() -> [(&'static str, Command); 5] {
         ("command-local", local(5, bundle(), &[0, 0, 1])),
         ("command-import", import(8, vec![(theirs, &[2])], digests)),
         ("command-close", Command::Close { stamp: at(9) }),
+        ("command-renew", Command::Renew { incarnation: crate::Incarnation::of_guest(7) }),
     ]
 }
 
@@ -135,17 +136,15 @@ fn checkpoints_keep_their_bytes() {
     let theirs = Author::new(origin("us")).one(at(8));
     let digests = vec![digest("us", at(9), &[("us", 1)])];
     accept(&mut region, &import(3, vec![(theirs, &[0])], digests));
-    let without_votes = bytes_of_hex(include_str!("../recorded/checkpoint-5.hex"));
-    assert!(crate::Region::decode_checkpoint(without_votes).unwrap() == region);
-    let vote =
-        region.membership().call(&origin("eu").region, Some(Change::Park { life: origin("us") }));
+    let vote = region
+        .membership()
+        .call(&origin("eu").region, Some(Change::Park { life: origin("us"), why: String::new() }));
     let vote = Request { producer: None, events: vec![vote.unwrap().event()] };
     accept(&mut region, &local(4, author.write(at(10), cut(&[("us", 1)]), &[vote]), &[0]));
-    let bytes = recorded("checkpoint-7", &region.encode_checkpoint());
+    accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
+    let bytes = recorded("checkpoint-8", &region.encode_checkpoint());
     assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
-    let with_votes = bytes_of_hex(include_str!("../recorded/checkpoint-6.hex"));
-    assert!(crate::Region::decode_checkpoint(with_votes).is_err(), "its votes are counted again");
-    let older = bytes_of_hex(include_str!("../recorded/checkpoint-4.hex"));
+    let older = bytes_of_hex(include_str!("../recorded/checkpoint-7.hex"));
     assert!(crate::Region::decode_checkpoint(older).is_err(), "refused, not misread");
 }
 
@@ -169,7 +168,12 @@ fn every_kind_of_change_keeps_its_bytes() {
     let ballot = Ballot { round: 1, region: origin("us").region };
     for (name, what) in [
         ("change-invite", Change::Invite { region: region(), gossip: vec!["eu-1:7103".into()] }),
-        ("change-seal", Change::Seal { region: region(), heir: origin("us").region }),
+        (
+            "change-seal",
+            Change::Seal { region: region(), heir: origin("us").region, why: String::new() },
+        ),
+        ("change-invite-again", Change::Invite { region: region(), gossip: Vec::new() }),
+        ("change-with-reason", Change::Park { life: origin("eu"), why: "no power".into() }),
         ("change-standby", Change::StandBy { region: region() }),
         ("change-promote", Change::Promote { region: region() }),
     ] {

@@ -29,6 +29,7 @@
 mod checkpoint;
 mod fingerprint;
 mod membership;
+mod renewal;
 mod requests;
 mod streams;
 
@@ -50,7 +51,7 @@ use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
 use crate::event::{EventRef, RequestRef};
-use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::rights::{self, Rights};
@@ -191,13 +192,17 @@ pub struct Region {
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
     settled: u32,
-    /// Events that were final just before each change of the members.
+    /// Events that were final just before each change of the members, and before each renewal.
     final_earlier: Arc<Vec<Final>>,
+    /// Point at which this log stopped being the log of its earlier life, if it was renewed.
+    left_off: Option<Digest>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Identity {
     origin: Origin,
+    /// Incarnation that the log was born with.
+    born: Incarnation,
     /// Regions that the installation was born with, sorted.
     founders: Vec<RegionName>,
     shards: u16,
@@ -218,6 +223,7 @@ impl Region {
                 self.import(*position, bundles, digests)
             }
             Command::Close { stamp } => self.close(*stamp),
+            Command::Renew { incarnation } => self.renew(*incarnation),
         };
         let held = self.frontier.events();
         assert_eq!(self.position, held, "positions are dense: one for each event in the frontier");
@@ -248,7 +254,8 @@ impl Region {
         founders.sort();
         founders.dedup();
         self.members = Members::new(founders.clone());
-        self.identity = Some(Identity { origin: origin.clone(), founders, shards });
+        self.identity =
+            Some(Identity { origin: origin.clone(), born: origin.incarnation, founders, shards });
         Ok(())
     }
 
@@ -456,16 +463,18 @@ impl Region {
             if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
                 self.take_vote(&dot, bundle.stamp(), vote);
             }
-        } else if *event.kind == *rights::EVENT_TYPE
-            && let Some(Identity { origin: own, .. }) = &self.identity
-        {
-            self.rights.take(&own.region, &bundle.origin().region, event.stream, event.payload);
+        } else if *event.kind == *rights::EVENT_TYPE {
+            self.rights.take(&bundle.origin().region, event.stream, event.payload);
         } else if let Some(version) = Versions::declared(event.stream, event.kind, event.payload) {
             self.versions.take(event.stream, version);
         }
     }
 
     fn hear(&mut self, digest: Digest) {
+        // The command that brings the digest may also bring the votes that end its life.
+        if self.members.is_former(&digest.origin) {
+            return;
+        }
         match self.peers.get_mut(&digest.origin) {
             Some(known) => {
                 known.stamp = known.stamp.max(digest.stamp);
@@ -516,7 +525,7 @@ impl Region {
     pub fn shards(&self) -> Option<u16> {
         self.identity.as_ref().map(|identity| identity.shards)
     }
-    /// Returns true if bundles and digests of `origin` may be imported. It must be another region of
+    /// Returns true if bundles and digests of `origin` may be imported. It must be another log of
     /// the installation. If the region is already known here, it must have the same incarnation.
     pub fn admits(&self, origin: &Origin) -> bool {
         let Some(identity) = &self.identity else { return false };
@@ -525,10 +534,10 @@ impl Region {
                 && known.shard == origin.shard
                 && known.incarnation != origin.incarnation
         };
-        origin.region != identity.origin.region
+        *origin != identity.origin
+            && !self.is_own(&origin.region)
             && origin.shard == identity.origin.shard
-            && self.members.was_admitted(&origin.region)
-            && !self.members.life(&origin.region).is_some_and(other_life)
+            && self.members.is_present(origin)
             && !self.peers.keys().any(other_life)
     }
     /// Returns everything that this log holds.
@@ -571,7 +580,7 @@ impl Region {
     }
     /// Returns the watermark of one member region, or [`Stamp::ZERO`] while nothing is known of it.
     pub fn watermark_of(&self, region: &RegionName) -> Stamp {
-        if self.origin().is_some_and(|own| own.region == *region) {
+        if self.is_own(region) {
             return self.last_stamp;
         }
         let known = self.peers.values().find(|digest| digest.origin.region == *region);
@@ -613,7 +622,7 @@ impl Region {
             first && !self.unconfirmed(declared).is_empty()
         })
     }
-    /// Returns the amounts that this region may take from bounded counters.
+    /// Returns the amounts that each region may take from bounded counters.
     pub fn rights(&self) -> &Rights {
         &self.rights
     }

@@ -6,14 +6,16 @@
 //! has them once it holds the event. A region decides about its own rights alone, from its own log.
 //! So no two regions can spend the same rights.
 //!
-//! Rights change by events of type [`EVENT_TYPE`]. The ledger in this module only says how much *this*
-//! region may spend. If a retry reached two regions, each of them has spent rights of its own. The value
-//! that readers see is an aggregate, computed from the same events.
+//! The heir of a sealed region may *inherit* its rights, once no further event of it can come.
+//!
+//! Rights change by events of type [`EVENT_TYPE`]. If a retry reached two regions, each of them has spent
+//! rights of its own. The value that readers see is an aggregate, computed from the same events.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use crate::aggregate::{Action, BadOperation, Operations};
+use crate::aggregate::{Action, BadOperation, Operation, Operations};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::event::Event;
 use crate::id::RegionName;
 
 /// Type of the events that change rights.
@@ -28,13 +30,25 @@ pub struct Counter {
     pub field: Box<str>,
 }
 
-/// Change that one operation makes to the rights of one region.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Step {
+impl Counter {
+    /// Returns the event that does `action` to this counter.
+    pub fn event(&self, action: Action) -> Event {
+        let operations = vec![Operation { field: self.field.to_string(), key: None, action }];
+        Event {
+            stream: self.stream.to_string(),
+            id: None,
+            kind: EVENT_TYPE.to_owned(),
+            metadata: BTreeMap::new(),
+            payload: Operations { operations, observed: None }.to_json().into(),
+        }
+    }
+}
+
+/// Part of a counter that belongs to one region.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Share {
     pub(crate) counter: Counter,
-    pub(crate) change: Change,
-    /// Region that the rights pass to, if they pass.
-    pub(crate) to: Option<RegionName>,
+    pub(crate) region: RegionName,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,85 +67,101 @@ impl Change {
     }
 }
 
-/// Returns the changes that an event of type [`EVENT_TYPE`], written by the region `by`, makes to
-/// the rights of the region `own`.
+/// Returns the changes that an event of type [`EVENT_TYPE`] makes, if the region `by` writes it.
 ///
 /// # Errors
 /// [`BadOperation`] if the event changes nothing. That is so in every region.
 pub(crate) fn steps(
-    own: &RegionName,
     by: &RegionName,
     stream: &str,
     payload: &[u8],
-) -> Result<Vec<Step>, BadOperation> {
-    let operations = Operations::from_json(payload)?.operations;
-    let step = |operation: crate::aggregate::Operation| {
-        let change = match &operation.action {
-            Action::Earn(amount) if own == by => Change::Gain(*amount),
-            Action::Spend(amount) if own == by => Change::Lose(*amount),
-            // Passing to itself changes nothing.
-            Action::Pass { to, .. } if to == by => return None,
-            Action::Pass { amount, .. } if own == by => Change::Lose(*amount),
-            Action::Pass { amount, to } if own == to => Change::Gain(*amount),
-            _ => return None,
+) -> Result<Vec<(Share, Change)>, BadOperation> {
+    let mut steps = Vec::new();
+    for Operation { field, action, .. } in Operations::from_json(payload)?.operations {
+        let (amount, from, to) = match &action {
+            Action::Earn(amount) => (*amount, None, Some(by)),
+            Action::Spend(amount) => (*amount, Some(by), None),
+            Action::Pass { amount, to } if to != by => (*amount, Some(by), Some(to)),
+            Action::Inherit { amount, from } if from != by => (*amount, Some(from), Some(by)),
+            _ => continue,
         };
-        let counter = Counter { stream: stream.into(), field: operation.field.as_str().into() };
-        let to = match operation.action {
-            Action::Pass { to, .. } => Some(to),
-            _ => None,
+        let share = |region: &RegionName| Share {
+            counter: Counter { stream: stream.into(), field: field.as_str().into() },
+            region: region.clone(),
         };
-        Some(Step { counter, change, to })
-    };
-    Ok(operations.into_iter().filter_map(step).collect())
+        steps.extend(to.map(|to| (share(to), Change::Gain(amount))));
+        steps.extend(from.map(|from| (share(from), Change::Lose(amount))));
+    }
+    Ok(steps)
 }
 
-/// Rights of one region.
-///
-/// The map is only searched by counter. Where its order could become visible, it is sorted.
+/// Rights of all regions, as far as their events are held.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rights {
-    held: HashMap<Counter, u128>,
+    /// Amounts above zero. Where the order of the counters could become visible, they are sorted.
+    held: BTreeMap<RegionName, HashMap<Counter, u128>>,
 }
 
 impl Rights {
-    /// Returns the amount of a counter that the region may spend.
-    pub fn of(&self, counter: &Counter) -> u128 {
-        self.held.get(counter).copied().unwrap_or_default()
+    /// Returns the amount of a counter that a region may spend.
+    pub fn of(&self, region: &RegionName, counter: &Counter) -> u128 {
+        self.held.get(region).and_then(|held| held.get(counter)).copied().unwrap_or_default()
     }
 
-    /// Returns every counter that the region may take from, with the amount, sorted.
-    pub fn all(&self) -> Vec<(Counter, u128)> {
-        let held = self.held.iter().filter(|(_, amount)| **amount > 0);
-        let mut all: Vec<_> = held.map(|(counter, amount)| (counter.clone(), *amount)).collect();
+    /// Returns the number of counters that a region may take from.
+    pub fn count_in(&self, region: &RegionName) -> usize {
+        self.held.get(region).map_or(0, HashMap::len)
+    }
+
+    /// Returns every counter that a region may take from, sorted. Each has as much of the amount as one
+    /// operation can move.
+    pub fn all(&self, region: &RegionName) -> Vec<(&Counter, u64)> {
+        let held = self.held.get(region).into_iter().flatten();
+        let mut all: Vec<_> = held
+            .map(|(counter, amount)| (counter, (*amount).min(i64::MAX as u128) as u64))
+            .collect();
         all.sort_unstable();
         all
     }
 
+    /// Returns the events by which an heir takes the rights of the sealed region `from`.
+    pub fn inheritance<'a>(&'a self, from: &'a RegionName) -> impl Iterator<Item = Event> + 'a {
+        let all = self.all(from).into_iter();
+        all.map(|(counter, amount)| counter.event(Action::Inherit { amount, from: from.clone() }))
+    }
+
     /// Takes in an event of type [`EVENT_TYPE`]. An event with a bad payload changes nothing.
-    pub(crate) fn take(&mut self, own: &RegionName, by: &RegionName, stream: &str, payload: &[u8]) {
-        for Step { counter, change, .. } in steps(own, by, stream, payload).unwrap_or_default() {
-            let held = self.held.entry(counter).or_default();
-            *held = change.of(*held).unwrap_or_default();
+    pub(crate) fn take(&mut self, by: &RegionName, stream: &str, payload: &[u8]) {
+        for (Share { counter, region }, change) in steps(by, stream, payload).unwrap_or_default() {
+            let held = self.held.entry(region).or_default();
+            if let Some(left @ 1..) = change.of(held.remove(&counter).unwrap_or_default()) {
+                held.insert(counter, left);
+            }
         }
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let mut held: Vec<_> = self.held.iter().collect();
-        held.sort_unstable();
-        out.put_varint(held.len() as u64);
-        for (counter, amount) in held {
-            out.put_slice_with_len(counter.stream.as_bytes());
-            out.put_slice_with_len(counter.field.as_bytes());
-            out.put_u128(*amount);
+        out.put_varint(self.held.len() as u64);
+        for (region, held) in &self.held {
+            region.encode(out);
+            out.put_varint(held.len() as u64);
+            for (counter, amount) in BTreeMap::from_iter(held) {
+                out.put_slice_with_len(counter.stream.as_bytes());
+                out.put_slice_with_len(counter.field.as_bytes());
+                out.put_u128(*amount);
+            }
         }
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut rights = Self::default();
-        for _ in 0..reader.count("rights", 18)? {
-            let stream = reader.text("stream of rights")?.as_str().into();
-            let field = reader.text("field of rights")?.as_str().into();
-            rights.held.insert(Counter { stream, field }, reader.u128("rights")?);
+        for _ in 0..reader.count("regions with rights", 3)? {
+            let held = rights.held.entry(RegionName::decode(reader)?).or_default();
+            for _ in 0..reader.count("rights", 18)? {
+                let stream = reader.text("stream of rights")?.as_str().into();
+                let field = reader.text("field of rights")?.as_str().into();
+                held.insert(Counter { stream, field }, reader.u128("rights")?);
+            }
         }
         Ok(rights)
     }

@@ -27,7 +27,7 @@ pub const ALPN: &[u8] = b"anabranch-gossip/1";
 /// Protocol name that nodes prefer if both sides count all kinds of votes about the members. Its number
 /// rises with each new kind. Everything else is the same as with [`ALPN`].
 /// Nodes of earlier versions do not know this name.
-pub const ALPN_VOTES: &[u8] = b"anabranch-gossip/1+votes2";
+pub const ALPN_VOTES: &[u8] = b"anabranch-gossip/1+votes3";
 
 /// First second of the year 10,000. X.509 has no later time, so every certificate has expired by then.
 const AFTER_ALL: Duration = Duration::from_secs(253_402_300_800);

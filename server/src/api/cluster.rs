@@ -18,7 +18,7 @@ use crate::env::is_address;
 use crate::gateway::forward::{passed_on, was_forwarded};
 use crate::gateway::with_margin;
 use crate::raft::Node;
-use crate::regions::{self, ChangeError, Changed, Deciders, Goal};
+use crate::regions::{self, ChangeError, Changed, Deciders, Goal, Terms};
 use crate::shard::Shard;
 
 #[tonic::async_trait]
@@ -161,8 +161,10 @@ const TEXT_BYTES_MAX: usize = 1_024;
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
-    let v1::ChangeRegionRequest { gossip, accept_loss, .. } = message;
-    for (field, bytes) in [("accept_loss", accept_loss.len()), ("gossip", gossip.concat().len())] {
+    let v1::ChangeRegionRequest { gossip, accept_loss, why, take_rights, .. } = message;
+    for (field, bytes) in
+        [("accept_loss", accept_loss.len()), ("why", why.len()), ("gossip", gossip.concat().len())]
+    {
         if bytes > TEXT_BYTES_MAX {
             let problem = format!("has {bytes} bytes, at most {TEXT_BYTES_MAX} are allowed");
             return Err(invalid(field, &problem, TEXT_BYTES_MAX as u64, bytes as u64));
@@ -170,15 +172,17 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     }
     let deciders =
         if accept_loss.is_empty() { Deciders::Majority } else { Deciders::Alone(accept_loss) };
+    let terms = Terms { deciders, why, take_rights };
     Ok(match wanted {
         Wanted::Unspecified => return Err(invalid("goal", "is missing", 0, 0)),
         Wanted::Join if gossip.is_empty() || !gossip.iter().all(|at| is_address(at)) => {
             return Err(invalid("gossip", "must list host:port of the new region's nodes", 0, 0));
         }
         Wanted::Join => Goal::Join(gossip),
-        Wanted::Park => Goal::Park(deciders),
+        Wanted::Park => Goal::Park(terms),
         Wanted::Return => Goal::Return,
-        Wanted::Seal => Goal::Seal(deciders),
+        Wanted::Seal => Goal::Seal(terms),
+        Wanted::Renew => Goal::Renew(terms),
         Wanted::StandBy => Goal::StandBy,
         Wanted::Promote => Goal::Promote,
         Wanted::SwitchOver => Goal::SwitchOver,

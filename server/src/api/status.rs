@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::order::Mark;
 use anabranch_core::region::{BUCKETS, Region};
-use anabranch_core::{Digest, Origin, ReadOrder, RegionName, Seq};
+use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
 use anabranch_gossip::LinkState;
 use anabranch_log::Lack;
 use anabranch_proto::convert::{incarnation_bytes, invalid};
@@ -40,8 +40,9 @@ impl Api {
         let order = state.order();
         let leader = group.leader.unwrap_or_default();
         let address = group.voters.get(&leader).map(|node| node.api_address.clone());
+        let inside = state.region(|region| region.regions().to_vec());
         let is_inside = |region: &v1::RegionStatus| {
-            region.link == "own" || !matches!(&*region.part, "guest" | "sealed")
+            region.link == "own" || inside.iter().any(|name| name.as_str() == region.region)
         };
         let (regions, outside) = self.regions(shard).into_iter().partition(is_inside);
         let mut status = v1::StatusResponse {
@@ -71,6 +72,10 @@ impl Api {
             let origin = region.origin();
             let incarnation = origin.map(|origin| incarnation_bytes(origin.incarnation));
             status.incarnation = incarnation.unwrap_or_default();
+            let former =
+                region.frontier().iter().filter(|(life, _)| region.membership().is_former(life));
+            status.former =
+                former.map(|(life, seq)| (&Dot { origin: life.clone(), seq }).into()).collect();
             status.position = region.position();
             status.stamp = region.last_stamp().0;
             status.frontier = Some(region.frontier().into());
@@ -142,10 +147,14 @@ impl Api {
                  refused (docs/runbooks/open-files.md)"
             ),
         });
+        let healing = shard.raft().is_healing().then(|| format!(
+            "the disk of node {node} was set back: the node does not vote until it has caught up \
+             (docs/runbooks/lost-disk.md)"
+        ));
         let trouble = shard.trouble();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
-        let problems: Vec<_> = [trouble, unreadable, lack].into_iter().flatten().collect();
+        let problems: Vec<_> = [trouble, unreadable, lack, healing].into_iter().flatten().collect();
         (held, problems.join("; "))
     }
 
@@ -311,7 +320,8 @@ fn regions(
         status.region = member.to_string();
         status.watermark = region.watermark_of(member).0;
         let members = region.membership();
-        let part = match members.status(member) {
+        let part = if own == Some(member) { region.status() } else { members.status(member) };
+        let part = match part {
             None | Some(Part::Guest) => "guest",
             Some(Part::Member) if members.is_standby(member) => "standby",
             Some(Part::Member) => "member",
@@ -321,8 +331,10 @@ fn regions(
         status.part = part.to_owned();
         status.parked = part == "parked";
         status.homes = region.homes().count_in(member) as u64;
+        status.counters = region.rights().count_in(member) as u64;
         if let Some(last) = members.last_change_of(member) {
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());
+            status.why = last.what.why().to_owned();
             status.alone = last.alone.clone().unwrap_or_default();
         }
         status

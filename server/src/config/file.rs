@@ -25,6 +25,9 @@ pub struct Config {
     pub join: bool,
     /// True if this node's region joins an installation that already exists.
     pub guest: bool,
+    /// Time after which a silent region is parked without an operator. Without it, none is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub park_after: Option<Span>,
     /// True if every client of the API may change the members of the region.
     pub membership_on_api: bool,
     /// Ids of the first members of the region; all of `nodes` if empty.
@@ -211,6 +214,7 @@ impl Config {
         shards: 1,
         join: false,
         guest: false,
+        park_after: None,
         membership_on_api: false,
         bootstrap: Vec::new(),
         log_level: String::new(),

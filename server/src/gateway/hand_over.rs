@@ -63,7 +63,7 @@ impl Gateway {
 
 /// Returns the next appends. Rights come before homes, because only the home of a counter can pass them on.
 fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
-    let mut rights = region.rights().all();
+    let mut rights = region.rights().all(own);
     rights.retain(|(counter, _)| {
         region.homes().of(&counter.stream).is_none_or(|home| home.region == *own)
     });
@@ -71,8 +71,5 @@ fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
         let releases = region.homes().releases(own, to, own);
         return releases.iter().map(|release| Submission::from(release.event()).into()).collect();
     }
-    rights
-        .iter()
-        .map(|(counter, held)| pass(counter, u64::try_from(*held).unwrap_or(u64::MAX), to))
-        .collect()
+    rights.iter().map(|(counter, held)| pass(counter, *held, to)).collect()
 }

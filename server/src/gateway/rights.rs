@@ -11,10 +11,9 @@
 //! more, the giving region would soon have to ask, too. So the more rights there are, the less often two
 //! regions ask each other.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anabranch_core::aggregate::{Action, Definition, Operation, Operations};
+use anabranch_core::aggregate::{Action, Definition, Operations};
 use anabranch_core::event::{Event, category};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::rights::{self, Counter};
@@ -53,7 +52,8 @@ fn is_spend(append: &Append, counter: &Counter) -> bool {
         let operations = Operations::from_json(&event.payload).map(|read| read.operations);
         let mut operations = operations.unwrap_or_default().into_iter();
         operations.all(|operation| {
-            *operation.field != *counter.field || !matches!(operation.action, Action::Pass { .. })
+            *operation.field != *counter.field
+                || !matches!(operation.action, Action::Pass { .. } | Action::Inherit { .. })
         })
     })
 }
@@ -141,7 +141,8 @@ impl Gateway {
         if !may_move(shard, &counter, deadline).await {
             return Ok(RightsPassed::default());
         }
-        let mut held = shard.state().region(|region| region.rights().of(&counter));
+        let mut held =
+            shard.state().region(|region| region.rights().of(self.identity().region(), &counter));
         for _ in 0..PASS_TRIES {
             let amount = share(held, asked.wanted);
             if amount == 0 {
@@ -172,16 +173,7 @@ fn share(held: u128, wanted: u64) -> u64 {
 
 /// Makes the append that passes rights on. They are this region's own: it does not ask others in turn.
 pub(super) fn pass(counter: &Counter, amount: u64, to: &RegionName) -> Append {
-    let action = Action::Pass { amount, to: to.clone() };
-    let operations = vec![Operation { field: counter.field.to_string(), key: None, action }];
-    let payload = Operations { operations, observed: None }.to_json();
-    let event = Event {
-        stream: counter.stream.to_string(),
-        id: None,
-        kind: rights::EVENT_TYPE.to_owned(),
-        metadata: BTreeMap::new(),
-        payload: payload.into(),
-    };
+    let event = counter.event(Action::Pass { amount, to: to.clone() });
     Append { own_rights_only: true, ..Submission::from(event).into() }
 }
 
@@ -235,6 +227,8 @@ async fn ask_one(
 
 #[cfg(test)]
 mod tests {
+    use anabranch_core::aggregate::Operation;
+
     use super::*;
 
     #[test]

@@ -43,7 +43,7 @@ pub enum ChangeError {
     },
     /// The guest would bring back events that were reported lost.
     #[error(
-        "{region} has taken events from {sealed} that the members gave up; stop the nodes of {sealed}, start \
+        "{region} has taken events from {sealed} that the members gave up; stop the old nodes of {sealed}, start \
          {region} with empty data folders, and ask again"
     )]
     Revives {
@@ -79,7 +79,7 @@ pub enum ChangeError {
     },
     /// The region began anew, so the log that was parked is gone.
     #[error(
-        "{region} runs with another log than the one that was parked, so it cannot return \
+        "{region} runs with another log than the one that was parked, so it cannot return; renew it \
          (docs/runbooks/region-set-back.md)"
     )]
     Reborn {

@@ -15,6 +15,7 @@ use crate::shard::ask_founders;
 const CLOSE: Duration = Duration::from_secs(2);
 
 impl Procedure<'_> {
+    /// Without `addresses`, those that the region had before stay.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<(), ChangeError> {
         self.decide(&Deciders::Majority, |state, _| self.invitation(state, addresses)).await?;
         while self.look(|state, _| self.status(state))? == Status::Guest {
@@ -42,10 +43,14 @@ impl Procedure<'_> {
         addresses: &[String],
     ) -> Result<Option<Change>, ChangeError> {
         let members = state.membership();
-        let is_invited = members.invited().any(|invited| invited == (self.region, addresses));
+        let is_invited = addresses.is_empty()
+            || members.invited().any(|invited| invited == (self.region, addresses));
         match members.status(self.region) {
             Some(Status::Guest | Status::Member) if is_invited => Ok(None),
-            None | Some(Status::Guest) => {
+            Some(Status::Sealed) if !state.is_name_free(self.region) => Err(self.unfit(
+                "is sealed, but not all that it had is taken over; run `anabranch regions seal --take-rights` first",
+            )),
+            None | Some(Status::Guest | Status::Sealed) => {
                 Ok(Some(Change::Invite { region: self.region.clone(), gossip: addresses.to_vec() }))
             }
             Some(other) => Err(self.unfit(obstacle(other))),
@@ -55,6 +60,10 @@ impl Procedure<'_> {
     /// Returns the log of the guest, if it answers. That log must count votes from the same founders on.
     async fn check_birth(&self) -> Result<Option<Origin>, ChangeError> {
         let life = self.look(|_, links| Some(links.direct(self.region)?.digest.clone()?.origin));
+        if life.as_ref().is_some_and(|life| self.look(|state, _| state.has_ended(life))) {
+            // It may be about to notice that it was set back.
+            return Ok(None);
+        }
         match ask_founders(self.gossip, self.shard.id(), self.region).await {
             None => Ok(None),
             Some(founders) if self.look(|state, _| state.founders() == founders) => Ok(life),
@@ -68,6 +77,11 @@ impl Procedure<'_> {
     /// Says why there is no session with the guest.
     fn silence(&self, links: &Links) -> String {
         let region = self.region;
+        if links.direct(region).is_some() {
+            return format!(
+                "{region} is invited, but does not answer with a new log; start it with empty data folders"
+            );
+        }
         let why = match links.0.iter().find(|link| link.region == *region).map(|link| &link.state) {
             Some(LinkState::Down { last_error }) if !last_error.is_empty() => last_error,
             _ => "no answer yet",
@@ -84,7 +98,7 @@ impl Procedure<'_> {
         let Some(link) = links.direct(self.region) else { return Some(self.silence(links)) };
         let held = link.holds.meet(wanted).events();
         (held < wanted.events())
-            .then(|| format!("{} holds {held} of {} events so far", self.region, wanted.events()))
+            .then(|| format!("{} holds {held} of {} events so far (if that does not rise, see `anabranch status` there)", self.region, wanted.events()))
     }
 
     /// Returns the change that admits the guest. `None` if it is admitted, or has to be checked again.

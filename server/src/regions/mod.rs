@@ -7,8 +7,10 @@
 mod error;
 mod join;
 mod park;
+mod renew;
 mod seal;
 mod standby;
+mod unattended;
 mod vote;
 
 use std::time::Duration;
@@ -20,6 +22,7 @@ use anabranch_gossip::{Gossip, LinkState, LinkStatus};
 use tokio::time::{Instant, sleep};
 
 pub use error::ChangeError;
+pub(crate) use unattended::park_after;
 
 use crate::shard::Shard;
 
@@ -35,13 +38,15 @@ const ALIVE_WITHIN: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
     /// The global order continues without the region.
-    Park(Deciders),
+    Park(Terms),
     /// A parked region is a member again.
     Return,
     /// A new region with these gossip addresses catches up, and becomes a member.
     Join(Vec<String>),
     /// A lost region is given up. This region takes over its homes.
-    Seal(Deciders),
+    Seal(Terms),
+    /// A region runs with a new log. Its old one is sealed, and the new one joins.
+    Renew(Terms),
     /// The region accepts no appends. This region gets its homes and rights.
     StandBy,
     /// The region accepts appends again.
@@ -52,10 +57,22 @@ pub enum Goal {
     Leave,
 }
 
+/// Choices of an operator who continues without the log of a region.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// Regions that have to agree.
+    pub deciders: Deciders,
+    /// Reason, for people.
+    pub why: String,
+    /// True if this region takes over the rights of a log that is sealed.
+    pub take_rights: bool,
+}
+
 /// Regions that have to agree.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Deciders {
     /// A majority of the members.
+    #[default]
     Majority,
     /// This region alone, as one of two members. The text says who decided that, and why.
     Alone(String),
@@ -92,10 +109,11 @@ pub async fn change(
     let changes = || shard.state().region(|state| state.membership().change());
     let before = changes();
     match goal {
-        Goal::Park(deciders) => procedure.park(deciders).await,
+        Goal::Park(terms) => procedure.park(terms).await,
         Goal::Return => procedure.let_return().await,
         Goal::Join(addresses) => procedure.join(addresses).await,
-        Goal::Seal(deciders) => procedure.seal(deciders).await,
+        Goal::Seal(terms) => procedure.seal(terms).await,
+        Goal::Renew(terms) => procedure.renew(terms).await,
         Goal::StandBy => procedure.stand_by().await,
         Goal::Promote => procedure.promote(region).await,
         Goal::SwitchOver => procedure.switch_over().await,
@@ -204,7 +222,7 @@ fn obstacle(status: Status) -> &'static str {
         Status::Member => "is a member already",
         Status::Parked => "is parked; let it return first, or seal it if it is lost",
         Status::Sealed => {
-            "is sealed, and its name cannot be used again; let it join under a new name"
+            "is sealed; start it with empty data folders, and run `anabranch regions renew`"
         }
     }
 }
@@ -213,19 +231,36 @@ fn obstacle(status: Status) -> &'static str {
 struct Links(Vec<LinkStatus>);
 
 impl Links {
+    /// Refuses if a region that answers could not read all records of this version.
+    fn check_upgraded(&self) -> Result<(), ChangeError> {
+        let old = self.0.iter().filter(|link| link.connected && !link.counts_votes);
+        let old: Vec<_> = old.map(|link| &link.region).collect();
+        if old.is_empty() { Ok(()) } else { Err(ChangeError::Old { regions: listed(old) }) }
+    }
+
     /// Returns the link to a region, if there is a session with it.
     fn direct(&self, region: &RegionName) -> Option<&LinkStatus> {
         self.0.iter().find(|link| link.connected && link.region == *region)
     }
 
+    /// Returns the link to a region, unless another log than the one that counts has answered there.
+    fn to_member(&self, state: &Region, region: &RegionName) -> Option<&LinkStatus> {
+        let link = self.0.iter().find(|link| link.region == *region);
+        link.filter(|link| {
+            link.life
+                .as_ref()
+                .is_none_or(|life| state.admits(life) || (!link.connected && state.has_ended(life)))
+        })
+    }
+
     /// Returns true if a region is heard, directly or through another one.
-    fn hears(&self, region: &RegionName) -> bool {
-        let mut links = self.0.iter().filter(|link| link.region == *region);
-        links.any(|link| link.connected || matches!(link.state, LinkState::Relayed { .. }))
+    fn hears(&self, state: &Region, region: &RegionName) -> bool {
+        self.to_member(state, region)
+            .is_some_and(|link| link.connected || matches!(link.state, LinkState::Relayed { .. }))
     }
 
     /// Returns true if a region has given a sign of life a moment ago.
-    fn is_alive(&self, region: &RegionName) -> bool {
-        self.0.iter().any(|link| link.region == *region && link.silent < ALIVE_WITHIN)
+    fn is_alive(&self, state: &Region, region: &RegionName) -> bool {
+        self.to_member(state, region).is_some_and(|link| link.silent < ALIVE_WITHIN)
     }
 }

@@ -4,16 +4,17 @@ use anabranch_core::Origin;
 use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 
-use super::{ChangeError, Deciders, Links, Procedure, obstacle};
+use super::{ChangeError, Deciders, Links, Procedure, Terms, obstacle};
 
 impl Procedure<'_> {
-    pub(super) async fn park(&self, deciders: &Deciders) -> Result<(), ChangeError> {
+    pub(super) async fn park(&self, terms: &Terms) -> Result<(), ChangeError> {
+        let Terms { deciders, why, .. } = terms;
         if *deciders != Deciders::Majority {
             self.listen().await?;
         }
         let wish = |state: &Region, _: &Links| match self.status(state)? {
             Status::Parked => Ok(None),
-            Status::Member => Ok(Some(Change::Park { life: self.life(state)? })),
+            Status::Member => Ok(Some(Change::Park { life: self.life(state)?, why: why.clone() })),
             other => Err(self.unfit(obstacle(other))),
         };
         self.decide(deciders, wish).await
@@ -50,11 +51,9 @@ impl Procedure<'_> {
 
     /// Returns the log of the region, as a change has named it, or as this region knows it.
     fn life(&self, state: &Region) -> Result<Origin, ChangeError> {
-        let mut heard = state.peers().map(|word| &word.origin);
-        let life = state
-            .membership()
-            .life(self.region)
-            .or_else(|| heard.find(|origin| origin.region == *self.region));
-        life.cloned().ok_or_else(|| ChangeError::Unborn { region: self.region.clone() })
+        state
+            .life_of(self.region)
+            .cloned()
+            .ok_or_else(|| ChangeError::Unborn { region: self.region.clone() })
     }
 }

@@ -1,44 +1,45 @@
-//! Gives up a region that is lost, and takes over its homes.
+//! Gives up a region that is lost, and takes over its homes and rights.
 
 use anabranch_core::atlas::members::{Change, Status};
+use anabranch_core::event::Event;
 use anabranch_core::region::Region;
 use futures_util::future::join_all;
 
-use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, listed};
+use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
 
-/// Number of homes that are taken over at the same time.
+/// Number of homes and counters that are taken over at the same time.
 const AT_ONCE: usize = 1_000;
 const ANSWERS: &str = "answers, and sealing it could lose events; `anabranch regions leave` loses nothing. \
                        If it is broken, stop its nodes first";
 
 impl Procedure<'_> {
-    pub(super) async fn seal(&self, deciders: &Deciders) -> Result<(), ChangeError> {
+    pub(super) async fn seal(&self, terms: &Terms) -> Result<(), ChangeError> {
         let before = self.look(|state, _| self.status(state))?;
         if matches!(before, Status::Member | Status::Parked) {
             self.listen().await?;
         }
         let wish = |state: &Region, links: &Links| match state.membership().status(self.region) {
             None | Some(Status::Sealed) => Ok(None),
-            Some(Status::Member | Status::Parked) if links.is_alive(self.region) => {
+            Some(Status::Member | Status::Parked) if links.is_alive(state, self.region) => {
                 Err(self.unfit(ANSWERS))
             }
-            Some(_) => self.check_active(state).map(|()| Some(self.sealing())),
+            Some(_) => self.check_active(state).map(|()| Some(self.sealing(&terms.why))),
         };
-        self.decide(deciders, wish).await?;
+        self.decide(&terms.deciders, wish).await?;
         if before == Status::Guest
             && self.look(|state, _| !state.membership().was_admitted(self.region))
         {
             return Ok(());
         }
-        self.inherit().await
+        self.inherit(terms.take_rights).await
     }
 
-    pub(super) fn sealing(&self) -> Change {
-        Change::Seal { region: self.region.clone(), heir: self.own.clone() }
+    pub(super) fn sealing(&self, why: &str) -> Change {
+        Change::Seal { region: self.region.clone(), heir: self.own.clone(), why: why.to_owned() }
     }
 
-    /// Waits until all events of the sealed region are here that will ever come. Then takes over its homes.
-    pub(super) async fn inherit(&self) -> Result<(), ChangeError> {
+    /// Waits until all events of the sealed region are here that will ever come. Then takes over what it had.
+    pub(super) async fn inherit(&self, take_rights: bool) -> Result<(), ChangeError> {
         let region = self.region;
         self.await_known().await?;
         if let Some(parked) = self.look(|state, _| {
@@ -50,48 +51,49 @@ impl Procedure<'_> {
             );
             return Err(ChangeError::Unfinished { waited: self.waited(), problem });
         }
-        let last = self.look(|state, _| {
-            state
-                .heads()
-                .find(|(origin, _)| origin.region == *region)
-                .map_or(0, |(_, head)| head.seq.0)
-        });
+        let last =
+            self.look(|state, _| state.life_of(region).map_or(0, |life| state.head(life).seq.0));
         tracing::warn!(%region, last,
             "a region is sealed; if it has acknowledged events after this number, they are \
              lost"
         );
+        self.look(|_, links| links.check_upgraded())?;
         loop {
-            let releases = self.look(|state, _| {
-                let sealed = state
-                    .membership()
-                    .with(Status::Sealed)
-                    .filter(|sealed| state.inherits_from(sealed));
-                let releases =
-                    sealed.flat_map(|sealed| state.homes().releases(sealed, self.own, self.own));
-                releases.take(AT_ONCE).collect::<Vec<_>>()
-            });
-            if releases.is_empty() {
-                return self.look(|state, _| self.check_no_homes(state));
+            let events = self.look(|state, _| self.to_take(state, take_rights))?;
+            if events.is_empty() {
+                return Ok(());
             }
-            let taking = releases
-                .iter()
-                .map(|release| self.shard.append_here(Some(self.deadline), release.event().into()));
+            let taking = events
+                .into_iter()
+                .map(|event| self.shard.append_here(Some(self.deadline), event.into()));
             if let Some(error) = join_all(taking).await.into_iter().find_map(Result::err) {
-                self.pause(ASK_EVERY, format!("{region} is sealed, but still has homes: {error}"))
-                    .await?;
+                self.pause(
+                    ASK_EVERY,
+                    format!("{region} is sealed, but not all is taken over: {error}"),
+                )
+                .await?;
             }
         }
     }
 
-    /// Fails if the sealed region has homes that only another region may take over.
-    fn check_no_homes(&self, state: &Region) -> Result<(), ChangeError> {
-        let has_homes = state.homes().count_in(self.region) > 0;
-        match state.membership().heir(self.region).filter(|_| has_homes) {
-            Some(heir) => Err(ChangeError::Unfit {
-                region: heir.clone(),
-                problem: "is the heir, and has not taken over all homes yet; run the command there",
-            }),
-            None => Ok(()),
+    /// Returns the next events that take something over. Homes come first, because only the home of a counter
+    /// can append to it.
+    fn to_take(&self, state: &Region, take_rights: bool) -> Result<Vec<Event>, ChangeError> {
+        let members = state.membership();
+        let Some(heir) = members.heir(self.region) else { return Ok(Vec::new()) };
+        let estate = members.estate(self.region);
+        let releases =
+            estate.iter().flat_map(|sealed| state.homes().releases(sealed, self.own, self.own));
+        let mut events: Vec<_> = releases.take(AT_ONCE).map(|release| release.event()).collect();
+        if events.is_empty() && take_rights {
+            events.extend(
+                estate.iter().flat_map(|sealed| state.rights().inheritance(sealed)).take(AT_ONCE),
+            );
         }
+        if events.is_empty() || heir == self.own {
+            return Ok(events);
+        }
+        let problem = "is the heir, and has not taken everything over yet; run the command there";
+        Err(ChangeError::Unfit { region: heir.clone(), problem })
     }
 }

@@ -55,11 +55,11 @@ impl Procedure<'_> {
             self.stand_by().await?;
             // After any change, the region is checked again: it may have been promoted in between.
             let wish = |state: &Region, _: &Links| {
-                Ok((state.membership().change() == before).then(|| self.sealing()))
+                Ok((state.membership().change() == before).then(|| self.sealing("it has left")))
             };
             self.decide(&Deciders::Majority, wish).await?;
         }
-        self.inherit().await
+        self.inherit(false).await
     }
 
     /// Puts the region on standby, and waits until its last append is here.

@@ -63,17 +63,13 @@ impl Procedure<'_> {
         deciders: &Deciders,
     ) -> Result<(), ChangeError> {
         let members = state.membership();
-        if !members.has(self.own) {
+        if !state.is_member() {
             return Err(ChangeError::NoVote {
                 region: self.own.clone(),
                 members: listed(members.names()),
             });
         }
-        let old = links.0.iter().filter(|link| link.connected && !link.counts_votes);
-        let old: Vec<_> = old.map(|link| &link.region).collect();
-        if !old.is_empty() {
-            return Err(ChangeError::Old { regions: listed(old) });
-        }
+        links.check_upgraded()?;
         if *deciders != Deciders::Majority {
             return self.check_alone(state, links);
         }
@@ -94,7 +90,7 @@ impl Procedure<'_> {
             Err(self.unfit(
                 "is not the only other member, so a majority decides; ask without --accept-loss",
             ))
-        } else if links.is_alive(self.region) {
+        } else if links.is_alive(state, self.region) {
             Err(self.unfit("answers, so it can vote; ask without --accept-loss"))
         } else if !state.holds_all_final() {
             Err(self.unfit(
@@ -121,7 +117,7 @@ impl Procedure<'_> {
         state
             .members()
             .iter()
-            .filter(|member| *member != self.own && !links.hears(member))
+            .filter(|member| *member != self.own && !links.hears(state, member))
             .collect()
     }
 }

@@ -49,8 +49,8 @@ const ANSWERED: Duration = Duration::from_secs(2);
 /// either of this incarnation of the region or of an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{}: this region's disks were set back to an older copy, or lost. The region no longer writes, since it \
-     would use event numbers twice; stop its nodes and put back their newest disks \
+    "{}: this region's disks were set back to an older copy, or lost. The region does not write, since it \
+     would use event numbers twice; put back its newest disks, or renew it \
      (docs/runbooks/region-set-back.md)", self.shown()
 )]
 pub struct Forgetful {

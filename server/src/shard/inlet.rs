@@ -40,6 +40,8 @@ pub(super) struct Inlet {
 struct AboutUs {
     /// Times of the other regions' clocks.
     times: Times,
+    /// Log of this region that `known` and `other_life` are about.
+    own: Option<Origin>,
     /// Last event of this region that each other region holds. It never goes down: a region keeps what it
     /// holds.
     known: BTreeMap<RegionName, Seq>,
@@ -87,14 +89,15 @@ impl Inlet {
     /// had a history.
     pub(super) fn knows_more(&self, own: &Origin, ours: Seq) -> Option<Forgetful> {
         let about_us = self.about_us.lock();
-        if let Some((knows, origin, theirs)) = about_us.other_life.clone() {
-            return Some(Forgetful { origin, knows, theirs, ours: Seq(0) });
+        if about_us.own.as_ref() != Some(own) {
+            return None;
         }
-        let (knows, theirs) = about_us.known.iter().max_by_key(|(_, seq)| **seq)?;
-        let origin = own.clone();
-        let knows = knows.clone();
-        let theirs = *theirs;
-        (theirs > ours).then_some(Forgetful { origin, knows, theirs, ours })
+        let most = about_us.known.iter().max_by_key(|(_, seq)| **seq);
+        if let Some((knows, &theirs)) = most.filter(|(_, theirs)| **theirs > ours) {
+            return Some(Forgetful { origin: own.clone(), knows: knows.clone(), theirs, ours });
+        }
+        let (knows, origin, theirs) = about_us.other_life.clone()?;
+        Some(Forgetful { origin, knows, theirs, ours: Seq(0) })
     }
 
     /// Sets the result of the last check of this node's own clock.
@@ -121,6 +124,7 @@ impl Inlet {
     /// Begins a leadership with an empty importer, or ends it with `None`.
     pub(super) fn set(&self, importer: Option<Importer>) {
         *self.importer.lock() = importer;
+        self.set_forgetful(None);
         self.taken.send_modify(|count| *count += 1);
     }
 
@@ -257,26 +261,31 @@ impl InletSink {
     }
 
     /// Notes what another region holds of this region's own events.
-    fn hear_about_us(&self, via: &RegionName, own: Option<&Origin>, digest: &Digest) {
+    fn hear_about_us(&self, via: &RegionName, state: &Region, digest: &Digest) {
         let mut about_us = self.inlet.about_us.lock();
+        if about_us.own.as_ref() != state.origin() {
+            about_us.own = state.origin().cloned();
+            about_us.known.clear();
+            about_us.other_life = None;
+        }
         let region = &digest.origin.region;
-        match own {
-            Some(own) if own.region != *region => {
-                let known = about_us.known.entry(region.clone()).or_default();
-                *known = (*known).max(digest.frontier.seq(own));
-                let of_us = |(origin, seq): &(&Origin, Seq)| {
-                    origin.region == own.region && *origin != own && *seq > Seq(0)
-                };
-                if let Some((origin, seq)) = digest.frontier.iter().find(of_us) {
-                    about_us.other_life = Some((region.clone(), origin.clone(), seq));
-                }
+        if let Some(own) = state.origin() {
+            let known = about_us.known.entry(region.clone()).or_default();
+            *known = (*known).max(digest.frontier.seq(own));
+            let members = state.membership();
+            let is_rival = |life: &Origin| {
+                life.region == own.region
+                    && life != own
+                    && members.is_present(own)
+                    && !members.is_former(life)
+            };
+            // A life that has written nothing is in no frontier. But the region that passes its digest on has
+            // it in its log, and takes nothing from any other life of our region.
+            let mut lives = digest.frontier.iter().chain([(&digest.origin, digest.seq())]);
+            if let Some((life, seq)) = lives.find(|(life, _)| is_rival(life)) {
+                let knows = if *region == own.region { via } else { region };
+                about_us.other_life = Some((knows.clone(), life.clone(), seq));
             }
-            // This incarnation of our region may have written nothing. The region that passes its digest on
-            // has it in its log, and takes nothing from any other incarnation of our region.
-            Some(own) if digest.origin != *own && about_us.other_life.is_none() => {
-                about_us.other_life = Some((via.clone(), digest.origin.clone(), digest.seq()));
-            }
-            _ => {}
         }
         if region == via && !about_us.spoken.contains(via) {
             about_us.spoken.insert(via.clone());
@@ -287,21 +296,12 @@ impl InletSink {
     fn hear_whose_life(&self, via: &RegionName, known: &Region, origin: &Origin) {
         let is_member = known.regions().contains(via);
         let is_own = known.origin().is_some_and(|own| own.region == *via);
-        // A guest may have begun anew just when its earlier log was admitted.
-        if let Some(own) = known.origin()
-            && let Some(admitted) = known.membership().life(&own.region).filter(|life| *life != own)
-        {
-            self.inlet.about_us.lock().other_life.get_or_insert((
-                via.clone(),
-                admitted.clone(),
-                Seq(0),
-            ));
-        }
-        if origin.region != *via || !is_member || is_own {
+        if origin.region != *via || is_own {
             return;
         }
         let reborn = &mut self.inlet.about_us.lock().reborn;
-        if known.admits(origin) {
+        // A guest reads old changes, and may not know the newest life of its neighbour yet.
+        if !is_member || !known.is_member() || known.admits(origin) {
             reborn.remove(via);
         } else if reborn.insert(via.clone(), origin.clone()).as_ref() != Some(origin) {
             let reason = told(&Held::NotMember { origin: origin.clone() });
@@ -391,10 +391,13 @@ impl Sink for InletSink {
     fn offer_digest(&self, via: &RegionName, digest: Digest) {
         self.state.region(|region| {
             if !is_guest(region, via) {
-                self.hear_about_us(via, region.origin(), &digest);
+                self.hear_about_us(via, region, &digest);
             }
             self.hear_whose_life(via, region, &digest.origin);
             if let Some(importer) = &mut *self.inlet.importer.lock() {
+                if digest.origin.region == *via {
+                    importer.meet(&digest.origin);
+                }
                 importer.offer_digest(region, digest);
             }
         });

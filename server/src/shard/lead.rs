@@ -213,7 +213,11 @@ impl Lead {
         self.pull(false);
         self.inlet.set(None);
         self.watch.end();
+        let memory = std::mem::replace(&mut reign.memory, Memory::Whole);
         reign.settle().await;
+        if let Memory::Forgetful(forgetful) = memory {
+            self.renew(term, &forgetful.origin).await;
+        }
         tracing::info!(region = %self.region, shard = %self.raft.shard(), term, "no longer leading");
     }
 
@@ -303,7 +307,8 @@ impl Reign {
         let mut stop = lead.stop.clone();
         let mut gossip = lead.gossip.clone();
         let inlet = Arc::clone(&lead.inlet);
-        while !self.over {
+        // A renewal of an earlier leadership may land late.
+        while !self.over && lead.state.region(|region| region.origin() == Some(&self.own)) {
             self.follow_changes(lead);
             let fitness = self.fill(lead);
             let waits = fitness == Fitness::Waits || self.sequencer.awaits_votes();

@@ -44,8 +44,10 @@ impl RegionMachine {
 
     /// Starts the work that follows an apply and may wait for the disk.
     fn after(&mut self, bytes: usize, sealing: Sealing) {
-        if let Some(origin) = self.state.region(|region| region.origin().cloned()) {
-            self.identity.learn(origin.shard, origin.incarnation);
+        if let Some((shard, born)) =
+            self.state.region(|region| Some((region.origin()?.shard, region.born()?)))
+        {
+            self.identity.learn(shard, born);
         }
         if sealing == Sealing::Due {
             let store = self.state.store().clone();

@@ -140,7 +140,14 @@ impl Shard {
     /// Returns what is wrong, if this node leads: why the region writes no events of its own, or why other
     /// regions do not take in yet what it writes. `None` if all is well.
     pub fn trouble(&self) -> Option<String> {
-        self.inner.inlet.trouble()
+        let name = self.raft().identity().region();
+        let is_new = self
+            .state()
+            .region(|region| region.status().is_none() && region.membership().was_admitted(name));
+        self.inner.inlet.trouble().or_else(|| is_new.then(|| format!(
+            "this region was set back or rebuilt, and accepts no appends yet; run `anabranch regions renew {name}` \
+             in another region (docs/runbooks/region-set-back.md)"
+        )))
     }
     /// Returns the newest digest of every other region. On the leader, it may be newer than the one in the
     /// log; on other nodes it is the one in the log.

@@ -52,8 +52,11 @@ impl Source for Outlet {
     }
 
     fn digests(&self) -> Vec<Digest> {
-        self.state
-            .region(|region| region.digest().into_iter().chain(region.peers().cloned()).collect())
+        // The word of an earlier life of this region would be taken for this log's own.
+        let is_other = |word: &&Digest| word.origin.region != *self.raft.identity().region();
+        self.state.region(|region| {
+            region.digest().into_iter().chain(region.peers().filter(is_other).cloned()).collect()
+        })
     }
 
     fn read_origin(
@@ -84,7 +87,13 @@ impl Source for Outlet {
     }
 
     fn is_sealed(&self, name: &RegionName) -> bool {
-        self.state.region(|region| region.membership().status(name) == Some(Status::Sealed))
+        self.state.region(|region| {
+            if name == self.raft.identity().region() {
+                return region.status() == Some(Status::Sealed);
+            }
+            // A region that catches up may not have come to the renewal of its only neighbour yet.
+            region.is_member() && region.membership().status(name) == Some(Status::Sealed)
+        })
     }
 
     fn clock_trust(&self, unix_ms: u64) -> ClockTrust {

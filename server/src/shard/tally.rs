@@ -43,7 +43,7 @@ impl Size {
             Command::Import { bundles, .. } => {
                 (true, bundles.iter().map(|placed| placed.revisions.len() as u64).sum())
             }
-            Command::Genesis { .. } | Command::Close { .. } => (false, 0),
+            Command::Genesis { .. } | Command::Close { .. } | Command::Renew { .. } => (false, 0),
         };
         Self { is_import, events, bytes: bytes as u64 }
     }

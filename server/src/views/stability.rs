@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
-use anabranch_core::{Bundle, Context, Origin, RegionName};
+use anabranch_core::{Bundle, Context, Origin, RegionName, Seq};
 
 /// A cut that every member region held before it wrote any later event of this log.
 ///
@@ -26,27 +26,36 @@ pub(crate) struct Stability {
 
 #[derive(Debug)]
 struct Writer {
-    region: RegionName,
+    /// Its log, once that is known.
+    life: Option<Origin>,
     /// Events that it held before it wrote any.
     first: Context,
     /// Its last event, if it is sealed and no more will come. It does not count once that one is passed.
-    last: Option<Context>,
+    last: Option<Seq>,
 }
 
 impl Writer {
     fn all_of(state: &Region) -> Vec<Self> {
-        let writer = |region: &RegionName| {
-            let own = state.frontier().iter().filter(|(origin, _)| origin.region == *region);
-            let last = state
-                .is_settled(region)
-                .then(|| own.map(|(origin, seq)| (origin.clone(), seq)).collect());
-            Self {
-                region: region.clone(),
-                first: state.held_at_first(region).cloned().unwrap_or_default(),
-                last,
-            }
+        let members = state.membership();
+        let present = |region: &RegionName| {
+            let life = state.life_of(region).cloned();
+            let held = life.as_ref().map_or(Seq(0), |life| state.frontier().seq(life));
+            let first = state.held_at_first(region).cloned().unwrap_or_default();
+            Self { life, first, last: state.is_settled(region).then_some(held) }
         };
-        state.regions().iter().chain(state.membership().with(Status::Sealed)).map(writer).collect()
+        let former = state.frontier().iter().filter(|(life, _)| members.is_former(life));
+        let former = former.map(|(life, last)| Self {
+            life: Some(life.clone()),
+            first: Context::new(),
+            last: Some(last),
+        });
+        state
+            .regions()
+            .iter()
+            .chain(members.with(Status::Sealed))
+            .map(present)
+            .chain(former)
+            .collect()
     }
 }
 
@@ -109,9 +118,14 @@ impl Stability {
         if std::mem::take(&mut self.stale) {
             self.cut = self.writers.iter().fold(self.limit.clone(), |cut, writer| {
                 let mut held = writer.first.clone();
-                let known = self.known.iter().filter(|(origin, _)| origin.region == writer.region);
-                known.for_each(|(_, known)| held.merge(known));
-                let has_ended = writer.last.as_ref().is_some_and(|last| held.covers(last));
+                let mut passed = Seq(0);
+                if let Some((life, known)) =
+                    writer.life.as_ref().and_then(|life| self.known.get_key_value(life))
+                {
+                    held.merge(known);
+                    passed = known.seq(life);
+                }
+                let has_ended = writer.last.is_some_and(|last| last <= passed);
                 if has_ended { cut } else { cut.meet(&held) }
             });
         }
@@ -121,7 +135,7 @@ impl Stability {
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::{Seq, ShardId};
+    use anabranch_core::ShardId;
 
     use super::*;
     use crate::views::read::testing::{Site, event, origin};

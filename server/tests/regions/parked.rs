@@ -5,17 +5,18 @@ use std::time::Duration;
 use anabranch_core::Refusal;
 use anabranch_core::class::Change::Declared;
 use anabranch_core::sequencer::ClassRefused;
-use anabranch_server::regions::{self, ChangeError, Changed, Deciders, Goal};
+use anabranch_server::regions::{self, ChangeError, Changed, Deciders, Goal, Terms};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 
 use super::SOON;
 use super::world::World;
 
-const PARK: Goal = Goal::Park(Deciders::Majority);
+const PARK: Goal =
+    Goal::Park(Terms { deciders: Deciders::Majority, why: String::new(), take_rights: false });
 
 /// Asks `at` to change what `region` is.
-async fn change(
+pub async fn change(
     world: &World,
     at: usize,
     region: usize,

@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Refusal, Seq};
+use anabranch_core::{Context, Origin, Seq};
 use anabranch_log::disk::MemoryDisk;
+use anabranch_server::regions::{Goal, Terms};
 use anabranch_server::shard::AppendError;
 use tokio::time::Instant;
 
 use super::SOON;
+use super::parked::change;
 use super::world::{World, event, submission};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_with_an_older_disk_writes_nothing_and_names_a_region_that_knows_more() {
+async fn a_region_with_an_older_disk_fetches_what_it_forgot_and_writes_only_once_it_is_renewed() {
     let mut world = World::start(&["asia", "europe", "us"]).await;
     for n in 0..10 {
         world.append(0, "a-1", &n.to_string()).await;
@@ -23,31 +25,46 @@ async fn a_region_with_an_older_disk_writes_nothing_and_names_a_region_that_know
         world.append(0, "a-1", &n.to_string()).await;
     }
     world.converged(15, SOON).await;
+    world.cut_off(0);
+    world.append(0, "a-1", "no other region gets it").await;
+    let seen: Context = world.shard(0).state().region(|region| region.frontier().clone());
     world.set_back(0, &copy).await;
-    let stamp = world.shard(0).state().region(|region| region.last_stamp());
-    for _ in 0..3 {
-        match world.shard(0).append(submission("a-1", "new"), 1, SOON).await {
-            Err(AppendError::Refused(Refusal::Forgetful { region, theirs, ours, .. })) => {
-                assert_eq!((theirs, ours), (15, 10));
-                assert_ne!(region.as_str(), "asia");
-            }
-            other => panic!("sequence number 11 would be used twice: {other:?}"),
-        }
-    }
+    world.heal(0);
+    world.holds(0, 15, SOON).await;
+    assert_refuses(&world, 0).await;
     let trouble = world.shard(0).trouble().expect("it is shown");
-    assert!(trouble.contains("set back to an older copy"), "{trouble}");
-    // The others continue. This region does not import their events, because its statements about its own
-    // events would then be false.
-    world.append(1, "a-1", "meanwhile").await;
-    world.holds(2, 16, SOON).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let now = world.shard(0).state().region(|region| (region.position(), region.last_stamp()));
-    assert_eq!(now, (10, stamp));
-    for region in [1, 2] {
-        assert_eq!(world.shard(region).held(), [], "nothing to hold back");
-        assert_eq!(world.shard(region).state().applied().borrow().position, 16);
+    assert!(trouble.contains("anabranch regions renew asia"), "{trouble}");
+    world.restart(0).await;
+    renew(&world, 0).await;
+    for region in 0..3 {
+        let lost = world.shard(region).state().region(|region| region.check_not_lost(&seen));
+        assert_eq!(lost.unwrap_err().first.seq, Seq(16), "its number is not used again");
     }
+    // The copy is now two lives old.
+    world.set_back(0, &copy).await;
+    world.holds(0, 16, SOON).await;
+    renew(&world, 0).await;
     world.stop().await;
+}
+
+async fn assert_refuses(world: &World, region: usize) {
+    let answer = world.shard(region).append(submission("a-1", "new"), 1, SOON).await;
+    assert!(matches!(answer, Err(AppendError::Refused(_))), "{answer:?}");
+}
+
+/// Waits until us hears the new log of a region, and renews the region. Checks that it takes part again.
+async fn renew(world: &World, region: usize) {
+    let deadline = Instant::now() + SOON;
+    let is_new = |(life, _): &(Origin, String)| life.incarnation.is_of_guest();
+    while !world.shard(2).held().iter().any(is_new) {
+        assert!(Instant::now() < deadline, "the new log is not reported");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    change(world, 2, region, Goal::Renew(Terms::default()), SOON).await.unwrap();
+    world.shard(region).append(submission("a-1", "again"), 3, SOON).await.unwrap();
+    world.settled(&[0, 1, 2], SOON).await;
+    assert_eq!(world.shard(region).trouble(), None);
+    assert_eq!(world.shard(2).held(), []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,31 +126,17 @@ async fn forked(world: &World, region: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuilt_region_is_reported_by_the_others() {
+async fn rebuilt_regions_are_renewed_one_after_the_other() {
     let mut world = World::start(&["asia", "europe", "us"]).await;
     world.append(0, "a-1", "before").await;
-    world.converged(1, SOON).await;
-    let born = world.shard(0).state().region(|region| region.origin().cloned()).unwrap();
-    world.set_back(0, &MemoryDisk::new(0)).await;
-    let anew = world.shard(0).state().region(|region| region.origin().cloned()).unwrap();
-    assert_ne!(anew, born);
-    for region in [1, 2] {
-        let deadline = Instant::now() + SOON;
-        loop {
-            match world.shard(region).held().as_slice() {
-                [(origin, why)] => {
-                    assert_eq!(origin, &anew);
-                    assert!(why.contains("another incarnation than the one known"), "{why}");
-                    assert!(why.contains("docs/runbooks/region-set-back.md"), "{why}");
-                    break;
-                }
-                [] => assert!(Instant::now() < deadline, "no region is named"),
-                several => panic!("{several:?}"),
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+    world.append(1, "a-1", "before").await;
+    world.converged(2, SOON).await;
+    let healthy = change(&world, 2, 0, Goal::Renew(Terms::default()), Duration::ZERO).await;
+    assert!(healthy.unwrap_err().to_string().contains("asia has not begun a new log"));
+    for region in [0, 1] {
+        world.set_back(region, &MemoryDisk::new(0)).await;
+        renew(&world, region).await;
     }
-    assert!(world.shard(0).trouble().is_some(), "and it knows itself");
     world.stop().await;
 }
 
@@ -151,13 +154,7 @@ async fn a_rebuilt_region_writes_nothing_even_if_no_region_had_written_before() 
         }
     }
     world.set_back(0, &MemoryDisk::new(0)).await;
-    match world.shard(0).append(submission("a-1", "no region would accept it"), 1, SOON).await {
-        Err(AppendError::Refused(Refusal::Forgetful { why, .. })) => {
-            assert!(why.contains(&born.to_string()), "{why}");
-        }
-        other => panic!("others hold back what this incarnation writes: {other:?}"),
-    }
-    let trouble = world.shard(0).trouble().expect("it is shown");
-    assert!(trouble.contains(&format!("by another log, {born}")), "{trouble}");
+    assert_refuses(&world, 0).await;
+    renew(&world, 0).await;
     world.stop().await;
 }

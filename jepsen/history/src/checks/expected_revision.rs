@@ -43,8 +43,13 @@ pub fn check(case: &Case<'_>) -> Verdict {
         }
         let mut observers = Vec::new();
         // For a stream with a home region, the home answers.
-        let answers =
-            |op: &Op| op.region == log.region && !op.expects.iter().any(|on| is_homed(&on.stream));
+        // A renewed region may have answered from a log that is gone.
+        let is_renewed = case.evidence.expectations.lost.contains(log.region);
+        let answers = |op: &Op| {
+            op.region == log.region
+                && !is_renewed
+                && !op.expects.iter().any(|on| is_homed(&on.stream))
+        };
         for (at, op) in case.ops().filter(|(_, op)| answers(op)) {
             if let Outcome::Conflict { conflicts } = &op.outcome {
                 let observed = observe(log, &steps, op, conflicts);

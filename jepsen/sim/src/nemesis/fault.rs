@@ -48,6 +48,7 @@ pub enum Kind {
     SealedRegion,
     StandbyRegion,
     LeftRegion,
+    RenewedRegion,
 }
 
 impl Kind {
@@ -86,7 +87,7 @@ impl Kind {
     ];
 
     /// Kinds that only scenes use.
-    const SCENES: [Self; 8] = [
+    const SCENES: [Self; 9] = [
         Self::LeaderPause,
         Self::LeaderCut,
         Self::LostDisk,
@@ -95,6 +96,7 @@ impl Kind {
         Self::SealedRegion,
         Self::StandbyRegion,
         Self::LeftRegion,
+        Self::RenewedRegion,
     ];
 
     /// Returns all kinds.
@@ -153,6 +155,7 @@ impl Kind {
             Self::SealedRegion => "region sealed by the others",
             Self::StandbyRegion => "region put on standby",
             Self::LeftRegion => "region leaves",
+            Self::RenewedRegion => "region renewed under its name",
         }
     }
 }

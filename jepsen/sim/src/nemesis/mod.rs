@@ -49,6 +49,8 @@ pub struct Nemesis {
     voters: BTreeMap<usize, BTreeSet<NodeAt>>,
     /// Copies of the disks of a region, from the time when the copy was made.
     copies: BTreeMap<usize, Vec<MemoryDisk>>,
+    /// Time by which a region should be renewed, the region, and the one where the operator asks.
+    renewal: Option<(Duration, usize, usize)>,
     tended: Duration,
 }
 
@@ -76,6 +78,7 @@ impl Nemesis {
             replaced: BTreeSet::new(),
             voters: BTreeMap::new(),
             copies: BTreeMap::new(),
+            renewal: None,
             tended: Duration::ZERO,
         }
     }
@@ -93,10 +96,14 @@ impl Nemesis {
         &self.gone
     }
 
-    /// Returns the regions that were lost for good, rebuilt, or restored from an old copy. The other regions
-    /// continue without them.
-    pub fn given_up(&self) -> BTreeSet<usize> {
+    /// Returns the regions that were lost for good, rebuilt, or restored from an old copy.
+    pub fn lost(&self) -> BTreeSet<usize> {
         self.plan.active().filter_map(|(_, fault)| fault.what.gives_up()).collect()
+    }
+
+    /// Returns the lost regions that are not renewed. The other regions continue without them.
+    pub fn given_up(&self) -> BTreeSet<usize> {
+        &self.lost() - &self.plan.changed_by(Kind::RenewedRegion)
     }
 
     /// Switches off the regions that the others continue without.
@@ -271,11 +278,7 @@ impl Nemesis {
                 true
             }
             What::RebuiltRegion(region) => {
-                for at in cluster.region_nodes(*region) {
-                    cluster.power_off(at);
-                    cluster.seat(at).storage.lose();
-                }
-                cluster.region_nodes(*region).into_iter().for_each(|at| cluster.restart(at));
+                rebuild(cluster, *region);
                 true
             }
             What::RestoredRegion(region) => {
@@ -448,6 +451,7 @@ impl Nemesis {
     }
 
     fn tend(&mut self, cluster: &mut Cluster) {
+        self.help_renewal(cluster);
         let seats: Vec<_> = cluster.seats().cloned().collect();
         for seat in &seats {
             let held = self.down.get(&seat.at).is_some_and(|faults| !faults.is_empty());
@@ -482,6 +486,15 @@ impl Nemesis {
             }
         }
     }
+}
+
+/// Starts all nodes of a region again, with empty disks.
+fn rebuild(cluster: &mut Cluster, region: usize) {
+    for at in cluster.region_nodes(region) {
+        cluster.power_off(at);
+        cluster.seat(at).storage.lose();
+    }
+    cluster.region_nodes(region).into_iter().for_each(|at| cluster.restart(at));
 }
 
 /// Returns the leader of the region. If several nodes think that they are the leader, returns the one with

@@ -1,11 +1,16 @@
 //! Operators who change the regions. They ask again and again, at whichever node leads their region.
 
+use std::time::Duration;
+
 use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Members, Status};
-use anabranch_server::regions::{Deciders, Goal};
+use anabranch_server::regions::{Deciders, Goal, Terms};
 
 use super::{Kind, Nemesis, leader_of};
 use crate::cluster::{Cluster, region_name};
+
+/// Time after the end of all faults for which an operator lets a region try to heal itself.
+const HEALS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Makes an operator in the region `by` ask for a change.
 pub(super) fn begin(cluster: &Cluster, kind: Kind, region: usize, by: usize) {
@@ -16,12 +21,14 @@ fn first_goal(cluster: &Cluster, kind: Kind, region: usize) -> Goal {
     let is_alone = cluster.shape().regions() == 2;
     let deciders =
         if is_alone { Deciders::Alone("it is gone".to_owned()) } else { Deciders::Majority };
+    let terms = Terms { deciders, why: "a fault".to_owned(), take_rights: true };
     match kind {
+        Kind::RenewedRegion => Goal::Renew(terms),
         Kind::JoinedRegion => Goal::Join(cluster.gossip_of(region)),
-        Kind::SealedRegion => Goal::Seal(deciders),
+        Kind::SealedRegion => Goal::Seal(terms),
         Kind::StandbyRegion => Goal::SwitchOver,
         Kind::LeftRegion => Goal::Leave,
-        _ => Goal::Park(deciders),
+        _ => Goal::Park(terms),
     }
 }
 
@@ -36,12 +43,29 @@ impl Nemesis {
     ) {
         let goal = self.last_goal(cluster, kind, region);
         // A region that answers is not given up. The operator is told to stop it.
-        if matches!(goal, Goal::Seal(_) | Goal::Park(Deciders::Alone(_)))
+        if matches!(goal, Goal::Seal(_) | Goal::Park(Terms { deciders: Deciders::Alone(_), .. }))
             && !is_so(cluster, by, region, &goal)
         {
             self.switch_off(cluster, region);
         }
+        if kind == Kind::RenewedRegion {
+            self.renewal = Some((cluster.elapsed() + HEALS_WITHIN, region, by));
+        }
         want(cluster, by, region, &goal);
+    }
+
+    /// Empties the data folders of a region that could not heal itself, as the runbook says.
+    pub(super) fn help_renewal(&mut self, cluster: &mut Cluster) {
+        let Some((_, region, by)) = self.renewal.take_if(|(at, ..)| *at <= cluster.elapsed())
+        else {
+            return;
+        };
+        if !is_so(cluster, by, region, &first_goal(cluster, Kind::RenewedRegion, region)) {
+            cluster
+                .journal()
+                .note(format!("the data folders of {} are emptied", region_name(region)));
+            super::rebuild(cluster, region);
+        }
     }
 
     fn last_goal(&self, cluster: &Cluster, kind: Kind, region: usize) -> Goal {
@@ -76,6 +100,7 @@ fn is_so(cluster: &Cluster, by: usize, region: usize, goal: &Goal) -> bool {
     let has_part = |members: &Members| match goal {
         Goal::Park(_) => members.status(&region) == Some(Status::Parked),
         Goal::Seal(_) | Goal::Leave => members.status(&region) == Some(Status::Sealed),
+        Goal::Renew(_) => members.was_renewed(&region) && members.has(&region),
         Goal::StandBy | Goal::SwitchOver => members.is_standby(&region),
         Goal::Return | Goal::Join(_) | Goal::Promote => members.is_active(&region),
     };

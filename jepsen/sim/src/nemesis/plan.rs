@@ -50,12 +50,9 @@ impl Plan {
         self.faults.iter().enumerate().filter(|(nth, _)| !self.left_out.contains(nth))
     }
 
-    /// Returns the regions that are not founders.
-    pub fn guests(&self) -> BTreeSet<usize> {
-        self.operators()
-            .filter(|(kind, ..)| *kind == Kind::JoinedRegion)
-            .map(|(_, region, _)| region)
-            .collect()
+    /// Returns the regions for which operators ask for this change.
+    pub fn changed_by(&self, change: Kind) -> BTreeSet<usize> {
+        self.operators().filter(|(kind, ..)| *kind == change).map(|(_, region, _)| region).collect()
     }
 
     /// Returns what operators ask for: the kind, the region, and the region where they ask.
@@ -91,7 +88,7 @@ impl Plan {
             faults.extend(scene::draw(seeds::rng(seed, "scenes"), shape, lasts, for_good));
             // Runs of the corpus keep their faults.
             if seed >= LEAN_FROM {
-                let lost = faults.iter().find_map(|fault| Some((fault.what.gives_up()?, fault.at)));
+                let lost = faults.iter().find(|fault| fault.what.gives_up().is_some()).cloned();
                 faults.extend(scene::of_operators(
                     seeds::rng(seed, "operators"),
                     shape,
@@ -119,6 +116,7 @@ fn is_for_good(kind: Kind) -> bool {
             | Kind::JoinedRegion
             | Kind::SealedRegion
             | Kind::StandbyRegion
+            | Kind::RenewedRegion
             | Kind::LeftRegion
     )
 }
@@ -301,6 +299,7 @@ impl Draw<'_> {
             | Kind::JoinedRegion
             | Kind::SealedRegion
             | Kind::StandbyRegion
+            | Kind::RenewedRegion
             | Kind::LeftRegion => {
                 let (by, region) = self.two_regions();
                 (What::Operator { kind, region, by }, self.millis(2_000, 12_000))

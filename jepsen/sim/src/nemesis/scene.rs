@@ -74,20 +74,25 @@ pub(super) fn draw(
     stage.faults
 }
 
-/// Draws what operators ask for about regions, if anything. `lost` is the region that another fault takes away
-/// for good, with the time.
+/// Draws what operators ask for about regions, if anything. `lost` is the fault that takes a region away for good.
 pub(super) fn of_operators(
     mut random: SmallRng,
     shape: &Shape,
     lasts: Duration,
-    lost: Option<(usize, Duration)>,
+    lost: Option<Fault>,
 ) -> Vec<Fault> {
-    if !random.random_bool(PART) || lasts < CALM_BEFORE * 4 {
+    if lasts < CALM_BEFORE * 4 {
         return Vec::new();
     }
+    let is_usual = random.random_bool(PART);
+    let runs_again = lost.as_ref().is_some_and(|fault| fault.what.kind() != Kind::LostRegion);
+    let lost = lost.and_then(|fault| Some((fault.what.gives_up()?, fault.at)));
     let region = lost.map_or(random.random_range(0..shape.regions()), |(region, _)| region);
     let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
     match (lost, stage.random.random_range(0..10)) {
+        (Some((_, at)), _) if !is_usual && runs_again => stage.region_lost(Kind::RenewedRegion, at),
+        (None, _) if !is_usual && shape.regions() == 5 => stage.two_sealed(),
+        _ if !is_usual => {}
         (Some((_, at)), 0..3) => stage.region_lost(Kind::ParkedRegion, at),
         (Some((_, at)), _) => stage.region_lost(Kind::SealedRegion, at),
         (None, 0..2) => stage.region_parked(),
@@ -196,6 +201,21 @@ impl Stage<'_> {
         let cut = self.millis(6_000, 11_000);
         self.cut_off(at, cut);
         self.ask(Kind::SealedRegion, at, self.lasts);
+    }
+
+    /// Two of five regions are cut off. Two operators seal them at the same moment.
+    fn two_sealed(&mut self) {
+        let at = self.begin();
+        for region in [self.region, (self.region + 1) % 5] {
+            self.region = region;
+            let cut = self.millis(6_000, 11_000);
+            self.cut_off(at, cut);
+            self.put(
+                at,
+                self.lasts - at,
+                What::Operator { kind: Kind::SealedRegion, region, by: (region + 2) % 5 },
+            );
+        }
     }
 
     fn at_any_time(&mut self, kind: Kind) {

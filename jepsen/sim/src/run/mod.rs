@@ -115,7 +115,7 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     let mut shape = Shape::draw(settings.seed);
     let mut plan = Plan::draw(settings.seed, &shape, settings.lasts, &settings.choice);
     plan.left_out = settings.without.clone();
-    shape.guests = plan.guests();
+    shape.guests = plan.changed_by(Kind::JoinedRegion);
     let journal = Journal::new(settings.echo);
     journal.note(format!("seed {}: {shape}", settings.seed));
     let cluster = Cluster::new(settings.seed, shape, plan.needs_spare(), journal.clone())?;
@@ -219,7 +219,7 @@ impl Run {
     /// Lets the clients continue until every region has acknowledged an append, or the time is up. Returns
     /// the time that each region took.
     fn serve(&mut self, healed: Duration) -> anyhow::Result<BTreeMap<String, Option<Duration>>> {
-        let lost = self.expectations().lost;
+        let lost: Vec<_> = self.nemesis.given_up().into_iter().map(region_name).collect();
         let regions = (0..self.cluster.shape().regions()).map(region_name);
         let mut served: BTreeMap<String, Option<Duration>> =
             regions.filter(|region| !lost.contains(region)).map(|region| (region, None)).collect();
@@ -333,8 +333,8 @@ impl Run {
     /// Returns what the system still promises after the faults that cannot be undone.
     fn expectations(&self) -> Expectations {
         // A region that was rebuilt or restored from an old copy counts as lost for the others. They keep its
-        // events that they already have, and accept none from its new life.
-        let lost: BTreeSet<String> = self.nemesis.given_up().into_iter().map(region_name).collect();
+        // events that they already have, and accept none from its new life unless it is renewed.
+        let lost: BTreeSet<String> = self.nemesis.lost().into_iter().map(region_name).collect();
         let rebuilt = self.nemesis.plan().active().filter_map(|(_, fault)| match fault.what {
             What::RebuiltRegion(region) => Some(region_name(region)),
             _ => None,
@@ -345,7 +345,12 @@ impl Run {
         };
         Expectations {
             rebuilt: rebuilt.collect(),
-            parked: asked(&[Kind::ParkedRegion, Kind::SealedRegion, Kind::LeftRegion]),
+            parked: asked(&[
+                Kind::ParkedRegion,
+                Kind::SealedRegion,
+                Kind::LeftRegion,
+                Kind::RenewedRegion,
+            ]),
             left: asked(&[Kind::LeftRegion]),
             lost,
             forgets_producers: self.cluster.shape().remembered < REMEMBERED_BYTES,

@@ -27,6 +27,10 @@ impl Bounded {
                 self.change(by, -i128::from(*amount));
                 self.change(to, i128::from(*amount));
             }
+            Action::Inherit { amount, from } => {
+                self.change(from, -i128::from(*amount));
+                self.change(by, i128::from(*amount));
+            }
             _ => unreachable!("{} was checked against a bounded counter", action.name()),
         }
     }

@@ -114,7 +114,7 @@ impl Kind {
                 Self::GCounter => *by >= 0,
                 _ => *self == Self::PnCounter,
             },
-            Action::Earn(_) | Action::Spend(_) | Action::Pass { .. } => {
+            Action::Earn(_) | Action::Spend(_) | Action::Pass { .. } | Action::Inherit { .. } => {
                 *self == Self::BoundedCounter
             }
             Action::Set(_) => matches!(self, Self::LwwRegister | Self::MvRegister),

@@ -31,6 +31,13 @@ pub enum Action {
         /// Region that gets the rights.
         to: RegionName,
     },
+    /// `bounded-counter`: takes over rights of a sealed region. Only its heir may do this.
+    Inherit {
+        /// Amount to take.
+        amount: u64,
+        /// Sealed region.
+        from: RegionName,
+    },
     /// Registers: replaces the values that were seen with this one.
     Set(Value),
     /// `max` and `min`: takes this value if it is larger or smaller than the present one.
@@ -69,6 +76,7 @@ impl Action {
             Self::Earn(_) => "earn",
             Self::Spend(_) => "spend",
             Self::Pass { .. } => "pass",
+            Self::Inherit { .. } => "inherit",
             Self::Set(_) => "set",
             Self::Offer(_) => "offer",
             Self::Add(_) => "add",
@@ -86,7 +94,7 @@ impl Action {
 impl Action {
     /// Returns true if the action changes the rights to a bounded counter.
     pub fn is_about_rights(&self) -> bool {
-        matches!(self, Self::Earn(_) | Self::Spend(_) | Self::Pass { .. })
+        matches!(self, Self::Earn(_) | Self::Spend(_) | Self::Pass { .. } | Self::Inherit { .. })
     }
 }
 
@@ -250,6 +258,10 @@ impl Operation {
                 json.insert("by".into(), (*amount).into());
                 json.insert("to".into(), to.as_str().into());
             }
+            Action::Inherit { amount, from } => {
+                json.insert("by".into(), (*amount).into());
+                json.insert("from".into(), from.as_str().into());
+            }
             Action::Set(value)
             | Action::Offer(value)
             | Action::Add(value)
@@ -296,17 +308,18 @@ impl Operation {
             by.filter(|by| *by <= i64::MAX as u64)
                 .ok_or("by is not a whole number from 0 to 2^63 - 1")
         };
+        let region = |name: &str| {
+            let region = text(name)?.ok_or_else(|| format!("{name} is missing"))?;
+            region.parse::<RegionName>().map_err(|error| error.to_string())
+        };
         let action = match text("do")?.ok_or("do is missing")? {
             "increment" => Action::Increment(
                 json.get("by").map_or(Some(1), Json::as_i64).ok_or("by is not a whole number")?,
             ),
             "earn" => Action::Earn(amount()?),
             "spend" => Action::Spend(amount()?),
-            "pass" => {
-                let to = text("to")?.ok_or("to is missing")?;
-                let to = to.parse::<RegionName>().map_err(|error| error.to_string())?;
-                Action::Pass { amount: amount()?, to }
-            }
+            "pass" => Action::Pass { to: region("to")?, amount: amount()? },
+            "inherit" => Action::Inherit { from: region("from")?, amount: amount()? },
             "set" => Action::Set(value()?),
             "offer" => Action::Offer(value()?),
             "add" => Action::Add(value()?),
@@ -323,8 +336,8 @@ impl Operation {
             "clear" => Action::Clear,
             other => return Err(format!("{other:?} is not an operation")),
         };
-        const KNOWN: [&str; 9] =
-            ["field", "do", "key", "by", "to", "value", "after", "before", "element"];
+        const KNOWN: [&str; 10] =
+            ["field", "do", "key", "by", "to", "from", "value", "after", "before", "element"];
         if let Some(unknown) = json.keys().find(|name| !KNOWN.contains(&name.as_str())) {
             return Err(format!("{unknown:?} is not a known part of an operation"));
         }
@@ -425,6 +438,7 @@ mod tests {
             operation(None, Action::Offer(Value::Int(7))),
             operation(None, Action::Earn(7)),
             operation(None, Action::Spend(0)),
+            operation(None, Action::Inherit { amount: 7, from: "eu".parse().unwrap() }),
             operation(None, Action::Pass { amount: 7, to: "eu".parse().unwrap() }),
             operation(None, Action::Add(Value::Null)),
             operation(None, Action::Remove(Value::Bool(true))),

@@ -86,7 +86,12 @@ fn late_events_share_a_place_and_keep_causes_before_effects() {
     let words = vec![digest("us", at(5), &[("us", 2)]), digest("asia", at(5), &[("asia", 1)])];
     let late = |region: &str, after| {
         let life = origin(region);
-        Late { region: life.region, after: Seq(after), at: at(6), change: 2 }
+        Late {
+            life: crate::atlas::members::Life::Named(life),
+            after: Seq(after),
+            at: at(6),
+            change: 2,
+        }
     };
     let places = Places::from(vec![late("us", 1), late("asia", 0)]);
     let finality = Finality::of(&region_with(&bundles.each_ref(), words));

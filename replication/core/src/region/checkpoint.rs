@@ -10,31 +10,21 @@ use super::fingerprint::Fingerprint;
 use super::requests::Requests;
 use super::streams::{Head, Rows};
 use super::{Identity, OriginHead, Region};
-use crate::atlas::members::{Members, STREAM};
+use crate::atlas::members::Members;
 use crate::bundle::Chain;
 use crate::class::Homes;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
-use crate::id::{Origin, RegionName, Seq};
+use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
-/// Version of the format. 2: receipts have the hash of the request's content. 3: homes and rights.
-/// 4: homes that ended. 5: requests are remembered in shares; versions of declarations. 6: changes of
-/// the members. 7: regions that join, or are sealed.
-const VERSION: u8 = 7;
-/// Versions that are still read, unless the region holds votes. Programs that wrote them did not count
-/// all kinds of votes.
-const WITHOUT_SEALS: u8 = 6;
-const WITHOUT_CHANGES: u8 = 5;
-
-/// Identity of a region with one shard, and of one with a number of shards.
-const OF_ONE_SHARD: u8 = 1;
-const OF_SHARDS: u8 = 2;
+/// Version of the format. Earlier ones lack the rights of other regions, so they are not read.
+const VERSION: u8 = 8;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -87,6 +77,9 @@ impl Region {
         self.members.encode(&mut after_streams);
         after_streams.put_u64(self.watermark.0);
         after_streams.put_u32(self.settled);
+        after_streams.put_byte(self.left_off.is_some().into());
+        self.left_off.iter().for_each(|end| end.encode(&mut after_streams));
+        after_streams.put_varint(self.final_earlier.len() as u64);
         for Final { watermark, safe } in &*self.final_earlier {
             after_streams.put_u64(watermark.0);
             safe.encode(&mut after_streams);
@@ -106,14 +99,8 @@ impl Region {
     pub fn decode_checkpoint(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let version = reader.byte("checkpoint version")?;
-        match version {
-            VERSION | WITHOUT_SEALS | WITHOUT_CHANGES => {}
-            value => {
-                return Err(DecodeError::Invalid {
-                    what: "checkpoint version",
-                    value: value.into(),
-                });
-            }
+        if version != VERSION {
+            return Err(DecodeError::Invalid { what: "checkpoint version", value: version.into() });
         }
         let mut region = Self::new();
         region.decode_identity(&mut reader)?;
@@ -127,29 +114,19 @@ impl Region {
         region.versions = Versions::decode(&mut reader)?;
         let founders = region.identity.as_ref().map(|identity| identity.founders.clone());
         let founders = founders.unwrap_or_default();
-        if version != VERSION && region.streams.head(STREAM).is_some() {
-            return Err(DecodeError::Invalid {
-                what: "version of a checkpoint with votes",
-                value: version.into(),
-            });
+        region.members = Members::decode(founders, &mut reader)?;
+        region.watermark = Stamp(reader.u64("watermark")?);
+        region.settled = reader.u32("settled change")?;
+        if reader.byte("renewal")? > 0 {
+            region.left_off = Some(Digest::decode(&mut reader)?);
         }
-        if version == WITHOUT_CHANGES {
-            region.members = Members::new(founders);
-            region.raise_watermark();
-        } else {
-            region.members = Members::decode(founders, &mut reader)?;
-            region.watermark = Stamp(reader.u64("watermark")?);
-        }
-        if version == VERSION {
-            region.settled = reader.u32("settled change")?;
-            let earlier = region.members.decided().iter().map(|_| {
-                Ok(Final {
-                    watermark: Stamp(reader.u64("watermark")?),
-                    safe: Context::decode(&mut reader)?,
-                })
-            });
-            region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
-        }
+        let earlier = (0..reader.count("final parts", 9)?).map(|_| {
+            Ok(Final {
+                watermark: Stamp(reader.u64("watermark")?),
+                safe: Context::decode(&mut reader)?,
+            })
+        });
+        region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
         if planted::is(Bug::ProducersNotInCheckpoint) {
             region.requests = Default::default();
         }
@@ -159,12 +136,9 @@ impl Region {
 
     fn encode_identity(&self, out: &mut Vec<u8>) {
         let Some(identity) = &self.identity else { return out.put_byte(0) };
-        if identity.shards == 1 {
-            out.put_byte(OF_ONE_SHARD);
-        } else {
-            out.put_byte(OF_SHARDS);
-            out.put_varint(identity.shards.into());
-        }
+        out.put_byte(1);
+        out.put_varint(identity.shards.into());
+        out.put_u128(identity.born.0);
         identity.origin.encode(out);
         out.put_varint(identity.founders.len() as u64);
         identity.founders.iter().for_each(|member| member.encode(out));
@@ -173,14 +147,14 @@ impl Region {
     fn decode_identity(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         let shards = match reader.byte("identity")? {
             0 => return Ok(()),
-            OF_ONE_SHARD => 1,
-            OF_SHARDS => reader.shards()?,
+            1 => reader.shards()?,
             value => return Err(DecodeError::Invalid { what: "identity", value: value.into() }),
         };
+        let born = Incarnation(reader.u128("first incarnation")?);
         let origin = Origin::decode(reader)?;
         let count = reader.count("members", 2)?;
         let founders = (0..count).map(|_| RegionName::decode(reader)).collect::<Result<_, _>>()?;
-        self.identity = Some(Identity { origin, founders, shards });
+        self.identity = Some(Identity { origin, born, founders, shards });
         Ok(())
     }
 

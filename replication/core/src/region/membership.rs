@@ -19,10 +19,34 @@ impl Region {
     /// Counts a vote. If it decides a change, what was final stays final.
     pub(super) fn take_vote(&mut self, dot: &Dot, stamp: Stamp, vote: Vote) {
         let before = Final::of(self);
+        let changes = self.members.change();
         self.members.take(dot, stamp, vote);
-        if self.final_earlier.len() < self.members.decided().len() {
+        if changes < self.members.change() {
             Arc::make_mut(&mut self.final_earlier).push(before);
+            self.peers.retain(|life, _| !self.members.is_former(life));
         }
+    }
+
+    /// Returns the status of this log. `None` until it knows of its invitation.
+    pub fn status(&self) -> Option<Status> {
+        self.members.status_of(self.origin()?)
+    }
+
+    /// Returns true if this log is a member.
+    pub fn is_member(&self) -> bool {
+        self.status() == Some(Status::Member)
+    }
+
+    /// Returns true if the name stands for this log. A guest may share its name with an older log.
+    pub(super) fn is_own(&self, region: &RegionName) -> bool {
+        self.origin().is_some_and(|own| own.region == *region && self.members.is_present(own))
+    }
+
+    /// Returns the log that a name stands for, if it is known.
+    pub fn life_of(&self, region: &RegionName) -> Option<&Origin> {
+        let mut known =
+            self.origin().filter(|_| self.is_own(region)).into_iter().chain(self.peers.keys());
+        self.members.life(region).or_else(|| known.find(|life| life.region == *region))
     }
 
     pub(crate) fn final_earlier(&self) -> &Arc<Vec<Final>> {
@@ -54,7 +78,7 @@ impl Region {
         region: &RegionName,
         says: impl Fn(&Digest) -> bool,
     ) -> bool {
-        self.origin().is_some_and(|own| own.region == *region)
+        self.is_own(region)
             || self.peers.values().any(|word| word.origin.region == *region && says(word))
     }
 
@@ -82,7 +106,7 @@ impl Region {
     /// Returns the vote that this region has to write next, if one is due. No votes may be on their way
     /// then.
     pub fn due_vote(&self) -> Option<Vote> {
-        let own = self.origin().filter(|_| self.members.is_voting())?;
+        let own = self.origin().filter(|_| self.members.is_voting() && self.is_member())?;
         self.members.duty(&own.region, self.unheard().is_empty().then_some(&self.frontier))
     }
 
@@ -94,7 +118,7 @@ impl Region {
 
     /// Returns the vote by which this region decides without the only other member, if it may.
     pub fn vote_alone(&self, wish: Change, why: String) -> Option<Vote> {
-        let own = self.origin().filter(|_| self.holds_all_final())?;
+        let own = self.origin().filter(|_| self.is_member() && self.holds_all_final())?;
         self.members.alone(&own.region, wish, why)
     }
 
@@ -106,7 +130,7 @@ impl Region {
     /// Returns why this region accepts no appends, if it does not.
     pub fn inactive(&self) -> Option<Inactive> {
         let own = &self.origin()?.region;
-        match self.members.status(own) {
+        match self.status() {
             None | Some(Status::Guest) if planted::is(Bug::GuestAppends) => None,
             None | Some(Status::Guest) => Some(Inactive::Guest),
             Some(Status::Sealed) => Some(Inactive::Sealed),
@@ -134,12 +158,17 @@ impl Region {
         self.members.sealed(region).is_some_and(|(change, _)| *change <= self.settled)
     }
 
-    /// Returns true if this region may take over the homes of a region now.
+    /// Returns true if this region holds all events of a log that will ever come.
+    pub fn has_ended(&self, life: &Origin) -> bool {
+        self.members.is_former(life)
+            || (self.members.is_present(life) && self.is_settled(&life.region))
+    }
+
+    /// Returns true if this region may take over the homes and rights of a region now.
     pub fn inherits_from(&self, region: &RegionName) -> bool {
         let Some((_, heir)) = self.members.sealed(region) else { return false };
-        let is_own = self.origin().is_some_and(|own| own.region == *heir);
         (self.is_settled(region) || planted::is(Bug::HeirDoesNotWait))
-            && (is_own || self.inherits_from(heir))
+            && (self.is_own(heir) || self.inherits_from(heir))
     }
 
     /// Returns the regions from which events may still come.
@@ -156,8 +185,7 @@ impl Region {
     /// Returns events that are known to the writer of every event that is not here yet. This includes
     /// regions that will join: one of the members has yet to vote for them.
     pub fn known_to_all(&self) -> Context {
-        let own = self.origin().map(|own| &own.region);
-        let others = self.writers().filter(|region| Some(*region) != own);
+        let others = self.writers().filter(|region| !self.is_own(region));
         others.fold(self.frontier.clone(), |least, region| {
             let mut held = self.held_at_first(region).cloned().unwrap_or_default();
             let words = self.peers.values().filter(|word| word.origin.region == *region);
@@ -172,8 +200,7 @@ impl Region {
     /// The events of one such region.
     pub fn check_not_lost(&self, seen: &Context) -> Result<(), WriteLost> {
         let mut missing = seen.iter().filter(|(origin, seq)| *seq > self.frontier.seq(origin));
-        let Some((origin, last)) = missing.find(|(origin, _)| self.is_settled(&origin.region))
-        else {
+        let Some((origin, last)) = missing.find(|(origin, _)| self.has_ended(origin)) else {
             return Ok(());
         };
         let first = Dot { origin: origin.clone(), seq: self.frontier.seq(origin).next() };
@@ -184,8 +211,8 @@ impl Region {
     /// admitted then: clients may have been told that these events are lost.
     pub fn revived_by<'a>(&self, held: &'a Context) -> Option<&'a RegionName> {
         let more = held.iter().filter(|(origin, seq)| *seq > self.frontier.seq(origin));
-        let mut regions = more.map(|(origin, _)| &origin.region);
-        regions
-            .find(|region| self.members.sealed(region).is_some() && !planted::is(Bug::GuestRevives))
+        let mut sealed =
+            more.filter(|(origin, _)| self.members.status_of(origin) == Some(Status::Sealed));
+        sealed.next().filter(|_| !planted::is(Bug::GuestRevives)).map(|(origin, _)| &origin.region)
     }
 }

@@ -12,19 +12,19 @@ use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::Region;
-use crate::rights::{self, Counter, Step};
+use crate::rights::{self, Share};
 
 /// Reason why a change of class is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClassRefused {
     /// The event is not a valid change of class.
-    #[error("the event is no change of class: {0}")]
+    #[error("the event is not a change of class: {0}")]
     Bad(#[from] class::BadChange),
     /// A change of class must be an append of its own.
     #[error("a change of class has to be the only event of its append")]
     NotAlone,
     /// The region that is named is not a member.
-    #[error("{region} is no region of this cluster; they are {members}")]
+    #[error("{region} is not a region of this cluster; they are {members}")]
     NoMember {
         /// Region that was named.
         region: RegionName,
@@ -35,6 +35,14 @@ pub enum ClassRefused {
     #[error("{region} is on standby, so it takes no homes and no rights; promote it first")]
     Standby {
         /// Region that was named.
+        region: RegionName,
+    },
+    /// The rights of another region were to be taken.
+    #[error(
+        "the rights of {region} can be taken only by its heir, once `anabranch regions seal` has finished"
+    )]
+    NotHeir {
+        /// Region that has the rights.
         region: RegionName,
     },
     /// The category already has a home.
@@ -95,6 +103,19 @@ fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
     Some(Refusal::Class(ClassRefused::NoMember { region, members }))
 }
 
+/// Refuses a change of another region's rights, unless it is a gift to a member, or an inheritance.
+fn not_theirs(region: &Region, other: &RegionName, change: rights::Change) -> Option<Refusal> {
+    let is_unfenced =
+        planted::is(Bug::RightsTakenUnfenced) && region.membership().heir(other).is_some();
+    match change {
+        rights::Change::Gain(_) => no_member(region, other),
+        rights::Change::Lose(_) if region.inherits_from(other) || is_unfenced => None,
+        rights::Change::Lose(_) => {
+            Some(Refusal::Class(ClassRefused::NotHeir { region: other.clone() }))
+        }
+    }
+}
+
 /// Refuses a home that would have to wait for `silent` regions, if there are any.
 fn waits_for(silent: &[RegionName], what: String, home: &RegionName) -> Option<Refusal> {
     let home = home.clone();
@@ -131,10 +152,10 @@ impl Overlay {
         !self.declared.is_empty() || !region.homes().is_empty()
     }
 
-    fn rights(&self, region: &Region, counter: &Counter) -> u128 {
-        match self.rights.get(counter) {
+    fn rights(&self, region: &Region, share: &Share) -> u128 {
+        match self.rights.get(share) {
             Some((held, _)) => *held,
-            None => region.rights().of(counter),
+            None => region.rights().of(&share.region, &share.counter),
         }
     }
 
@@ -165,14 +186,13 @@ impl Overlay {
             let homes = Predicted { overlay: self, region };
             let entry = change.and_then(|change| homes.effect(&change, dot, stamp));
             entry.into_iter().for_each(|entry| self.put_home(entry, way));
-        } else if kind == rights::EVENT_TYPE
-            && let Some(own) = region.origin()
-        {
-            let steps = rights::steps(&own.region, &dot.origin.region, stream, payload);
-            for Step { counter, change, .. } in steps.unwrap_or_default() {
-                let held = change.of(self.rights(region, &counter)).unwrap_or_default();
-                way.counters.push(counter.clone());
-                self.rights.insert(counter, (held, way.ticket));
+        } else if kind == rights::EVENT_TYPE {
+            for (share, change) in
+                rights::steps(&dot.origin.region, stream, payload).unwrap_or_default()
+            {
+                let held = change.of(self.rights(region, &share)).unwrap_or_default();
+                way.shares.push(share.clone());
+                self.rights.insert(share, (held, way.ticket));
             }
         }
     }
@@ -207,8 +227,9 @@ impl Sequencer {
             return event.kind == class::RELEASED;
         }
         let own = &self.own.region;
-        let steps = || rights::steps(own, own, &event.stream, &event.payload).unwrap_or_default();
-        event.kind == rights::EVENT_TYPE && matches!(&*steps(), [Step { to: Some(_), .. }])
+        let steps = || rights::steps(own, &event.stream, &event.payload).unwrap_or_default();
+        event.kind == rights::EVENT_TYPE
+            && matches!(&*steps(), [(to, rights::Change::Gain(_)), _] if to.region != *own)
     }
 
     fn forbids_change(&self, region: &Region, change: &Change) -> Option<Refusal> {
@@ -346,30 +367,32 @@ impl Sequencer {
     /// Refuses if the submission takes more than this region's rights.
     fn short(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
         let own = &self.own.region;
-        let mut left: HashMap<Counter, u128> = HashMap::new();
+        let mut left: HashMap<Share, u128> = HashMap::new();
         let events = submission.request.events.iter();
         for event in events.filter(|event| event.kind == rights::EVENT_TYPE) {
-            let steps = match rights::steps(own, own, &event.stream, &event.payload) {
+            let steps = match rights::steps(own, &event.stream, &event.payload) {
                 Ok(steps) => steps,
                 Err(bad) => return Some(Refusal::BadRights(bad)),
             };
-            for Step { counter, change, to } in steps {
-                if let Some(refusal) = to.and_then(|to| no_member(region, &to)) {
+            for (share, change) in steps {
+                if share.region != *own
+                    && let Some(refusal) = not_theirs(region, &share.region, change)
+                {
                     return Some(refusal);
                 }
                 let predicted = || {
                     if planted::is(Bug::RightsOfAppliedOnly) {
-                        region.rights().of(&counter)
+                        region.rights().of(&share.region, &share.counter)
                     } else {
-                        self.overlay.rights(region, &counter)
+                        self.overlay.rights(region, &share)
                     }
                 };
-                let held = left.get(&counter).copied().unwrap_or_else(predicted);
+                let held = left.get(&share).copied().unwrap_or_else(predicted);
                 match (change.of(held), change) {
-                    (Some(after), _) => drop(left.insert(counter, after)),
+                    (Some(after), _) => drop(left.insert(share, after)),
                     (None, rights::Change::Gain(wanted) | rights::Change::Lose(wanted)) => {
                         return Some(Refusal::RightsShort {
-                            counter,
+                            counter: share.counter,
                             wanted,
                             held,
                             asked: Vec::new(),

@@ -11,7 +11,7 @@ use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
 use crate::id::ProducerId;
 use crate::refusal::Refusal;
 use crate::region::{Known, Receipt, Region, RequestKey};
-use crate::rights::Counter;
+use crate::rights::Share;
 use crate::stamp::Stamp;
 
 /// Id of an event, with the hash of its stream's name.
@@ -28,7 +28,7 @@ pub(super) struct Overlay {
     hasher: RandomState,
     pub(super) declared: HashMap<Box<str>, (Declared, Ticket)>,
     pub(super) moved: HashMap<Box<str>, (Home, Ticket)>,
-    pub(super) rights: HashMap<Counter, (u128, Ticket)>,
+    pub(super) rights: HashMap<Share, (u128, Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct OnItsWay {
     /// changes.
     pub(super) categories: Vec<Box<str>>,
     pub(super) moved: Vec<Box<str>>,
-    pub(super) counters: Vec<Counter>,
+    pub(super) shares: Vec<Share>,
     /// True if it holds votes about the members.
     pub(super) votes: bool,
 }
@@ -56,7 +56,7 @@ impl OnItsWay {
             ids: Vec::new(),
             categories: Vec::new(),
             moved: Vec::new(),
-            counters: Vec::new(),
+            shares: Vec::new(),
             votes: false,
         }
     }
@@ -152,7 +152,7 @@ impl Overlay {
         }
         land(&mut self.declared, &way.categories, way.ticket);
         land(&mut self.moved, &way.moved, way.ticket);
-        land(&mut self.rights, &way.counters, way.ticket);
+        land(&mut self.rights, &way.shares, way.ticket);
     }
 }
 

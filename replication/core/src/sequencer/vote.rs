@@ -43,7 +43,7 @@ impl Sequencer {
         region: &Region,
         wish: Option<Change>,
     ) -> Result<Option<Ticketed>, ClockBehind> {
-        let vote = region.membership().call(&self.own.region, wish);
+        let vote = region.membership().call(&self.own.region, wish).filter(|_| region.is_member());
         vote.map(|vote| self.write(unix_ms, region, &vote)).transpose()
     }
 

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use anabranch_core::aggregate::{
     self, Action, Definition, Input, Operation, Operations, Origins, State,
 };
-use anabranch_core::atlas::members::Status;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::{Event, Request};
 use anabranch_core::rights;
@@ -135,7 +134,8 @@ impl World {
                 *self.everywhere.events.entry(event.stream.to_string()).or_default() += 1;
                 count(&mut self.everywhere.left, &event.stream, &event.kind, &event.payload);
             }
-            for (stream, left) in &self.everywhere.left {
+            // Spends that are lost with a sealed region no longer count, once its rights are taken.
+            for (stream, left) in self.everywhere.left.iter().filter(|_| !self.lives.takes_rights) {
                 assert!(*left >= 0, "{stream} went to {left}, over all regions");
             }
         }
@@ -185,18 +185,21 @@ impl World {
             assert_eq!(pair[0].region.homes(), pair[1].region.homes(), "law 5: homes");
         }
         // The rights of a sealed region are frozen, and some of its events may be lost.
-        if self.newest().with(Status::Sealed).next().is_some() {
+        if self.newest().lives() > self.newest().all().len() {
             return;
         }
         for (stream, left) in &self.everywhere.left {
             let counter = rights::Counter { stream: stream.as_str().into(), field: "left".into() };
-            let held = self.sites.iter().map(|site| site.region.rights().of(&counter));
+            let held = self
+                .sites
+                .iter()
+                .map(|site| site.region.rights().of(&site.origin.region, &counter));
             assert_eq!(held.sum::<u128>() as i128, *left, "all rights to {stream}");
             for site in &self.sites {
                 let seen = site.record.stocks[stream].value(&stock());
                 assert_eq!(seen["left"]["value"].as_i64(), i64::try_from(*left).ok(), "{stream}");
                 let rights = seen["left"]["rights"].get(site.origin.region.as_str());
-                let held = site.region.rights().of(&counter) as u64;
+                let held = site.region.rights().of(&site.origin.region, &counter) as u64;
                 assert_eq!(rights.map_or(Some(0), |rights| rights.as_u64()), Some(held));
             }
         }

@@ -38,7 +38,7 @@ impl World {
                 self.history.entry(own.clone()).or_default().push(bundle.clone());
             }
             // A parked region learns the places of its own events only when it returns.
-            let is_member = self.sites[at].region.membership().has(&own.region);
+            let is_member = self.sites[at].region.membership().has_life(&own);
             let stable = self.sites[at].record.watermark;
             let place = self.place(at, bundle.origin(), bundle.last(), bundle.stamp());
             assert!(
@@ -189,7 +189,7 @@ impl World {
     fn note_safe(&mut self, at: usize) {
         let members = self.sites[at].region.membership();
         let safe = self.history.keys().filter_map(|origin| {
-            let counted = self.sites.iter().filter(|site| members.has(&site.origin.region));
+            let counted = self.sites.iter().filter(|site| members.has_life(&site.origin));
             let mut held: Vec<_> = counted.map(|site| site.record.held.seq(origin)).collect();
             held.sort_unstable();
             Some((origin.clone(), held.into_iter().nth_back(members.majority() - 1)?))

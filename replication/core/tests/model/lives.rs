@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::atlas::members::{Change, Members, Status};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Bundle, Context, Dot, Origin, RegionName, Seq};
+use anabranch_core::{Bundle, Context, Dot, Incarnation, Origin, RegionName, Seq};
 
 use crate::site::Site;
 use crate::world::World;
@@ -22,6 +22,8 @@ pub struct Lives {
     pub written: Vec<(Dot, String, Option<u64>)>,
     /// True once a region has decided alone. Operators must not do that on both sides.
     was_alone: bool,
+    /// True if heirs take over rights.
+    pub takes_rights: bool,
 }
 
 impl World {
@@ -35,6 +37,7 @@ impl World {
         }
         world.is_mortal = true;
         world.lively = true;
+        world.lives.takes_rights = world.rng.chance(70);
         world
     }
 
@@ -47,15 +50,16 @@ impl World {
         let region = life.region.clone();
         let heir = self.sites[at].origin.region.clone();
         let knows_all = members.known_to(there.frontier()) == members.change();
-        Some(match (members.status(&region), self.rng.below(10)) {
-            (None, _) => Change::Invite { region, gossip: vec!["a:1".to_owned()] },
-            (Some(Status::Guest), 0) => Change::Seal { region, heir },
+        let is_free = !members.all().contains(&region) && here.is_name_free(&region);
+        Some(match (members.status_of(&life), self.rng.below(10)) {
+            (None, _) if is_free => Change::Invite { region, gossip: vec!["a:1".to_owned()] },
+            (Some(Status::Guest), 0) => Change::Seal { region, heir, why: String::new() },
             (Some(Status::Guest), _)
                 if knows_all && here.revived_by(there.frontier()).is_none() =>
             {
                 Change::admit(life)
             }
-            (Some(Status::Guest | Status::Sealed), _) => return None,
+            (None | Some(Status::Guest | Status::Sealed), _) => return None,
             (Some(Status::Member), 0..3) if members.is_standby(&region) => {
                 Change::Promote { region }
             }
@@ -63,18 +67,50 @@ impl World {
                 if members.is_standby(&region) && here.unheard().is_empty() =>
             {
                 let last = here.frontier().seq(&life);
-                let mut others = self.sites.iter().filter(|site| members.has(&site.origin.region));
+                let mut others = self.sites.iter().filter(|site| members.has_life(&site.origin));
                 let all_hold = others.all(|site| site.region.frontier().seq(&life) >= last);
-                all_hold.then_some(Change::Seal { region, heir })?
+                all_hold.then_some(Change::Seal { region, heir, why: String::new() })?
             }
             (_, 0..3) => {
                 self.lives.given_up.insert(region.clone());
-                Change::Seal { region, heir }
+                Change::Seal { region, heir, why: String::new() }
             }
             (Some(Status::Member), 3..6) => Change::StandBy { region },
-            (Some(Status::Member), _) => Change::Park { life },
+            (Some(Status::Member), _) => Change::Park { life, why: String::new() },
             (Some(Status::Parked), _) => Change::admit(life),
         })
+    }
+
+    /// Starts a new log under the name of a sealed region. The old log runs on beside it.
+    pub fn rebuild(&mut self, who: usize) {
+        let old = &self.sites[who];
+        let is_last =
+            self.sites[who + 1..].iter().all(|site| site.origin.region != old.origin.region);
+        if is_last
+            && self.sites.len() < 7
+            && self.newest().status_of(&old.origin) == Some(Status::Sealed)
+        {
+            let incarnation = Incarnation::of_guest(self.sites.len() as u64);
+            let origin = Origin { incarnation, ..old.origin.clone() };
+            self.sites.push(Site::new(origin, old.region.founders().to_vec()));
+        }
+    }
+
+    /// Lets `at` try to take over all that sealed regions have, whether it may or not.
+    pub fn inherit(&mut self, at: usize) {
+        if !self.lives.takes_rights || !self.rng.chance(20) {
+            return;
+        }
+        self.commit_votes(at);
+        let Site { region, origin: Origin { region: own, .. }, .. } = &self.sites[at];
+        let mut events = Vec::new();
+        for sealed in region.membership().with(Status::Sealed) {
+            events.extend(region.rights().inheritance(sealed));
+            events.extend(
+                region.homes().releases(sealed, own, own).iter().map(|release| release.event()),
+            );
+        }
+        self.submit(at, events.into_iter().map(Submission::from).collect());
     }
 
     /// Lets `at` park the only other member without asking it, if it may.
@@ -82,12 +118,12 @@ impl World {
         self.commit_votes(at);
         let site = &self.sites[at];
         let is_other = |other: &&Site| {
-            other.origin != site.origin && site.region.membership().has(&other.origin.region)
+            other.origin != site.origin && site.region.membership().has_life(&other.origin)
         };
         let Some(other) = self.sites.iter().find(is_other).filter(|_| !self.lives.was_alone) else {
             return;
         };
-        let wish = Change::Park { life: other.origin.clone() };
+        let wish = Change::Park { life: other.origin.clone(), why: String::new() };
         let site = &mut self.sites[at];
         let wall = site.wall_ms(self.now_ms);
         if let Ok(Some(vote)) =
@@ -126,13 +162,13 @@ impl World {
             both.all(|(one, other)| one.what == other.what),
             "law 6: two changes have one number"
         );
-        if !region.membership().has(&self.sites[at].origin.region) {
+        if !region.membership().has_life(&self.sites[at].origin) {
             return;
         }
         for (origin, bundles) in &self.history {
             let all: Context =
                 bundles.last().map(|last| (origin.clone(), last.last())).into_iter().collect();
-            let is_current = self.newest().has(&self.sites[at].origin.region);
+            let is_current = self.newest().has_life(&self.sites[at].origin);
             let first_lost = self.lives.lost.get(origin).filter(|_| is_current);
             let held = region.frontier().seq(origin);
             assert!(
@@ -157,9 +193,9 @@ impl World {
     /// Removes the regions that are not members in the end, and checks the events that are left.
     pub fn check_survivors(&mut self) {
         let members = self.newest().clone();
-        let held = self.sites.iter().find(|site| members.has(&site.origin.region));
+        let held = self.sites.iter().find(|site| members.has_life(&site.origin));
         let held = held.expect("one member is always left").region.frontier().clone();
-        self.sites.retain(|site| members.has(&site.origin.region));
+        self.sites.retain(|site| members.has_life(&site.origin));
         let mut streams: BTreeMap<&str, u64> = BTreeMap::new();
         for (dot, stream, expected) in &self.lives.written {
             if held.covers_dot(dot) {

@@ -117,8 +117,8 @@ fn regions_that_are_parked_and_return_keep_the_laws() {
 }
 
 /// Does a run in which regions also join, leave and are sealed. Returns how many joined, were sealed,
-/// and lost events.
-fn run_lives(seed: u64) -> [usize; 3] {
+/// lost events, and came back under their name.
+fn run_lives(seed: u64) -> [usize; 4] {
     let mut world = World::mortal(seed);
     world.governed = 100;
     for _ in 0..2 {
@@ -131,18 +131,19 @@ fn run_lives(seed: u64) -> [usize; 3] {
     world.check_the_end();
     let members = world.newest();
     let joined = members.invited().filter(|(region, _)| members.was_admitted(region));
-    [joined.count(), members.with(Status::Sealed).count(), world.lives.lost.len()]
+    let renewed = members.names().iter().filter(|region| members.was_renewed(region));
+    [joined.count(), members.with(Status::Sealed).count(), world.lives.lost.len(), renewed.count()]
 }
 
 #[test]
 fn regions_that_join_and_are_sealed_keep_the_laws() {
-    let mut reached = [0; 3];
+    let mut reached = [0; 4];
     for seed in seeds(20) {
         let outcome = std::panic::catch_unwind(|| run_lives(seed));
         assert!(outcome.is_ok(), "seed {seed} broke a law; repeat with ANABRANCH_SEED={seed}");
         reached.iter_mut().zip(outcome.unwrap_or_default()).for_each(|(sum, more)| *sum += more);
     }
-    println!("joined, sealed, with losses: {reached:?}");
+    println!("joined, sealed, with losses, renewed: {reached:?}");
     assert!(seeds(20).count() < 20 || reached.iter().all(|count| *count >= 5));
 }
 

@@ -20,6 +20,7 @@ impl World {
                     self.send_digests(other, at);
                     self.receive_digest();
                     self.receive_digest();
+                    self.inherit(at);
                 }
                 self.import(at);
                 self.commit(at);
@@ -30,6 +31,9 @@ impl World {
         if self.is_mortal && self.rng.chance(8) {
             return self.decide_alone(at);
         }
+        if self.is_mortal && self.rng.chance(20) {
+            return self.rebuild(who);
+        }
         self.commit_votes(at);
         let wish = if self.is_mortal { self.fate(at, who) } else { self.wish(at, who) };
         let wish = wish.filter(|_| self.rng.chance(90));
@@ -39,8 +43,8 @@ impl World {
     /// Returns the opposite of what a region is now, as `at` knows it.
     fn wish(&self, at: usize, who: usize) -> Option<Change> {
         let life = self.sites[who].origin.clone();
-        match self.sites[at].region.membership().status(&life.region)? {
-            Status::Member => Some(Change::Park { life }),
+        match self.sites[at].region.membership().status_of(&life)? {
+            Status::Member => Some(Change::Park { life, why: String::new() }),
             Status::Parked => Some(Change::admit(life)),
             Status::Guest | Status::Sealed => None,
         }
@@ -77,18 +81,23 @@ impl World {
     /// nothing left to decide.
     pub fn gather(&mut self, at: usize) -> bool {
         self.vote(at);
-        if !self.newest().all().contains(&self.sites[at].origin.region) {
+        if !matches!(
+            self.newest().status_of(&self.sites[at].origin),
+            Some(Status::Member | Status::Parked)
+        ) {
             return true;
         }
         let members = self.sites[at].region.membership();
         let parked = members.all().iter().find(|region| !members.has(region)).cloned();
-        if !members.has(&self.sites[at].origin.region) {
+        if !members.has_life(&self.sites[at].origin) {
             return false;
         }
         let is_open = members.is_proposed();
         if (parked.is_some() || is_open) && self.rng.chance(15) {
-            let who =
-                self.sites.iter().position(|site| Some(&site.origin.region) == parked.as_ref());
+            let who = self
+                .sites
+                .iter()
+                .position(|site| members.status_of(&site.origin) == Some(Status::Parked));
             let wish = who.and_then(|who| self.wish(at, who));
             self.call(at, wish);
         }

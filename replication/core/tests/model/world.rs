@@ -139,6 +139,10 @@ impl World {
         self.commit_votes(at);
         let count = 1 + self.rng.below(3);
         let submissions: Vec<_> = (0..count).map(|_| self.submission(at)).collect();
+        self.submit(at, submissions);
+    }
+
+    pub fn submit(&mut self, at: usize, submissions: Vec<Submission>) {
         let site = &mut self.sites[at];
         let wall = site.wall_ms(self.now_ms);
         let Ok((ticketed, verdicts)) =
@@ -282,6 +286,8 @@ impl World {
         if at == from || self.cut.contains(&(from, at)) {
             return;
         }
+        let neighbour = self.sites[from].origin.clone();
+        self.sites[at].leader.importer.meet(&neighbour);
         let mut served: Vec<_> = self.sites[from].record.bundles.keys().cloned().collect();
         served.retain(|origin| self.sites[at].origin != *origin);
         for origin in served {
@@ -446,7 +452,7 @@ impl World {
     /// Returns true if all regions hold the same events and have delivered all of them in the
     /// global order.
     fn is_settled(&self) -> bool {
-        let members = || self.sites.iter().filter(|site| self.newest().has(&site.origin.region));
+        let members = || self.sites.iter().filter(|site| self.newest().has_life(&site.origin));
         let frontier = members().next().expect("one member is always left").region.frontier();
         let settled = |site: &Site| {
             site.region.frontier() == frontier && site.merge.position() == frontier.events()

@@ -49,6 +49,8 @@ pub struct LinkStatus {
     pub node: Option<NodeId>,
     /// Address of that node.
     pub address: Option<SocketAddr>,
+    /// Log that the region ran in its last session.
+    pub life: Option<Origin>,
     /// True if that node counts votes about the members. Earlier versions do not.
     pub counts_votes: bool,
     /// Events that the region last said it holds.
@@ -79,6 +81,7 @@ struct Info {
     last_error: String,
     node: Option<NodeId>,
     address: Option<SocketAddr>,
+    life: Option<Origin>,
     counts_votes: bool,
     digest: Option<Digest>,
     rtt: Option<Duration>,
@@ -171,6 +174,7 @@ impl Board {
             plan.up(now(), region, hello.origin.clone());
             // The region may have begun anew, with lower stamps.
             info.digest.take_if(|known| hello.origin.as_ref() != Some(&known.origin));
+            info.life.clone_from(&hello.origin);
             info.connected = true;
             info.changed_at = Some(now());
             info.heard_at = Some(now());
@@ -248,6 +252,7 @@ impl State {
             silent: now() - info.heard_at.or(info.changed_at).unwrap_or_else(now),
             node: info.node,
             address: info.address,
+            life: info.life.clone(),
             counts_votes: info.counts_votes,
             holds,
             digest: info.digest.clone(),
@@ -264,7 +269,11 @@ impl State {
         if !self.pulling {
             return LinkState::Idle;
         }
-        let own = self.assignment.iter().filter(|(origin, _)| origin.region == *region);
+        let is_life = |origin: &Origin| !info.connected || info.life.as_ref() == Some(origin);
+        let own = self
+            .assignment
+            .iter()
+            .filter(|(origin, _)| origin.region == *region && is_life(origin));
         let relay = own.map(|(_, via)| via).find(|via| *via != region);
         // A neighbour can also be chosen for a region that no one hears any more, because it holds older
         // events.
@@ -295,6 +304,10 @@ impl Info {
     }
 
     fn hear(&mut self, digest: &Digest) {
+        // Neighbours may still relay the last digest of an earlier log.
+        if self.connected && self.life.as_ref() != Some(&digest.origin) {
+            return;
+        }
         if self.digest.as_ref().is_none_or(|known| known.stamp < digest.stamp) {
             self.heard_at = Some(now());
         }

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use anabranch_core::{Bundle, RegionName, Seq};
+use anabranch_core::{Bundle, Origin, RegionName, Seq};
 use quinn::{Connection, Incoming, SendStream};
 use rustls_pki_types::CertificateDer;
 use tokio::sync::{mpsc, watch};
@@ -86,6 +86,8 @@ struct Session<'a> {
     shared: &'a Shared,
     connection: &'a Connection,
     source: Arc<dyn Source>,
+    /// Log that the hello has named.
+    life: Origin,
     changed: watch::Receiver<u64>,
     server: Server,
     answering: Answering,
@@ -108,7 +110,7 @@ impl<'a> Session<'a> {
         let not_ready = || LinkError::NotReady { shard: hello.shard };
         let shard = shared.shards.get(&hello.shard).ok_or_else(not_ready)?;
         let source = shard.source.clone();
-        source.origin().ok_or_else(not_ready)?;
+        let life = source.origin().ok_or_else(not_ready)?;
         let ours = shared.hello(hello.shard, &*source);
         let answering = Answering {
             from: region.clone(),
@@ -127,6 +129,7 @@ impl<'a> Session<'a> {
             shared,
             connection,
             source,
+            life,
             changed,
             server,
             answering,
@@ -154,6 +157,10 @@ impl<'a> Session<'a> {
 
     /// Carries out all decisions, then waits for the next fact.
     async fn step(&mut self) -> Result<(), LinkError> {
+        // The node may have left its region, or the log may have been renewed.
+        if self.source.origin().as_ref() != Some(&self.life) {
+            return Err(LinkError::NotReady { shard: self.answering.shard });
+        }
         self.carry_out().await?;
         let input = tokio::select! {
             biased;
@@ -196,8 +203,6 @@ impl<'a> Session<'a> {
     fn report(&self) -> Result<Report, LinkError> {
         // An invitation can be withdrawn.
         check_known(self.shared, &self.answering.from)?;
-        let shard = self.answering.shard;
-        self.source.origin().ok_or(LinkError::NotReady { shard })?;
         Ok(Report { clock_unix_ms: (self.shared.clock)(), digests: self.source.digests() })
     }
 

@@ -1,7 +1,7 @@
 //! `anabranch regions`.
 
 mod recover;
-mod say;
+pub(super) mod say;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,7 +51,11 @@ pub enum Command {
     /// Give up a lost region, for good
     ///
     /// Its events that no other region holds are lost. The region that you ask takes over its homes.
-    Seal(Loss),
+    Seal(End),
+    /// Bring back a region that was set back to an older copy, or rebuilt
+    ///
+    /// Its old log is sealed, and the region that you ask takes over its homes. Then its new log joins.
+    Renew(End),
     Recover(recover::Args),
     /// Make a region refuse appends; it still has all events, serves reads and votes
     ///
@@ -63,6 +67,16 @@ pub enum Command {
     SwitchOver(Change),
 }
 
+/// Change that gives up the log of a region
+#[derive(Debug, clap::Args)]
+pub struct End {
+    #[command(flatten)]
+    loss: Loss,
+    /// Take over its rights to bounded counters. Amounts that it spent in lost events can then be spent again
+    #[arg(long)]
+    take_rights: bool,
+}
+
 /// Change about a region that does not answer
 #[derive(Debug, clap::Args)]
 pub struct Loss {
@@ -72,6 +86,9 @@ pub struct Loss {
     /// recorded
     #[arg(long, value_name = "WHO AND WHY", value_parser = NonEmptyStringValueParser::new())]
     accept_loss: Option<String>,
+    /// Reason, which `anabranch regions list` shows
+    #[arg(long, value_name = "TEXT")]
+    why: Option<String>,
 }
 
 /// Change about a region
@@ -103,8 +120,16 @@ pub struct Reach {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     let to = |goal: Goal| ChangeRegionRequest { goal: goal.into(), ..Default::default() };
-    let with_loss = |goal, Loss { change, accept_loss }| {
-        (change, ChangeRegionRequest { accept_loss: accept_loss.unwrap_or_default(), ..to(goal) })
+    let with_loss = |goal, Loss { change, accept_loss, why }, take_rights| {
+        (
+            change,
+            ChangeRegionRequest {
+                accept_loss: accept_loss.unwrap_or_default(),
+                why: why.unwrap_or_default(),
+                take_rights,
+                ..to(goal)
+            },
+        )
     };
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,
@@ -113,9 +138,10 @@ pub async fn run(command: Command) -> Result<Exit> {
             (change, ChangeRegionRequest { gossip, ..to(Goal::Join) })
         }
         Command::Leave(change) => (change, to(Goal::Leave)),
-        Command::Park(loss) => with_loss(Goal::Park, loss),
+        Command::Park(loss) => with_loss(Goal::Park, loss, false),
         Command::Return(change) => (change, to(Goal::Return)),
-        Command::Seal(loss) => with_loss(Goal::Seal, loss),
+        Command::Seal(end) => with_loss(Goal::Seal, end.loss, end.take_rights),
+        Command::Renew(end) => with_loss(Goal::Renew, end.loss, end.take_rights),
         Command::Standby(change) => (change, to(Goal::StandBy)),
         Command::Promote(change) => (change, to(Goal::Promote)),
         Command::SwitchOver(change) => (change, to(Goal::SwitchOver)),

@@ -112,7 +112,7 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     }
     text += &format!("{}\n", nodes(&status.nodes, status.leader));
     text += &format!("{}\n", regions(&status.regions));
-    let all = status.regions.iter().chain(&status.outside);
+    let all = super::regions::say::all(status);
     for region in all.filter(|region| !matches!(&*region.part, "member" | "")) {
         text += &format!("  {}: {} (anabranch regions list)\n", region.region, region.part);
     }

@@ -1,6 +1,8 @@
 //! Regions that join, stand by, leave and are sealed: real processes, and the commands of docs/regions.md.
 
 use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
 use anabranch_client::{AppendError, Client, ReadError, Refusal, event};
 
@@ -10,9 +12,13 @@ use crate::{anabranch, certificates, done, run, text};
 
 /// Runs the block of the page that begins with this command, at a region. `exports` sets further variables.
 fn follow(first: &str, at: &Region, exports: &str) {
-    let mut blocks = blocks("docs/regions.md").into_iter();
+    follow_page("docs/regions.md", first, at, exports);
+}
+
+fn follow_page(page: &str, first: &str, at: &Region, exports: &str) {
+    let mut blocks = blocks(page).into_iter();
     let block = blocks
-        .find(|block| block.starts_with(&format!("$ anabranch regions {first}")))
+        .find(|block| block.trim_start().starts_with(&format!("$ anabranch regions {first}")))
         .expect(first);
     run_block(
         &block,
@@ -52,12 +58,23 @@ fn until_silent(region: &Region) {
     eventually("the link is down", || at(region, "regions list").contains(" down "));
 }
 
+fn earn_a_voucher(region: &Region) {
+    let voucher = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/definitions/voucher.toml");
+    done(["aggregate", "define", voucher, "--endpoint", &region.endpoint]);
+    done(["aggregate", "do", "voucher-1", "free += 1", "--endpoint", &region.endpoint]);
+}
+
+fn spends_a_voucher(region: &Region) -> bool {
+    run(["aggregate", "do", "voucher-1", "free -= 1", "--endpoint", &region.endpoint])
+        .status
+        .success()
+}
+
 /// Starts a region that wants to join, with a certificate of the authority in `dir`.
 fn guest(dir: &Path, name: &str, (other, member): (&str, &Region)) -> Region {
     certificates(dir, name);
     let mut guest = Region::new(dir, name, &[(other, member.gossip())]);
-    let config = std::fs::read_to_string(guest.config()).unwrap();
-    std::fs::write(guest.config(), format!("guest = true\n{config}")).unwrap();
+    guest.configure("guest = true");
     guest.spawn(anabranch::<&str>([]));
     guest
 }
@@ -65,9 +82,7 @@ fn guest(dir: &Path, name: &str, (other, member): (&str, &Region)) -> Region {
 #[tokio::test]
 async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
     let (dir, mut eu) = one_region();
-    let voucher = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/definitions/voucher.toml");
-    done(["aggregate", "define", voucher, "--endpoint", &eu.endpoint]);
-    done(["aggregate", "do", "voucher-1", "free += 1", "--endpoint", &eu.endpoint]);
+    earn_a_voucher(&eu);
     at(&eu, "classes declare user eu --wait");
     at(&eu, "append user-1 Named --expect none");
     refused(&eu, "regions leave eu", "cannot change its own part");
@@ -97,8 +112,7 @@ async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
     assert_eq!(us.stop(), Some(0));
     us.start();
     at(&us, "append user-1 Renamed --expect 0");
-    done(["aggregate", "do", "voucher-1", "free -= 1", "--endpoint", &us.endpoint]);
-    refused(&us, "regions join eu --gossip a:1", "its name cannot be used again");
+    assert!(spends_a_voucher(&us));
 
     // No founder is left to tell the history.
     let asia = guest(dir.path(), "asia", ("us", &us));
@@ -130,6 +144,7 @@ fn a_region_that_does_not_belong_is_not_admitted() {
 async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_back() {
     let (_dir, [mut asia, mut eu, mut us]) = three_regions();
     eventually("us hears all", || try_at(&us, "classes declare user eu --wait").is_ok());
+    earn_a_voucher(&eu);
     at(&eu, "append user-1 Named --expect none --regions 3");
     refused(&us, "regions seal eu", "eu answers");
     asia.kill();
@@ -145,6 +160,10 @@ async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_b
     eventually("eu is silent", || try_at(&us, "regions park eu").is_ok());
 
     follow("seal", &us, "");
+    assert!(!spends_a_voucher(&us));
+    refused(&asia, "regions seal eu --take-rights", "us is the heir");
+    follow("seal eu --take-rights", &us, "");
+    assert!(spends_a_voucher(&us) && !spends_a_voucher(&us));
     at(&asia, "append user-1 Renamed --expect 0");
     let client = client.in_region("us").unwrap();
     let Err(ReadError::WriteLost(lost)) = client.read_stream("order-7").collect().await else {
@@ -166,6 +185,59 @@ async fn a_lost_region_is_sealed_its_losses_are_named_and_its_disks_bring_them_b
     );
     agree(&us);
     assert_eq!(at(&asia, "read --stream order-7").lines().count(), 1);
+
+    eu.kill();
+    std::fs::remove_dir_all(eu.data()).unwrap();
+    eu.spawn(anabranch::<&str>([]));
+    follow("renew", &us, "");
+    at(&eu, "append order-7 Shipped --expect 0 --regions 3");
+    agree(&us);
+}
+
+#[tokio::test]
+async fn a_region_is_set_back_and_renewed_and_its_client_moves_and_returns() {
+    let (dir, [_asia, mut eu, us]) = three_regions();
+    earn_a_voucher(&eu);
+    eu.stop();
+    let copy = dir.path().join("copy");
+    assert!(Command::new("cp").arg("-a").arg(eu.data()).arg(&copy).status().unwrap().success());
+    eu.start();
+    agree(&us);
+    eu.kill();
+    std::fs::remove_dir_all(eu.data()).unwrap();
+    std::fs::rename(copy, eu.data()).unwrap();
+    eu.spawn(anabranch::<&str>([]));
+    refused(&us, "regions renew eu", "with --take-rights");
+    let client =
+        Client::builder().region("eu", [&eu.endpoint]).fallback_region("us", [&us.endpoint]);
+    let client = client.build().unwrap();
+    assert_eq!(client.append("cart-1", event("Added")).await.unwrap().region(), "us");
+
+    follow_page("docs/runbooks/region-set-back.md", "renew", &us, "");
+    assert!(spends_a_voucher(&eu) && !spends_a_voucher(&us));
+    let mut appended = 2;
+    while client.append("cart-1", event("Added")).await.unwrap().region() == "us" {
+        appended += 1;
+        assert!(appended < 600, "the client does not return");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(at(&eu, "read --stream cart-1").lines().count(), appended);
+}
+
+#[test]
+fn a_silent_region_is_parked_and_returns_without_an_operator() {
+    let (_dir, [_asia, mut eu, mut us]) = three_regions();
+    agree(&us);
+    eu.kill();
+    us.stop();
+    us.configure("park-after = \"1s\"");
+    us.start();
+    eventually("eu is parked", || at(&us, "regions list").contains("eu is parked: it was silent"));
+    eu.start();
+    eventually("eu returns", || !at(&us, "regions list").contains("parked"));
+    agree(&us);
+    eu.kill();
+    follow_page("docs/runbooks/region-silent.md", "park", &us, "");
 }
 
 #[test]

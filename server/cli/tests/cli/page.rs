@@ -53,9 +53,9 @@ pub fn run_block(block: &str, exports: &str) -> usize {
 
 /// Returns true if `told` matches `shown`, where a `…` stands for any text.
 fn fits(told: &str, shown: &str) -> bool {
-    let mut parts = shown.trim_end().split('…');
+    let mut parts = shown.trim().split('…');
     let first = parts.next().unwrap_or_default();
-    let Some(mut rest) = told.trim_end().strip_prefix(first) else { return false };
+    let Some(mut rest) = told.trim().strip_prefix(first) else { return false };
     let parts: Vec<_> = parts.collect();
     let Some((last, between)) = parts.split_last() else { return rest.is_empty() };
     for part in between {

@@ -44,6 +44,17 @@ impl Region {
         Config::read(&self.config).unwrap().nodes.remove(0).gossip
     }
 
+    /// Returns the data folder.
+    pub fn data(&self) -> PathBuf {
+        Config::read(&self.config).unwrap().data_dir
+    }
+
+    /// Adds a line to the configuration.
+    pub fn configure(&self, line: &str) {
+        let config = std::fs::read_to_string(&self.config).unwrap();
+        std::fs::write(&self.config, format!("{line}\n{config}")).unwrap();
+    }
+
     pub fn start(&mut self) {
         self.start_by(anabranch::<&str>([]));
     }

@@ -87,7 +87,7 @@ impl World {
         REGIONS.map(|nth| {
             let cluster = &self.regions[nth];
             let state = cluster.shards[cluster.leader()].state();
-            state.region(|region| region.rights().of(&counter))
+            state.region(|region| region.rights().of(&region.origin().unwrap().region, &counter))
         })
     }
 

@@ -60,8 +60,11 @@ fn summary(
 fn parts(status: &StatusResponse) -> Value {
     let special =
         status.regions.iter().chain(&status.outside).filter(|region| region.part != "member");
-    let part = |region: &RegionStatus| json!({ "name": region.region, "part": region.part, "last": region.seq });
-    special.map(part).collect()
+    let part = |region: &RegionStatus| json!({ "name": region.region, "part": region.part, "last": region.seq, "why": region.why });
+    let former = status.former.iter().filter_map(|last| {
+        Some(json!({ "name": last.origin.as_ref()?.region, "part": "renewed", "last": last.seq }))
+    });
+    special.map(part).chain(former).collect()
 }
 
 /// Returns how far the global order is, and which regions it waits for since when.

@@ -71,9 +71,10 @@ function parts({ parts }) {
     standby: "is on standby. It serves reads, and accepts no appends.",
     parked: "is parked. The global order continues without it.",
     sealed: `is sealed. If it acknowledged events after its number ${number(last)}, they are lost.`,
+    renewed: `was renewed. If its old log acknowledged events after number ${number(last)}, they are lost.`,
   })[part];
   if (!parts.length) return null;
-  return h("section", { "aria-label": "Parts" }, parts.map((one) => h("p", {}, h("strong", {}, one.name), " ", meaning(one))));
+  return h("section", { "aria-label": "Parts" }, parts.map((one) => h("p", {}, h("strong", {}, one.name), " ", meaning(one), one.why ? ` Reason: ${one.why}` : "")));
 }
 
 function table({ regions }, pairs) {

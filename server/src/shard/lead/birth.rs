@@ -1,4 +1,4 @@
-//! The first command of a new log.
+//! The first command of a new log, and the one with which a log begins a new life.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use anabranch_core::region::Outcome;
 use anabranch_core::{Command, Incarnation, Origin, RegionName};
 use tokio::sync::watch;
 
-use super::Lead;
+use super::{CONFIRM, Lead};
 use crate::raft::{Leadership, Proposed};
 use crate::shard::ask_founders;
 
@@ -24,11 +24,12 @@ impl Lead {
         term: u64,
         leadership: &mut watch::Receiver<Leadership>,
     ) -> bool {
-        let origin = Origin {
-            region: self.region.clone(),
-            incarnation: Incarnation(self.seeds.next_u128()),
-            shard: self.raft.shard(),
+        let incarnation = if self.is_guest {
+            Incarnation::of_guest(self.seeds.next_u64())
+        } else {
+            Incarnation(self.seeds.next_u128())
         };
+        let origin = Origin { region: self.region.clone(), incarnation, shard: self.raft.shard() };
         let bearing = async {
             let members =
                 if self.is_guest { self.await_invitation().await } else { self.members.clone() };
@@ -57,6 +58,24 @@ impl Lead {
         born
     }
 
+    /// Makes a guest of a log that lacks events of `forgotten`, if it can get them from the other regions. If
+    /// this fails, the next leadership tries again.
+    pub(super) async fn renew(&self, term: u64, forgotten: &Origin) {
+        if !self.state.region(|region| region.may_renew(forgotten)) {
+            return;
+        }
+        let renewal = Command::Renew { incarnation: Incarnation::of_guest(self.seeds.next_u64()) };
+        if let Ok(Ok(_)) =
+            tokio::time::timeout(CONFIRM, self.raft.propose_in(term, renewal.encode())).await
+        {
+            let region = &self.region;
+            tracing::warn!(%region,
+                "this region fetches what it has forgotten from the others; to let it accept appends again, run \
+                 `anabranch regions renew {region}` in another region (docs/runbooks/region-set-back.md)"
+            );
+        }
+    }
+
     /// Waits until another region lets this one in as a guest, and returns the founders that it names.
     async fn await_invitation(&self) -> Vec<RegionName> {
         let region = &self.region;
@@ -69,17 +88,9 @@ impl Lead {
         self.pull(true);
         loop {
             for other in self.members.iter().filter(|other| *other != region) {
-                let Some(founders) = ask_founders(&gossip, self.raft.shard(), other).await else {
-                    continue;
-                };
-                if !founders.contains(region) {
+                if let Some(founders) = ask_founders(&gossip, self.raft.shard(), other).await {
                     return founders;
                 }
-                tracing::error!(%region,
-                    "the installation was born with a region of this name; join under a new name \
-                     (docs/regions.md)"
-                );
-                return std::future::pending().await;
             }
             tokio::time::sleep(ASK_EVERY).await;
         }

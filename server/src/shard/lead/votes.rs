@@ -57,7 +57,7 @@ impl Reign {
             lead.watch.set_regions(region.regions());
             for Decided { what, by, alone, .. } in &decided[seen.unwrap_or(decided.len())..] {
                 let by = &by.origin.region;
-                tracing::info!(region = %lead.region, %by, alone, "the regions have decided: {what}");
+                tracing::info!(region = %lead.region, %by, alone, why = what.why(), "the regions have decided: {what}");
             }
         });
     }

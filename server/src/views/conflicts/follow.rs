@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::atlas::members;
-use anabranch_core::atlas::members::Status;
 use anabranch_core::codec::Reader;
 use anabranch_core::conflict::{Conflict, Declaration, RESOLVED, Resolution, Resolved, Run};
 use anabranch_core::declared::Declare;
@@ -366,8 +365,7 @@ impl<V: View> Handler for Follower<V> {
         }
         let (regions, held) = self.view.region(|region| {
             self.stability.hear(region);
-            let sealed = region.membership().with(Status::Sealed).count();
-            (region.regions().len() + sealed, region.frontier().clone())
+            (region.membership().lives(), region.frontier().clone())
         });
         match regions {
             0 => {

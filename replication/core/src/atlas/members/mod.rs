@@ -7,13 +7,17 @@
 //! ```text
 //!   Invite          Admit            Park
 //! ─────────► guest ───────► member ◄──────► parked
-//!                              │     Admit     │
-//!                              └──► sealed ◄───┘
+//!              ▲               │     Admit     │
+//!              │               └──► sealed ◄───┘
+//!              └───── Invite ─────────┘
 //! ```
 //!
-//! A new region is a *guest* until it has caught up. A region that is gone for good is *sealed*, and
-//! its name is never used again. Parked and sealed regions are *absent*. A member on *standby*
-//! accepts no appends.
+//! A new region is a *guest* until it has caught up. A region whose log is gone for good is *sealed*.
+//! Parked and sealed regions are *absent*. A member on *standby* accepts no appends.
+//!
+//! A sealed region can be invited again, with a new log. Its old log is then a *former life*. The
+//! inviter holds all events of that life that will ever come, and so does every region that holds the
+//! invitation. So a name always stands for one life, and nothing waits for a former one.
 //!
 //! # How a change is decided
 //!
@@ -40,12 +44,13 @@
 //! docs/adr/0017-regions-park-and-return.md and 0018-regions-join-and-go.md.
 
 mod duty;
+mod places;
 mod stored;
 mod vote;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
+pub use places::{Late, Places};
 pub use vote::{AGREED, ALONE, BadVote, Ballot, CALLED, Change, PROMISED, PROPOSED, STREAM, Vote};
 
 use crate::context::Context;
@@ -64,6 +69,28 @@ pub enum Status {
     Parked,
     /// It is gone for good.
     Sealed,
+}
+
+/// One log of a region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Life {
+    /// The log that a founder was born with. No change has named its incarnation.
+    First(RegionName),
+    /// A log that a change has named.
+    Named(Origin),
+}
+
+impl Life {
+    /// Returns true if `origin` may be this log.
+    pub fn is(&self, origin: &Origin) -> bool {
+        match self {
+            Self::First(region) => {
+                *region == origin.region
+                    && (!origin.incarnation.is_of_guest() || planted::is(Bug::NewLifeIsFounder))
+            }
+            Self::Named(named) => named == origin,
+        }
+    }
 }
 
 /// Change that was decided.
@@ -111,59 +138,12 @@ impl Decided {
     }
 }
 
-/// Events of an absent region that arrive after a region was admitted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Late {
-    /// Region that wrote them.
-    pub region: RegionName,
-    /// Last event of that region that is not late.
-    pub after: Seq,
-    /// Earliest place of the late events in the global order.
-    pub at: Stamp,
-    /// Number of the change that says so.
-    pub change: u32,
-}
-
-/// Places of events in the global order. An event stands at its stamp, or later if it came late.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Places {
-    late: Arc<Vec<Late>>,
-}
-
-impl From<Vec<Late>> for Places {
-    fn from(late: Vec<Late>) -> Self {
-        Self { late: Arc::new(late) }
-    }
-}
-
-impl Places {
-    /// Returns the place of an event. Places rise along an origin, like stamps.
-    pub fn of(&self, origin: &Origin, seq: Seq, stamp: Stamp) -> Stamp {
-        if planted::is(Bug::LateAtOwnStamp) {
-            return stamp;
-        }
-        let late = self.late.iter().filter(|late| late.region == origin.region && late.after < seq);
-        late.map(|late| late.at).fold(stamp, Stamp::max)
-    }
-
-    /// Returns the first event of `origin` whose place only regions know that hold the changes after
-    /// number `known`. Other regions must not be given it yet.
-    pub fn first_unknown(&self, origin: &Origin, known: u32) -> Option<Seq> {
-        if planted::is(Bug::LateGivenToAll) {
-            return None;
-        }
-        let unknown =
-            self.late.iter().filter(|late| late.region == origin.region && late.change > known);
-        unknown.map(|late| late.after.next()).min()
-    }
-}
-
 /// Region, as the newest change left it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {
     status: Status,
-    /// Life that a change has named.
-    life: Option<Origin>,
+    /// Its present log. That of a guest is named only by the admission.
+    life: Life,
     /// Addresses that it was invited with. Those of founders are in the configuration only.
     gossip: Vec<String>,
     is_standby: bool,
@@ -174,8 +154,9 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(status: Status, gossip: Vec<String>) -> Self {
-        Self { status, life: None, gossip, is_standby: false, joined: None, sealed: None }
+    fn new(region: &RegionName, status: Status) -> Self {
+        let life = Life::First(region.clone());
+        Self { status, life, gossip: Vec::new(), is_standby: false, joined: None, sealed: None }
     }
 }
 
@@ -187,6 +168,8 @@ pub struct Members {
     all: Vec<RegionName>,
     /// Names of the members, sorted.
     members: Vec<RegionName>,
+    /// Sealed lives whose regions were invited again.
+    former: Vec<(RegionName, Life)>,
     decided: Vec<Decided>,
     /// Number of the newest change that added or removed a member.
     resized: u32,
@@ -202,8 +185,8 @@ fn majority(members: &[RegionName]) -> usize {
 impl Members {
     /// Returns the members that an installation is born with.
     pub fn new(founders: Vec<RegionName>) -> Self {
-        let founder = |name| (name, Entry::new(Status::Member, Vec::new()));
-        let regions: BTreeMap<_, _> = founders.into_iter().map(founder).collect();
+        let founder = |name: &RegionName| (name.clone(), Entry::new(name, Status::Member));
+        let regions: BTreeMap<_, _> = founders.iter().map(founder).collect();
         let all: Vec<_> = regions.keys().cloned().collect();
         Self { regions, members: all.clone(), all, ..Self::default() }
     }
@@ -232,6 +215,35 @@ impl Members {
     pub fn status(&self, region: &RegionName) -> Option<Status> {
         self.regions.get(region).map(|entry| entry.status)
     }
+    /// Returns the status of one log of a region. `None` if the name stands for another log.
+    pub fn status_of(&self, origin: &Origin) -> Option<Status> {
+        if self.is_former(origin) {
+            return Some(Status::Sealed);
+        }
+        let entry = self.regions.get(&origin.region)?;
+        (entry.status == Status::Guest || entry.life.is(origin)).then_some(entry.status)
+    }
+    /// Returns true if this log is a member.
+    pub fn has_life(&self, origin: &Origin) -> bool {
+        self.status_of(origin) == Some(Status::Member)
+    }
+    /// Returns true if the log was admitted, and the name of its region still stands for it.
+    pub fn is_present(&self, origin: &Origin) -> bool {
+        self.status_of(origin).is_some_and(|status| status != Status::Guest)
+            && !self.is_former(origin)
+    }
+    /// Returns true if the log is sealed, and its region was invited again.
+    pub fn is_former(&self, origin: &Origin) -> bool {
+        self.former.iter().any(|(_, life)| life.is(origin))
+    }
+    /// Returns true if the region has a former life.
+    pub fn was_renewed(&self, region: &RegionName) -> bool {
+        self.former.iter().any(|(name, _)| name == region)
+    }
+    /// Returns the number of logs that have ever been allowed to write.
+    pub fn lives(&self) -> usize {
+        self.all.len() + self.with(Status::Sealed).count() + self.former.len()
+    }
     /// Returns true if the region is a member.
     pub fn has(&self, region: &RegionName) -> bool {
         self.status(region) == Some(Status::Member)
@@ -244,7 +256,7 @@ impl Members {
     pub fn with(&self, wanted: Status) -> impl Iterator<Item = &RegionName> {
         self.statuses().filter(move |(_, status)| *status == wanted).map(|(name, _)| name)
     }
-    /// Returns true if the region is a member or ever was. Only such a region has events.
+    /// Returns true if the region is a member, parked or sealed.
     pub fn was_admitted(&self, region: &RegionName) -> bool {
         self.status(region).is_some_and(|status| status != Status::Guest)
     }
@@ -276,6 +288,13 @@ impl Members {
         let (_, heir) = self.sealed(region)?;
         self.heir(heir).or(Some(heir))
     }
+    /// Returns a sealed region, and all sealed regions whose homes and rights pass through it to its heir.
+    pub fn estate<'a>(&'a self, region: &'a RegionName) -> Vec<&'a RegionName> {
+        let names_it =
+            |sealed: &&RegionName| self.sealed(sealed).is_some_and(|(_, heir)| heir == region);
+        let earlier = self.regions.keys().filter(names_it).flat_map(|sealed| self.estate(sealed));
+        earlier.chain([region]).collect()
+    }
     /// Returns the number of the change before which events could become final without `own`, one of two
     /// members. `None` if they never could, or if `own` has been the only member since.
     pub(crate) fn needed_since(&self, own: &RegionName) -> Option<u32> {
@@ -285,8 +304,11 @@ impl Members {
         (!is_admitted_by_own).then_some(self.resized)
     }
     /// Returns the life that a change has named for a region.
-    pub fn life(&self, region: &RegionName) -> Option<&Origin> {
-        self.regions.get(region)?.life.as_ref()
+    pub(crate) fn life(&self, region: &RegionName) -> Option<&Origin> {
+        match &self.regions.get(region)?.life {
+            Life::First(_) => None,
+            Life::Named(origin) => Some(origin),
+        }
     }
     /// Returns the newest change of a region's status.
     pub fn last_change_of(&self, region: &RegionName) -> Option<&Decided> {
@@ -306,7 +328,7 @@ impl Members {
 
     /// Returns true if this region holds all events of absent regions that `held` names.
     pub(crate) fn holds_absent(&self, ours: &Context, held: &Context) -> bool {
-        let mut absent = held.iter().filter(|(origin, _)| !self.has(&origin.region));
+        let mut absent = held.iter().filter(|(origin, _)| !self.has_life(origin));
         absent.all(|(origin, seq)| seq <= ours.seq(origin))
     }
 
@@ -337,13 +359,12 @@ impl Members {
     fn allows(&self, change: &Change) -> bool {
         let region = change.region();
         let status = self.status(region);
-        let is_it = |life| self.life(region).is_none_or(|known| known == life);
         match change {
-            Change::Park { life } => is_it(life) && self.has(region) && self.members.len() > 1,
+            Change::Park { life, .. } => self.has_life(life) && self.members.len() > 1,
             Change::Admit { life, .. } => {
-                is_it(life) && matches!(status, Some(Status::Parked | Status::Guest))
+                matches!(self.status_of(life), Some(Status::Parked | Status::Guest))
             }
-            Change::Invite { .. } => !self.was_admitted(region),
+            Change::Invite { .. } => !matches!(status, Some(Status::Member | Status::Parked)),
             Change::Seal { heir, .. } => {
                 status.is_some_and(|status| status != Status::Sealed)
                     && self.has(heir)
@@ -430,33 +451,38 @@ impl Members {
                 Status::Sealed => !planted::is(Bug::SealedNeverLate),
                 Status::Guest | Status::Member => false,
             });
-            let late = absent.map(|(region, _)| {
-                let held = after.iter().find(|(life, _)| life.region == *region);
-                Late {
-                    region: region.clone(),
-                    after: held.map_or(Seq(0), |(_, seq)| seq),
-                    at,
-                    change,
-                }
+            let late = absent.map(|(_, Entry { life, .. })| {
+                let held = after.iter().find(|(origin, _)| life.is(origin));
+                Late { life: life.clone(), after: held.map_or(Seq(0), |(_, seq)| seq), at, change }
             });
-            Arc::make_mut(&mut self.places.late).extend(late);
+            self.places.extend(late);
         }
+        let was_renewed = self.was_renewed(what.region());
         let entry = self.regions.entry(what.region().clone());
-        let entry = entry.or_insert_with(|| Entry::new(Status::Guest, Vec::new()));
+        let entry = entry.or_insert_with(|| Entry::new(what.region(), Status::Guest));
         match what {
-            Change::Invite { gossip, .. } => entry.gossip.clone_from(gossip),
-            Change::Park { life } => {
+            Change::Invite { region, gossip } => {
+                if entry.sealed.take().is_some() {
+                    let life = std::mem::replace(&mut entry.life, Life::First(region.clone()));
+                    self.former.push((region.clone(), life));
+                    entry.status = Status::Guest;
+                }
+                if !gossip.is_empty() {
+                    entry.gossip.clone_from(gossip);
+                }
+            }
+            Change::Park { life, .. } => {
                 entry.status = Status::Parked;
-                entry.life = Some(life.clone());
+                entry.life = Life::Named(life.clone());
             }
             Change::Admit { life, after, .. } => {
                 if entry.status == Status::Guest {
                     entry.joined = Some((change, after.clone()));
                 }
                 entry.status = Status::Member;
-                entry.life = Some(life.clone());
+                entry.life = Life::Named(life.clone());
             }
-            Change::Seal { region, .. } if entry.status == Status::Guest => {
+            Change::Seal { region, .. } if entry.status == Status::Guest && !was_renewed => {
                 self.regions.remove(region);
             }
             Change::Seal { heir, .. } => {

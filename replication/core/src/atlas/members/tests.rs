@@ -68,7 +68,7 @@ impl Vote {
 }
 
 fn park(region: &str) -> Option<Change> {
-    Some(Change::Park { life: origin(region) })
+    Some(Change::Park { life: origin(region), why: String::new() })
 }
 fn back(region: &str) -> Option<Change> {
     Some(Change::admit(origin(region)))
@@ -161,7 +161,7 @@ fn a_region_that_promised_a_later_ballot_does_not_agree_to_an_earlier_one() {
     let promise = town.members("asia").duty(&name("asia"), None).unwrap();
     town.write("asia", promise);
     let ballot = Ballot { round: 1, region: name("us") };
-    let what = Change::Park { life: origin("eu") };
+    let what = Change::Park { life: origin("eu"), why: String::new() };
     town.write("us", Vote::Proposed { change: 1, ballot, what });
     town.hear("asia");
     assert_eq!(town.members("asia").duty(&name("asia"), None), None);
@@ -212,7 +212,7 @@ fn bad_votes_are_refused_with_the_reason() {
 
 #[test]
 fn a_region_votes_for_its_own_end_only_if_the_others_need_it() {
-    let seal = || Some(Change::Seal { region: name("eu"), heir: name("us") });
+    let seal = || Some(Change::Seal { region: name("eu"), heir: name("us"), why: String::new() });
     let mut town = Town::of(&["asia", "eu", "us"]);
     town.call("us", seal());
     assert_eq!(town.talk(&["eu", "us"]), 1, "the promise of us");

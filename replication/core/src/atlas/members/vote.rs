@@ -39,6 +39,8 @@ pub enum Change {
     Park {
         /// Life that is parked.
         life: Origin,
+        /// Reason, for people. May be empty.
+        why: String,
     },
     /// A parked life or a guest becomes a member. Events of absent lives that the members do not hold
     /// yet are *late*: they get a later place in the global order.
@@ -50,19 +52,21 @@ pub enum Change {
         /// Events that the proposer held. Those of absent lives among them are not late.
         after: Context,
     },
-    /// A new region becomes a guest: it may pull all events, and counts for nothing yet.
+    /// A new or sealed region becomes a guest: it may pull all events, and counts for nothing yet.
     Invite {
         /// Name of the region.
         region: RegionName,
-        /// Addresses of its nodes.
+        /// Addresses of its nodes. Empty if they stay as they were.
         gossip: Vec<String>,
     },
     /// The region is gone for good. A guest is simply no longer invited.
     Seal {
         /// Name of the region.
         region: RegionName,
-        /// Region that may take over its homes.
+        /// Region that may take over its homes and rights.
         heir: RegionName,
+        /// Reason, for people. May be empty.
+        why: String,
     },
     /// The member stops accepting appends.
     StandBy {
@@ -85,7 +89,7 @@ impl Change {
     /// Returns the region that the change is about.
     pub fn region(&self) -> &RegionName {
         match self {
-            Self::Park { life } | Self::Admit { life, .. } => &life.region,
+            Self::Park { life, .. } | Self::Admit { life, .. } => &life.region,
             Self::Invite { region, .. }
             | Self::Seal { region, .. }
             | Self::StandBy { region }
@@ -93,15 +97,26 @@ impl Change {
         }
     }
 
-    fn write_wish(&self, json: &mut Json) {
+    /// Returns the reason that was given for the change. May be empty.
+    pub fn why(&self) -> &str {
         match self {
-            Self::Park { life } => json["park"] = life_to_text(life).into(),
+            Self::Park { why, .. } | Self::Seal { why, .. } => why,
+            _ => "",
+        }
+    }
+
+    fn write_wish(&self, json: &mut Json) {
+        if !self.why().is_empty() {
+            json["reason"] = self.why().into();
+        }
+        match self {
+            Self::Park { life, .. } => json["park"] = life_to_text(life).into(),
             Self::Admit { life, .. } => json["return"] = life_to_text(life).into(),
             Self::Invite { region, gossip } => {
                 json["invite"] = region.as_str().into();
                 json["gossip"] = gossip.clone().into();
             }
-            Self::Seal { region, heir } => {
+            Self::Seal { region, heir, .. } => {
                 json["seal"] = region.as_str().into();
                 json["heir"] = heir.as_str().into();
             }
@@ -124,13 +139,16 @@ impl Change {
 
     fn read_wish(json: &Map<String, Json>) -> Result<Option<Self>, BadVote> {
         let life = |key| life_from_text(text(json, key)?);
+        let why = || text(json, "reason").unwrap_or_default().to_owned();
         let mut wish = None;
         for key in json.keys() {
             let found = match key.as_str() {
-                "park" => Self::Park { life: life(key)? },
+                "park" => Self::Park { life: life(key)?, why: why() },
                 "return" => Self::admit(life(key)?),
                 "invite" => Self::Invite { region: name(json, key)?, gossip: addresses(json)? },
-                "seal" => Self::Seal { region: name(json, key)?, heir: name(json, "heir")? },
+                "seal" => {
+                    Self::Seal { region: name(json, key)?, heir: name(json, "heir")?, why: why() }
+                }
                 "standby" => Self::StandBy { region: name(json, key)? },
                 "promote" => Self::Promote { region: name(json, key)? },
                 _ => continue,
@@ -159,6 +177,7 @@ impl fmt::Display for Change {
         match self {
             Self::Park { .. } => write!(f, "{region} is parked"),
             Self::Admit { .. } => write!(f, "{region} is a member"),
+            Self::Invite { gossip, .. } if gossip.is_empty() => write!(f, "{region} is a guest"),
             Self::Invite { gossip, .. } => {
                 write!(f, "{region} is a guest, at {}", gossip.join(", "))
             }
@@ -322,7 +341,7 @@ fn name(json: &Map<String, Json>, key: &str) -> Result<RegionName, BadVote> {
 }
 
 fn addresses(json: &Map<String, Json>) -> Result<Vec<String>, BadVote> {
-    let list = json.get("gossip").and_then(Json::as_array).filter(|list| !list.is_empty());
+    let list = json.get("gossip").and_then(Json::as_array);
     let texts = list.and_then(|list| list.iter().map(|at| Some(at.as_str()?.to_owned())).collect());
     texts.ok_or_else(|| bad("gossip is not a list of addresses"))
 }

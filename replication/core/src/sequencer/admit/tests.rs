@@ -4,6 +4,7 @@ use super::*;
 use crate::aggregate::{Action, Operation, Operations};
 use crate::declared::Declare;
 use crate::event::{Event, Request};
+use crate::rights::Counter;
 use crate::sample::*;
 use crate::sequencer::{Expectation, Ticketed, Verdict};
 use crate::{Bundle, Context};
@@ -359,7 +360,7 @@ fn what_another_region_passes_on_is_held_with_its_event() {
     assert!(is_sequenced(&eu.verdict(vec![right(Action::Spend(3))])), "passed on, on its way");
     eu.settle();
     let counter = Counter { stream: "stock-1".into(), field: "left".into() };
-    assert_eq!(eu.region.rights().of(&counter), 1);
+    assert_eq!(eu.region.rights().of(&name("eu"), &counter), 1);
     let restored = Region::decode_checkpoint(eu.region.encode_checkpoint());
     assert_eq!(restored.as_ref().map(Region::rights), Ok(eu.region.rights()));
 }

@@ -72,7 +72,7 @@ impl Own {
         for operation in &mut operations.operations {
             match operation.action {
                 // The event keeps its place in the stream, but adds nothing.
-                Action::Pass { .. } => operation.action = Action::Earn(0),
+                Action::Pass { .. } | Action::Inherit { .. } => operation.action = Action::Earn(0),
                 Action::Delete(_) => self.deletions += 1,
                 _ => {}
             }

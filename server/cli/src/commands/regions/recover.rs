@@ -38,9 +38,10 @@ pub async fn run(args: Args) -> Result<Exit> {
     let sealed = args.connect.other_client(&args.from)?;
     let there = sealed.status().await?;
     let region = &there.region;
-    let part = say::find(&member.status().await?, region).map(|known| known.part.clone());
+    let here = member.status().await?;
     ensure!(
-        part.as_deref() == Some("sealed"),
+        say::find(&here, region)
+            .is_some_and(|known| known.part == "sealed" || known.incarnation != there.incarnation),
         "{region} is not sealed, so none of its events are lost"
     );
     ensure!(there.leader != 0, "{region} has no leader yet; start a majority of its nodes");

@@ -1,8 +1,8 @@
 //! Words of `anabranch regions`: what is, what would be, and what was done.
 
-use anabranch_client::Stamp;
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{RegionStatus, StatusResponse};
+use anabranch_client::{Dot, Stamp};
 use anabranch_server::hex::to_hex;
 use comfy_table::Table;
 use serde_json::{Value, json};
@@ -15,7 +15,8 @@ pub fn find<'a>(status: &'a StatusResponse, region: &str) -> Option<&'a RegionSt
     all(status).find(|known| known.region == region)
 }
 
-fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
+/// Returns all regions, also guests and sealed ones.
+pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
     status.regions.iter().chain(&status.outside)
 }
 
@@ -23,7 +24,7 @@ fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
 pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
-    let Some(RegionStatus { seq, .. }) = find(status, region) else {
+    let Some(RegionStatus { seq, counters, .. }) = find(status, region) else {
         return format!("{region} is no longer invited");
     };
     match goal {
@@ -40,8 +41,14 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
         }
         Goal::Seal => format!(
             "{region} is {already}sealed, and its homes are taken over. Its events up to number {seq} are kept. \
-             If it has acknowledged later ones, they are lost unless its disks are found: anabranch regions recover"
+             If it has acknowledged later ones, they are lost unless its disks are found: anabranch regions recover{}",
+            frozen(*counters)
         ),
+        Goal::Renew => {
+            let losses: String =
+                losses(status).filter(|(name, _)| *name == region).map(|(_, loss)| loss).collect();
+            format!("{region} is {already}a member again, with a new log{losses}")
+        }
         Goal::StandBy | Goal::SwitchOver => format!(
             "{region} is {already}on standby, and {own} accepts appends. {own} has the homes and rights of {region}"
         ),
@@ -56,6 +63,28 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
     }
 }
 
+fn frozen(counters: u64) -> String {
+    match counters {
+        0 => String::new(),
+        _ => format!(
+            "\nIts rights to {counters} bounded counters stay unused, unless you add --take-rights."
+        ),
+    }
+}
+
+/// Returns the name and a line for each former life of a region.
+fn losses(status: &StatusResponse) -> impl Iterator<Item = (String, String)> {
+    let ends = status.former.iter().filter_map(|last| Dot::try_from(last.clone()).ok());
+    ends.map(|last| {
+        (
+            last.origin.region.to_string(),
+            format!(
+                "\nan old log ends with {last}; if it has acknowledged later events, they are lost"
+            ),
+        )
+    })
+}
+
 /// Describes what a change would do.
 pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
     let RegionStatus { region: name, homes, part, .. } = region;
@@ -64,8 +93,11 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> Stri
     let effect = match goal {
         Goal::Park if region.parked => return said(status, name, goal, true),
         Goal::Return if others.len() < voters => return said(status, name, goal, true),
-        _ if part == "sealed" => {
-            return format!("{name} is sealed for good; it has {homes} homes left");
+        _ if part == "sealed" && !matches!(goal, Goal::Renew | Goal::Join) => {
+            return format!(
+                "{name} is sealed; it has {homes} homes left.{}",
+                frozen(region.counters)
+            );
         }
         _ => effect(status, region, goal),
     };
@@ -111,8 +143,14 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String 
         ),
         Goal::Seal => format!(
             "would seal {name} for good. Its events that no other region holds are lost: {seq} are held here, \
-             and {unheard} more are known of.\n{own} would take over {homes} homes. Its rights to bounded \
-             counters stay unused."
+             and {unheard} more are known of.\n{own} would take over {homes} homes.{}",
+            frozen(region.counters)
+        ),
+        Goal::Renew => format!(
+            "would seal the old log of {name}, and admit its new one. Events of the old log that no other region \
+             holds are lost: {seq} are held here.\n{own} would take over {homes} homes, and its rights to {} bounded \
+             counters.",
+            region.counters
         ),
         Goal::StandBy | Goal::SwitchOver => {
             format!("would put {name} on standby: it refuses appends. {gifts}")
@@ -179,6 +217,10 @@ pub fn summary(status: &StatusResponse) -> String {
             clean(&region.alone)
         );
     }
+    for region in all(status).filter(|region| !region.why.is_empty()) {
+        text += &format!("\n{} is {}: {}", region.region, region.part, clean(&region.why));
+    }
+    text.extend(losses(status).map(|(_, loss)| loss));
     if !status.blocked_by.is_empty() {
         text += &format!("\nthe global order waits for {}", status.blocked_by.join(", "));
     }
@@ -197,6 +239,8 @@ pub fn as_json(status: &StatusResponse) -> Value {
             "status": region.part,
             "parked": region.parked,
             "homes": region.homes,
+            "counters": region.counters,
+            "why": region.why,
             "decided_alone": region.alone,
             "since_unix_ms": (region.since > 0).then(|| Stamp(region.since).unix_ms()),
             "by": (region.since > 0).then_some(&region.by),
