@@ -59,7 +59,12 @@ impl Client {
     async fn return_if_healthy(&self) {
         let seen = self.session().seen();
         tokio::time::sleep(CHECK_EVERY).await;
-        if self.status().await.is_ok_and(|status| is_healthy(status, &seen)) {
+        let Ok(mut status) = self.status().await else { return };
+        // Only the leader knows if its disk is full, or its clock is wrong.
+        if ![0, status.node].contains(&status.leader) {
+            status = self.status_at(&status.leader_address).await.unwrap_or(status);
+        }
+        if is_healthy(status, &seen) {
             *self.base().present.lock() = self.base().home;
         }
     }

@@ -50,9 +50,10 @@ impl Route {
         &client.regions()[self.region].name
     }
     /// Notes that the node has answered, so that other calls start there.
-    pub(crate) fn settled(&self, client: &Client) {
+    pub(crate) fn settled(&mut self, client: &Client) {
         client.regions()[self.region].answered(self.at);
         client.base().settled(self.began, self.region);
+        self.began = self.region;
     }
     /// Handles a failure and chooses the next node. Returns the time to wait before the next attempt.
     pub(crate) fn after(

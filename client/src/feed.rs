@@ -387,7 +387,7 @@ impl Feed {
     }
 
     fn settled(&mut self) {
-        if let Some(route) = &self.route {
+        if let Some(route) = &mut self.route {
             route.settled(&self.client);
         }
     }

@@ -82,7 +82,7 @@ impl Watch {
         loop {
             match self.step().await {
                 Ok(wire) => {
-                    if let Some(route) = &self.route {
+                    if let Some(route) = &mut self.route {
                         route.settled(&self.of.client);
                     }
                     self.of.client.session().merge_answer(&wire.session_token)?;

@@ -103,7 +103,7 @@ impl Watch {
 
     fn accept(&mut self, wire: v1::ListConflictsResponse) -> Result<(), ReadError> {
         let client = &self.of.client;
-        if let Some(route) = &self.route {
+        if let Some(route) = &mut self.route {
             route.settled(client);
         }
         client.session().merge_answer(&wire.session_token)?;

@@ -293,7 +293,7 @@ impl Importer {
         }
         // A guest that has not come to its invitation yet reads old changes. The members of that time
         // may all be gone. What it holds is checked before it is admitted.
-        if region.status().is_none() {
+        if region.status().is_none() && !region.has_delivered_before() {
             return true;
         }
         let knows = |word: &Digest| {

@@ -41,6 +41,16 @@ pub enum ChangeError {
         /// Obstacle, and the next step.
         problem: &'static str,
     },
+    /// Only the home of a counter can append to it.
+    #[error(
+        "rights to {stream} are to be taken over, but its home is {home}; hand that stream over to this region first (docs/classes.md)"
+    )]
+    HomedElsewhere {
+        /// Stream of the counter.
+        stream: String,
+        /// Its home.
+        home: RegionName,
+    },
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; stop the old nodes of {sealed}, start \

@@ -79,7 +79,7 @@ impl Procedure<'_> {
         let region = self.region;
         if links.direct(region).is_some() {
             return format!(
-                "{region} is invited, but does not answer with a new log; start it with empty data folders"
+                "{region} is invited, but does not answer with a new log; start it with `guest = true` and empty data folders"
             );
         }
         let why = match links.0.iter().find(|link| link.region == *region).map(|link| &link.state) {

@@ -222,7 +222,7 @@ fn obstacle(status: Status) -> &'static str {
         Status::Member => "is a member already",
         Status::Parked => "is parked; let it return first, or seal it if it is lost",
         Status::Sealed => {
-            "is sealed; start it with empty data folders, and run `anabranch regions renew`"
+            "is sealed; start it with `guest = true` and empty data folders, and run `anabranch regions renew`"
         }
     }
 }

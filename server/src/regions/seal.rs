@@ -1,5 +1,6 @@
 //! Gives up a region that is lost, and takes over its homes and rights.
 
+use anabranch_core::RegionName;
 use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::event::Event;
 use anabranch_core::region::Region;
@@ -76,6 +77,24 @@ impl Procedure<'_> {
         }
     }
 
+    /// Refuses if the region has rights to a counter that its heir cannot append to.
+    pub(super) fn check_counters(
+        &self,
+        state: &Region,
+        heir: &RegionName,
+    ) -> Result<(), ChangeError> {
+        for (counter, _) in state.rights().all(self.region) {
+            let home = state.homes().of(&counter.stream).map(|home| &home.region);
+            if let Some(home) = home.filter(|home| ![heir, self.region].contains(home)) {
+                return Err(ChangeError::HomedElsewhere {
+                    stream: counter.stream.to_string(),
+                    home: home.clone(),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the next events that take something over. Homes come first, because only the home of a counter
     /// can append to it.
     fn to_take(&self, state: &Region, take_rights: bool) -> Result<Vec<Event>, ChangeError> {
@@ -86,6 +105,7 @@ impl Procedure<'_> {
             estate.iter().flat_map(|sealed| state.homes().releases(sealed, self.own, self.own));
         let mut events: Vec<_> = releases.take(AT_ONCE).map(|release| release.event()).collect();
         if events.is_empty() && take_rights {
+            self.check_counters(state, heir)?;
             events.extend(
                 estate.iter().flat_map(|sealed| state.rights().inheritance(sealed)).take(AT_ONCE),
             );

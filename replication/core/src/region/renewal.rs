@@ -43,6 +43,11 @@ impl Region {
         Ok(())
     }
 
+    /// Returns true if this log may have delivered a part of the global order in an earlier life.
+    pub(crate) fn has_delivered_before(&self) -> bool {
+        self.left_off.as_ref().is_some_and(|end| end.stamp > Stamp::ZERO)
+    }
+
     /// Returns true if the bundle is of this log's earlier life, and the log has gone another way since
     /// it was set back. It may have delivered past the bundle, or forgotten what the bundle needs.
     pub(crate) fn has_passed(&self, bundle: &Bundle) -> bool {

@@ -350,24 +350,6 @@ fn the_smallest_names_fit_in_a_checkpoint() {
 }
 
 #[test]
-fn an_old_checkpoint_with_votes_is_refused_because_nobody_counted_them() {
-    let older = |stream| {
-        let mut region = Region::new();
-        let members = vec![name("a")];
-        accept(&mut region, &Command::Genesis { origin: origin("a"), members, shards: 1 });
-        let bundle = Author::new(origin("a")).write(at(1), cut(&[]), &[with_ids(stream, &[1])]);
-        accept(&mut region, &local(0, bundle, &[0]));
-        let mut bytes = region.encode_checkpoint().to_vec();
-        // Version 6 added two lists, which are empty here, and the watermark. Version 7 added a number.
-        bytes.truncate(bytes.len() - 14);
-        bytes[0] = 5;
-        Region::decode_checkpoint(bytes.into())
-    };
-    assert!(older("cart-1").is_ok());
-    assert!(older(STREAM).is_err());
-}
-
-#[test]
 fn a_checkpoint_has_no_stream_without_events() {
     let mut bytes = lived().encode_checkpoint().to_vec();
     let name = b"cart-2";

@@ -85,7 +85,13 @@ impl Reign {
             Memory::Unsure(_) | Memory::Whole => {
                 self.memory = Memory::Asked;
                 let raft = lead.raft.clone();
-                let leads = async move { Aside::Leads(raft.read_index(CONFIRM).await.is_ok()) };
+                let mut applied = lead.state.applied();
+                let leads = async move {
+                    let Ok(index) = raft.read_index(CONFIRM).await else {
+                        return Aside::Leads(false);
+                    };
+                    Aside::Leads(applied.wait_for(|applied| applied.index >= index).await.is_ok())
+                };
                 self.aside.push(leads.boxed());
             }
         }
@@ -95,6 +101,11 @@ impl Reign {
     pub(super) fn went_aside(&mut self, lead: &Lead, aside: Aside) {
         let Aside::Leads(leads) = aside else { return };
         let ours = self.sequencer.frontier().seq(&self.own);
+        // A command of an earlier leadership may have landed late. Then only the prediction has forgotten.
+        if lead.state.region(|region| region.head(&self.own).seq > ours) {
+            self.over = true;
+            return;
+        }
         let Some(forgetful) = lead.inlet.knows_more(&self.own, ours) else { return };
         if !leads {
             self.memory = Memory::Unsure(Instant::now() + CONFIRM);

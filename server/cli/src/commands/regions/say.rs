@@ -24,7 +24,7 @@ pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
 pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
-    let Some(RegionStatus { seq, counters, .. }) = find(status, region) else {
+    let Some(RegionStatus { seq, counters, part, .. }) = find(status, region) else {
         return format!("{region} is no longer invited");
     };
     match goal {
@@ -35,6 +35,9 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
         Goal::Return => format!(
             "{region} is {already}a member: events that it wrote while it was parked come into the global \
              order now"
+        ),
+        Goal::Join | Goal::Renew if part == "standby" => format!(
+            "{region} is {already}a member, and on standby as before. To let it accept appends: anabranch regions promote {region}"
         ),
         Goal::Join => {
             format!("{region} is {already}a member: it has caught up, and accepts appends")
