@@ -1,0 +1,305 @@
+"""The client and its calls."""
+import copy
+import json
+import math
+import os
+import time
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from typing import Any
+from uuid import UUID
+
+import grpc
+
+from ._errors import RegionsShort
+from ._nodes import Attempts, Node, Nodes, refusal_of
+from ._session import Session
+from ._types import Aggregate, Appended, Batch, Comparison, Event, Expected, NewEvent, Order, RetryKey, Tls
+from .v1 import aggregates_pb2, events_pb2
+
+Method = Callable[[Node], Any]
+
+
+class Client:
+    """Client of one region. Threads may share it. All times are in seconds.
+
+    `endpoints` are nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, or does not answer
+    within `attempt_timeout`, a call tries the next one. No attempt begins after `timeout`.
+    """
+
+    def __init__(
+        self, endpoints: Sequence[str], *, tls: Tls | None = None, timeout: float = 10, attempt_timeout: float = 4
+    ) -> None:
+        self._nodes = Nodes(endpoints, tls)
+        self._timeout = timeout
+        self._attempt_timeout = attempt_timeout
+        self._session = Session()
+        # Each producer has one append in progress at most, so its sequences arrive in order.
+        self._idle_producers: list[events_pb2.Producer] = []
+
+    def close(self) -> None:
+        """Closes the connections, which the clients from `with_session` share."""
+        for node in self._nodes.all:
+            node.channel.close()
+
+    def session_token(self) -> bytes:
+        """Returns a token for everything that this client has written and seen. It is valid in every region."""
+        return b"".join(self._tokens())
+
+    def with_session(self, token: bytes = b"") -> "Client":
+        """Returns a client with the same connections and its own session, which begins at `token`."""
+        client = copy.copy(self)
+        client._session = Session(token)
+        return client
+
+    def append(
+        self,
+        events: Iterable[NewEvent],
+        *,
+        expect: Mapping[str, Expected] | None = None,
+        regions: int = 1,
+        regions_within: float = 5,
+        first_sent_ago: float = 0,
+        timeout: float | None = None,
+    ) -> Appended:
+        """Writes all events or none. Raises `Refused`, `Unknown` or `RegionsShort`.
+
+        `expect` has conditions on streams. `regions` must hold the events, at most `regions_within` after this
+        region does. Set `first_sent_ago` if events with these ids may have been sent before, for example before
+        a restart; `math.inf` means that the time is unknown.
+        """
+        try:
+            producer = self._idle_producers.pop()
+        except IndexError:
+            producer = events_pb2.Producer(id=os.urandom(16), epoch=1)
+        producer.sequence += 1
+        tokens = self._tokens()
+        request = events_pb2.AppendRequest(
+            events=map(_new_event, events),
+            expectations=[_expectation(*each) for each in (expect or {}).items()],
+            producer=producer,
+            regions=regions,
+            regions_deadline_ms=max(1, _ms(regions_within)) if regions > 1 else 0,
+            session_token=b"".join(tokens),
+            first_sent_ms_ago=_ms(first_sent_ago),
+        )
+        key = RetryKey(request, time.monotonic() - first_sent_ago, self._nodes.endpoints)
+        try:
+            return self._send(key, tokens, self._timeout if timeout is None else timeout, in_doubt=False)
+        finally:
+            self._idle_producers.append(producer)
+
+    def retry(self, key: RetryKey) -> Appended:
+        """Repeats an append whose outcome is unknown. It never writes twice, and never raises `Refused`."""
+        if key._endpoints != self._nodes.endpoints:
+            raise ValueError("the retry key belongs to other endpoints; another region could write twice")
+        return self._send(key, [], self._timeout, in_doubt=True)
+
+    def read(
+        self,
+        stream: str | None = None,
+        *,
+        category: str | None = None,
+        types: Sequence[str] = (),
+        order: Order = "regional",
+        from_revision: int | None = None,
+        backwards: bool = False,
+        limit: int = 0,
+    ) -> Generator[Event, None, None]:
+        """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all."""
+        request = _selection(stream, category, types, order)
+        request.max_events = limit
+        if backwards:
+            request.direction = events_pb2.DIRECTION_BACKWARDS
+        if from_revision is not None:
+            request.revision = from_revision
+        for frame in self._stream(lambda node: node.events.Read, request):
+            events = [_event(each) for each in frame.batch.events]
+            yield from events
+            if limit:
+                request.max_events -= len(events)
+                if request.max_events == 0:
+                    return
+            if frame.cursor:
+                request.cursor = frame.cursor
+            elif events:
+                # A backward read has no cursor.
+                if events[-1].position == 0:
+                    return
+                request.position = events[-1].position - 1
+
+    def follow(
+        self,
+        stream: str | None = None,
+        *,
+        category: str | None = None,
+        types: Sequence[str] = (),
+        order: Order = "regional",
+        cursor: bytes | None = None,
+    ) -> Generator[Batch, None, None]:
+        """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
+
+        Use a cursor only with the stream, category, types and order that it came from.
+        """
+        request = _selection(stream, category, types, order)
+        request.follow = True
+        if cursor:
+            request.cursor = cursor
+        for frame in self._stream(lambda node: node.events.Read, request, endless=True):
+            if frame.cursor:
+                request.cursor = frame.cursor
+            events = [_event(each) for each in frame.batch.events]
+            yield Batch(events, request.cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
+
+    def define(self, definition: Mapping[str, Any]) -> None:
+        """Declares the aggregates of a category, for all regions. Repeating it has no effect."""
+        request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode())
+        answer, tokens = self._ask(lambda node: node.aggregates.Define, request, writes=True)
+        self._session.add(answer.session_token, tokens)
+
+    def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
+        """Checks operations on an aggregate, and returns their event. Append the event to apply them.
+
+        With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
+        """
+        texts = [json.dumps(each) for each in operations]
+        request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
+        answer, _ = self._ask(lambda node: node.aggregates.Prepare, request)
+        return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
+
+    def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
+        """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order."""
+        request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final)
+        answer, tokens = self._ask(lambda node: node.aggregates.Get, request)
+        # The token of a final aggregate does not cover the session.
+        self._session.add(answer.session_token, [] if final else tokens)
+        return _aggregate(answer, answer.session_token)
+
+    def watch(self, stream: str) -> Generator[Aggregate, None, None]:
+        """Yields the aggregate now, and again after changes. Reconnects without a time limit."""
+        request = aggregates_pb2.GetAggregateRequest(stream=stream)
+        last = None
+        for answer in self._stream(lambda node: node.aggregates.Watch, request, endless=True):
+            # A new connection begins with the present aggregate, which may have been delivered already.
+            state = (answer.version, answer.events, answer.value)
+            if state != last:
+                yield _aggregate(answer, answer.session_token)
+            last = state
+
+    def query(
+        self, category: str, where: Iterable[tuple[str, Comparison, Any]] = ()
+    ) -> Generator[Aggregate, None, None]:
+        """Yields the aggregates of a category that meet all conditions, ordered by stream name."""
+        request = aggregates_pb2.QueryRequest(category=category)
+        for field, comparison, value in where:
+            request.conditions.add(field=field, comparison=comparison, value=json.dumps(value).encode())
+        while True:
+            page, tokens = self._ask(lambda node: node.aggregates.Query, request)
+            self._session.add(page.session_token, tokens)
+            yield from (_aggregate(each, page.session_token) for each in page.aggregates)
+            if not page.next:
+                return
+            request.after = page.next
+
+    def _tokens(self) -> list[bytes]:
+        return self._session.tokens(self._combine)
+
+    def _combine(self, tokens: bytes) -> bytes:
+        """Returns one token that covers several. A subscription at the end answers with one at once."""
+        request = events_pb2.ReadRequest(all={}, end={}, follow=True)
+        frames = self.with_session(tokens)._stream(lambda node: node.events.Read, request)
+        return next(frames).session_token
+
+    def _send(self, key: RetryKey, tokens: list[bytes], timeout: float, *, in_doubt: bool) -> Appended:
+        request = key._request
+        within = request.regions_deadline_ms / 1000
+        attempts = Attempts(self._nodes, timeout + within, writes=True, key=key)
+        attempts.in_doubt = in_doubt
+        while True:
+            if attempts.in_doubt or request.first_sent_ms_ago:
+                request.first_sent_ms_ago = _ms(time.monotonic() - key._first_sent) + 1
+            try:
+                answer = attempts.node.events.Append(request, timeout=min(timeout, self._attempt_timeout) + within)
+                return self._appended(answer, tokens)
+            except grpc.RpcError as error:
+                short = refusal_of(error).regions_short
+                if short.HasField("appended"):
+                    raise RegionsShort(self._appended(short.appended, tokens)) from None
+                attempts.failed(error)
+
+    def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes]) -> Appended:
+        self._session.add(answer.session_token, tokens)
+        revisions = {each.stream: each.last_revision for each in answer.revisions}
+        return Appended(revisions, answer.position, answer.regions, answer.repeated)
+
+    def _ask(self, method: Method, request: Any, *, writes: bool = False) -> tuple[Any, list[bytes]]:
+        """Returns the answer to a request, and the session tokens that were sent with it."""
+        tokens = self._tokens()
+        request.session_token = b"".join(tokens)
+        attempts = Attempts(self._nodes, self._timeout, writes=writes)
+        while True:
+            try:
+                return method(attempts.node)(request, timeout=self._attempt_timeout), tokens
+            except grpc.RpcError as error:
+                attempts.failed(error)
+
+    def _stream(self, method: Method, request: Any, *, endless: bool = False) -> Generator[Any, None, None]:
+        """Yields answers. After a failure it sends `request` again, so the caller must keep its place there."""
+        tokens = self._tokens()
+        attempts = Attempts(self._nodes, math.inf if endless else self._timeout)
+        while True:
+            request.session_token = b"".join(tokens)
+            call = method(attempts.node)(request)
+            answered = False
+            try:
+                for answer in call:
+                    answered = True
+                    if tokens != [answer.session_token]:
+                        self._session.add(answer.session_token, tokens)
+                        tokens = [answer.session_token]
+                    yield answer
+                if not endless:
+                    return
+                attempts.move_on("the node ended the call", events_pb2.Refusal())
+            except grpc.RpcError as error:
+                if answered:
+                    attempts.restart()
+                attempts.failed(error)
+            finally:
+                call.cancel()
+
+
+def _ms(seconds: float) -> int:
+    return math.ceil(min(seconds * 1000, 2**53))
+
+
+def _expectation(stream: str, expected: Expected) -> events_pb2.Expectation:
+    condition: dict[str, Any] = {"revision": expected} if isinstance(expected, int) else {expected: {}}
+    return events_pb2.Expectation(stream=stream, **condition)
+
+
+def _selection(stream: str | None, category: str | None, types: Sequence[str], order: Order) -> events_pb2.ReadRequest:
+    if stream is not None and category is not None:
+        raise ValueError("name a stream or a category, not both")
+    request = events_pb2.ReadRequest(
+        stream=stream, category=category, filter={"types": types}, order=f"ORDER_{order.upper()}"
+    )
+    if stream is None and category is None:
+        request.all.SetInParent()
+    return request
+
+
+def _new_event(new: NewEvent) -> events_pb2.NewEvent:
+    id = new.id.bytes if new.id else b""
+    return events_pb2.NewEvent(stream=new.stream, type=new.type, payload=new.payload, metadata=new.metadata, id=id)
+
+
+def _event(wire: events_pb2.RecordedEvent) -> Event:
+    position = wire.global_position if wire.HasField("global_position") else wire.position
+    return Event(
+        wire.stream, wire.type, wire.payload, dict(wire.metadata), UUID(bytes=wire.id),
+        wire.dot.origin.region, wire.unix_ms, wire.revision, position,
+    )
+
+
+def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:
+    return Aggregate(wire.stream, wire.version, json.loads(wire.value), wire.events, wire.bad_events, token)

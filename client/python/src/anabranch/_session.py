@@ -1,0 +1,31 @@
+"""Sessions: everything that a client has written and seen.
+
+Tokens are opaque, but several tokens in a row are a valid token. The token of an answer covers the tokens of
+its request, and replaces them. So a session holds one token for each call that ran at the same time.
+"""
+from collections.abc import Callable, Iterable
+from threading import Lock
+
+# Most tokens in one request. A node accepts 16 KiB.
+TOKENS_MAX = 16
+
+
+class Session:
+    def __init__(self, token: bytes = b"") -> None:
+        self._tokens = {token} if token else set()
+        self._changing = Lock()
+        self._combining = Lock()
+
+    def add(self, token: bytes, covered: Iterable[bytes]) -> None:
+        """Adds the token of an answer, and removes the tokens that it covers."""
+        if token:
+            with self._changing:
+                self._tokens = self._tokens.difference(covered) | {token}
+
+    def tokens(self, combine: Callable[[bytes], bytes]) -> list[bytes]:
+        """Returns the tokens for a request. If there are too many, `combine` makes one out of several."""
+        with self._combining:
+            while len(tokens := list(self._tokens)) > TOKENS_MAX:
+                some = tokens[:TOKENS_MAX]
+                self.add(combine(b"".join(some)), some)
+            return tokens

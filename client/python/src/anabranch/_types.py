@@ -1,0 +1,101 @@
+"""Values that calls take and return."""
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal
+from uuid import UUID
+
+from .v1 import events_pb2
+
+# Condition on a stream. A number is the revision of its last event.
+Expected = int | Literal["no_stream", "exists"]
+Order = Literal["regional", "global"]
+Comparison = Literal["EQUAL", "NOT_EQUAL", "LESS", "LESS_OR_EQUAL", "GREATER", "GREATER_OR_EQUAL"]
+
+
+@dataclass(frozen=True)
+class Tls:
+    """Contents of PEM files, for https addresses."""
+
+    ca: bytes | None = None  # authority of the nodes' certificates; None: the public authorities
+    cert: bytes | None = None  # certificate of the client, if the nodes ask for one
+    key: bytes | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True)
+class NewEvent:
+    """Event to append. `event` makes one with a JSON payload."""
+
+    stream: str
+    type: str
+    payload: bytes = b""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    id: UUID | None = None  # a second append with this id returns the first result
+
+
+def event(
+    stream: str, type: str, data: Any, *, metadata: Mapping[str, str] | None = None, id: UUID | None = None
+) -> NewEvent:
+    """Returns an event with `data` as its JSON payload."""
+    payload = json.dumps(data, separators=(",", ":"), allow_nan=False).encode()
+    return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id)
+
+
+@dataclass(frozen=True)
+class Event:
+    """Event that was read."""
+
+    stream: str
+    type: str
+    payload: bytes
+    metadata: Mapping[str, str]
+    id: UUID  # the same in every region
+    region: str  # region that wrote the event
+    unix_ms: int
+    revision: int  # place in the stream, from 0, in the region that was read
+    position: int  # place in the order that was read
+
+    def json(self) -> Any:
+        """Parses the payload as JSON."""
+        return json.loads(self.payload)
+
+
+@dataclass(frozen=True)
+class Batch:
+    """Next events of a subscription. About once a second, an idle subscription gets a batch without events."""
+
+    events: list[Event]
+    cursor: bytes  # place after the last of these events, valid in every region
+    caught_up: bool  # sign that all existing events were delivered
+    blocked_by: list[str]  # regions that the global order waits for
+
+
+@dataclass(frozen=True)
+class Appended:
+    """Append that was acknowledged."""
+
+    revisions: dict[str, int]  # last revision of each stream that was written
+    position: int  # regional position of the first event
+    regions: int  # number of regions that are known to hold the events
+    repeated: bool  # true if an earlier attempt wrote the events
+
+
+@dataclass(frozen=True, repr=False)
+class RetryKey:
+    """Append with its producer and sequence, for `Client.retry`. It is valid in this process only."""
+
+    _request: events_pb2.AppendRequest
+    _first_sent: float
+    _endpoints: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Aggregate:
+    """State of a stream, computed from its events."""
+
+    stream: str
+    version: int  # version of the definition
+    value: dict[str, Any]
+    events: int
+    bad_events: int  # events that the definition does not fit
+    token: bytes = field(compare=False)  # events that the value includes, for `observed` of `Client.prepare`
