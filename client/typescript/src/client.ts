@@ -1,0 +1,289 @@
+// The client and its calls.
+import { randomBytes } from "node:crypto";
+import { RegionsShort } from "./errors.js";
+import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
+import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
+import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
+import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
+import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
+import { Aggregates, Attempts, Events, type Method, Nodes, refusalOf, unary } from "./nodes.js";
+import { Session } from "./session.js";
+import type {
+  Aggregate, Appended, AppendOptions, Batch, ClientOptions, Comparison, Event, Expected, FollowOptions, NewEvent,
+  ReadOptions, RetryKey, Selection,
+} from "./types.js";
+
+/** Client of one region. Calls may run at the same time. */
+export class Client {
+  private readonly nodes: Nodes;
+  private readonly timeoutMs: number;
+  private readonly attemptTimeoutMs: number;
+  private readonly session = new Session();
+  // Each producer has one append in progress at most, so its sequences arrive in order.
+  private readonly idleProducers: { id: Buffer; epoch: number; sequence: number }[] = [];
+
+  /** Takes nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, a call tries the next one. */
+  constructor(endpoints: string[], options: ClientOptions = {}) {
+    this.nodes = new Nodes(endpoints, options.tls);
+    this.timeoutMs = options.timeoutMs ?? 10_000;
+    this.attemptTimeoutMs = options.attemptTimeoutMs ?? 4000;
+  }
+
+  /** Closes the connections, which the clients from `withSession` share. Open reads throw an error. */
+  close(): void {
+    for (const node of this.nodes.all) node.close();
+    for (const read of this.nodes.reads) read.cancel();
+  }
+
+  /** Returns a token for everything that this client has written and seen. It is valid in every region. */
+  async sessionToken(): Promise<Uint8Array> {
+    return Buffer.concat(await this.tokens());
+  }
+
+  /** Returns a client with the same connections and its own session, which begins at `token`. */
+  withSession(token?: Uint8Array): Client {
+    const session = new Session();
+    if (token) session.add(Buffer.from(token), []);
+    return Object.assign(Object.create(Client.prototype), this, { session });
+  }
+
+  /** Writes all events or none. Throws `Refused`, `Unknown` or `RegionsShort`. */
+  async append(events: NewEvent[], options: AppendOptions = {}): Promise<Appended> {
+    const { expect = {}, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
+    const tokens = await this.tokens();
+    const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
+    producer.sequence += 1;
+    const request = {
+      events: events.map((each) => ({ ...each, id: each.id === undefined ? undefined : uuidBytes(each.id) })),
+      expectations: Object.entries(expect).map(toExpectation),
+      producer: { ...producer },
+      regions,
+      regionsDeadlineMs: regions > 1 ? Math.max(1, regionsWithinMs) : 0,
+      sessionToken: Buffer.concat(tokens),
+      firstSentMsAgo,
+    };
+    const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: this.nodes.endpoints };
+    try {
+      return await this.send(key, tokens, options.timeoutMs ?? this.timeoutMs, { inDoubt: false });
+    } finally {
+      this.idleProducers.push(producer);
+    }
+  }
+
+  /** Repeats an append whose outcome is unknown. It never writes twice, and never throws `Refused`. */
+  async retry(key: RetryKey): Promise<Appended> {
+    if (key.endpoints !== this.nodes.endpoints) {
+      throw new TypeError("the retry key belongs to other endpoints; another region could write twice");
+    }
+    return this.send(key, [], this.timeoutMs, { inDoubt: true });
+  }
+
+  /** Yields the existing events. */
+  async *read(options: ReadOptions = {}): AsyncGenerator<Event, void> {
+    const selection = toRequest(options);
+    if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
+    let place: ReadRequest = { revision: options.fromRevision };
+    let maxEvents = options.limit ?? 0;
+    for await (const frame of this.stream(Events.Read, () => ({ ...selection, ...place, maxEvents }))) {
+      const events = frame.batch?.events.map(toEvent) ?? [];
+      yield* events;
+      if (options.limit) {
+        maxEvents -= events.length;
+        if (maxEvents === 0) return;
+      }
+      const last = events.at(-1);
+      if (frame.cursor.length > 0) {
+        place = { cursor: frame.cursor };
+      } else if (last) {
+        // A backward read has no cursor.
+        if (last.position === 0) return;
+        place = { position: last.position - 1 };
+      }
+    }
+  }
+
+  /** Yields existing and new events, from the start or after a cursor. Reconnects without a time limit. */
+  async *follow(options: FollowOptions = {}): AsyncGenerator<Batch, void> {
+    const selection = toRequest(options);
+    let cursor = options.cursor ?? new Uint8Array();
+    const request = () => ({ ...selection, follow: true, cursor: cursor.length > 0 ? cursor : undefined });
+    for await (const frame of this.stream(Events.Read, request, { endless: true })) {
+      if (frame.cursor.length > 0) cursor = frame.cursor;
+      const events = frame.batch?.events.map(toEvent) ?? [];
+      yield { events, cursor, caughtUp: frame.frame === "caughtUp", blockedBy: frame.heartbeat?.blockedBy ?? [] };
+    }
+  }
+
+  /** Declares the aggregates of a category, for all regions. Repeating it has no effect. */
+  async define(definition: object): Promise<void> {
+    const { answer, tokens } = await this.ask(Aggregates.Define, { definition: toJson(definition) }, { writes: true });
+    this.session.add(answer.sessionToken, tokens);
+  }
+
+  /**
+   * Checks operations on an aggregate, and returns their event. Append the event to apply them.
+   * With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
+   */
+  async prepare(stream: string, operations: object[], observed?: Uint8Array): Promise<NewEvent> {
+    const texts = operations.map((each) => JSON.stringify(each));
+    const { answer } = await this.ask(Aggregates.Prepare, { stream, operations: texts, observed });
+    const { type, payload, metadata } = answer.event!;
+    return { stream, type, payload, metadata };
+  }
+
+  /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
+  async aggregate(stream: string, { final = false } = {}): Promise<Aggregate> {
+    const { answer, tokens } = await this.ask(Aggregates.Get, { stream, final });
+    // The token of a final aggregate does not cover the session.
+    this.session.add(answer.sessionToken, final ? [] : tokens);
+    return toAggregate(answer, answer.sessionToken);
+  }
+
+  /** Yields the aggregate now, and again after changes. Reconnects without a time limit. */
+  async *watch(stream: string): AsyncGenerator<Aggregate, void> {
+    let last;
+    for await (const answer of this.stream(Aggregates.Watch, () => ({ stream }), { endless: true })) {
+      // A new connection begins with the present aggregate, which may have been delivered already.
+      const state = `${answer.version} ${answer.events} ${answer.value}`;
+      if (state !== last) yield toAggregate(answer, answer.sessionToken);
+      last = state;
+    }
+  }
+
+  /** Yields the aggregates of a category that meet all conditions, ordered by stream name. */
+  async *query(category: string, where: [string, Comparison, unknown][] = []): AsyncGenerator<Aggregate, void> {
+    const conditions = where.map(([field, comparison, value]) => ({ field, comparison, value: toJson(value) }));
+    const request = { category, conditions, after: "" };
+    do {
+      const { answer, tokens } = await this.ask(Aggregates.Query, request);
+      this.session.add(answer.sessionToken, tokens);
+      yield* answer.aggregates.map((each) => toAggregate(each, answer.sessionToken));
+      request.after = answer.next;
+    } while (request.after);
+  }
+
+  private tokens(): Promise<Buffer[]> {
+    return this.session.tokens((tokens) => this.combine(tokens));
+  }
+
+  /** Returns one token that covers several. A subscription at the end answers with one at once. */
+  private async combine(tokens: Buffer): Promise<Buffer> {
+    const request = () => ({ all: {}, end: {}, follow: true });
+    const frames = this.withSession(tokens).stream(Events.Read, request);
+    for await (const frame of frames) return frame.sessionToken;
+    throw new Error("a subscription ended without an answer");
+  }
+
+  private async send(key: RetryKey, tokens: Buffer[], timeoutMs: number, { inDoubt = false }): Promise<Appended> {
+    const { request } = key;
+    const withinMs = request.regionsDeadlineMs ?? 0;
+    const attemptMs = Math.min(timeoutMs, this.attemptTimeoutMs) + withinMs;
+    const attempts = new Attempts(this.nodes, timeoutMs + withinMs, { writes: true, key });
+    attempts.inDoubt = inDoubt;
+    for (;;) {
+      if (attempts.inDoubt || request.firstSentMsAgo) {
+        request.firstSentMsAgo = Math.min(Math.ceil(performance.now() - key.firstSent) + 1, 2 ** 53);
+      }
+      try {
+        return this.appended(await unary(attempts.node, Events.Append, request, attemptMs), tokens);
+      } catch (error) {
+        const short = refusalOf(error).regionsShort;
+        if (short?.appended) throw new RegionsShort(this.appended(short.appended, tokens));
+        await attempts.failed(error);
+      }
+    }
+  }
+
+  private appended(answer: AppendResponse__Output, tokens: Buffer[]): Appended {
+    this.session.add(answer.sessionToken, tokens);
+    const revisions = Object.fromEntries(answer.revisions.map((each) => [each.stream, each.lastRevision]));
+    return { revisions, position: answer.position, regions: answer.regions, repeated: answer.repeated };
+  }
+
+  /** Returns the answer to a request, and the session tokens that were sent with it. */
+  private async ask<R, A>(method: Method<R, A>, request: NoInfer<R>, call: { writes?: true } = {}) {
+    const tokens = await this.tokens();
+    const message = { ...request, sessionToken: Buffer.concat(tokens) };
+    const attempts = new Attempts(this.nodes, this.timeoutMs, call);
+    for (;;) {
+      try {
+        return { answer: await unary(attempts.node, method, message, this.attemptTimeoutMs), tokens };
+      } catch (error) {
+        await attempts.failed(error);
+      }
+    }
+  }
+
+  /** Yields answers. After a failure it calls `request` again, which must name the place to continue. */
+  private async *stream<R, A extends { sessionToken: Buffer }>(
+    { path, requestSerialize, responseDeserialize }: Method<R, A>,
+    request: () => NoInfer<R>,
+    { endless = false } = {},
+  ): AsyncGenerator<A, void> {
+    let tokens = await this.tokens();
+    const attempts = new Attempts(this.nodes, endless ? Infinity : this.timeoutMs);
+    for (;;) {
+      const message = { ...request(), sessionToken: Buffer.concat(tokens) };
+      const call = attempts.node.makeServerStreamRequest(path, requestSerialize, responseDeserialize, message);
+      this.nodes.reads.add(call);
+      // gRPC has no time limit for connecting, and its pings begin only afterwards.
+      const connecting = setTimeout(() => call.cancel(), this.attemptTimeoutMs);
+      call.on("metadata", () => clearTimeout(connecting));
+      let answered = false;
+      try {
+        for await (const answer of call as AsyncIterable<A>) {
+          answered = true;
+          if (!answer.sessionToken.equals(Buffer.concat(tokens))) {
+            this.session.add(answer.sessionToken, tokens);
+            tokens = [answer.sessionToken];
+          }
+          yield answer;
+        }
+        if (!endless) return;
+        await attempts.moveOn("the node ended the call", {});
+      } catch (error) {
+        if (answered) attempts.restart();
+        await attempts.failed(error);
+      } finally {
+        clearTimeout(connecting);
+        this.nodes.reads.delete(call);
+        call.cancel();
+      }
+    }
+  }
+}
+
+function toJson(value: unknown): Buffer {
+  return Buffer.from(JSON.stringify(value));
+}
+
+function uuidBytes(id: string): Buffer {
+  const hex = id.replaceAll("-", "");
+  if (!/^[0-9a-f]{32}$/i.test(hex)) throw new TypeError(`event id ${id} is not a UUID`);
+  return Buffer.from(hex, "hex");
+}
+
+function toExpectation([stream, expected]: [string, Expected]): Expectation {
+  if (expected === "no_stream") return { stream, noStream: {} };
+  if (expected === "exists") return { stream, exists: {} };
+  if (Number.isSafeInteger(expected) && expected >= 0) return { stream, revision: expected };
+  throw new TypeError(`expectation ${expected} of ${stream} is not a revision, "no_stream" or "exists"`);
+}
+
+function toRequest({ stream, category, types, order }: Selection): ReadRequest {
+  if (stream !== undefined && category !== undefined) throw new TypeError("name a stream or a category, not both");
+  const all = stream === undefined && category === undefined ? {} : undefined;
+  return { stream, category, all, filter: { types }, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
+}
+
+function toEvent(wire: RecordedEvent__Output): Event {
+  const { stream, type, payload, metadata, unixMs, revision } = wire;
+  const id = wire.id.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  const position = wire.globalPosition ?? wire.position;
+  const json = () => JSON.parse(payload.toString());
+  return { stream, type, payload, metadata, id, region: wire.dot!.origin!.region, unixMs, revision, position, json };
+}
+
+function toAggregate({ stream, version, value, events, badEvents }: Aggregate__Output, token: Buffer): Aggregate {
+  return { stream, version, value: JSON.parse(value.toString()), events, badEvents, token };
+}

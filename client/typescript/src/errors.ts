@@ -1,0 +1,55 @@
+// Errors of the client. No error is both `Refused` and `Unknown`.
+import type { Refusal__Output as Refusal } from "./generated/anabranch/v1/Refusal.js";
+import type { Appended, RetryKey } from "./types.js";
+
+export type { Refusal };
+
+/** Base of all errors of calls. */
+export class AnabranchError extends Error {
+  override name = this.constructor.name;
+}
+
+/** Nothing was written. `refusal` has the server's details, and `refusal.reason` names the field that is set. */
+export class Refused extends AnabranchError {
+  constructor(message: string, readonly refusal: Refusal) {
+    super(message);
+  }
+}
+
+/** An expectation does not hold. Read the streams again, and decide again. */
+export class Conflict extends Refused {
+  /** Last revision of each stream that is not as expected, or null if the stream has no events. */
+  get actual(): Record<string, number | null> {
+    const found = this.refusal.wrongRevisions?.found ?? [];
+    return Object.fromEntries(found.map((each) => [each.expectation!.stream, each.actual ?? null]));
+  }
+}
+
+/** The request breaks a rule or a limit. */
+export class Invalid extends Refused {}
+
+/** The category has no definition of aggregates. */
+export class NoDefinition extends Refused {}
+
+/** No node accepted the call in time. The same call may succeed later. */
+export class Unavailable extends Refused {}
+
+/**
+ * The events may have been written. `Client.retry(retryKey)` cannot write them twice.
+ * There is no key after `Client.define`, which is safe to call again, and in `Forgotten`.
+ */
+export class Unknown extends AnabranchError {
+  constructor(message: string, readonly retryKey?: RetryKey) {
+    super(message);
+  }
+}
+
+/** The events were written long ago or never. The region no longer knows: read the streams. */
+export class Forgotten extends Unknown {}
+
+/** The events were written, but fewer regions than requested hold them so far. */
+export class RegionsShort extends AnabranchError {
+  constructor(readonly appended: Appended) {
+    super(`written, but so far only in ${appended.regions} of the requested regions`);
+  }
+}

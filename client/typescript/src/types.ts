@@ -1,0 +1,127 @@
+// Values that calls take and return.
+import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
+
+/** Condition on a stream. A number is the revision of its last event. */
+export type Expected = number | "no_stream" | "exists";
+export type Comparison = "EQUAL" | "NOT_EQUAL" | "LESS" | "LESS_OR_EQUAL" | "GREATER" | "GREATER_OR_EQUAL";
+
+/** Contents of PEM files, for https addresses. */
+export interface Tls {
+  /** Authority of the nodes' certificates. Default: the public authorities. */
+  ca?: Buffer;
+  /** Certificate of the client, if the nodes ask for one. */
+  cert?: Buffer;
+  key?: Buffer;
+}
+
+export interface ClientOptions {
+  tls?: Tls;
+  /** Time after which a call begins no new attempt. Default: 10 s. */
+  timeoutMs?: number;
+  /** Time that a node has to answer, before the next one is asked. Default: 4 s. */
+  attemptTimeoutMs?: number;
+}
+
+export interface AppendOptions {
+  /** Conditions on streams, which must all hold. */
+  expect?: Record<string, Expected>;
+  /** Number of regions that must hold the events. Default: 1. */
+  regions?: number;
+  /** Longest wait for the other regions. Default: 5 s. */
+  regionsWithinMs?: number;
+  /** Time since events with these ids may have been sent, for example before a restart. `Infinity`: unknown. */
+  firstSentMsAgo?: number;
+  timeoutMs?: number;
+}
+
+/** Events of a stream, of a category, or else of all streams. */
+export interface Selection {
+  stream?: string;
+  category?: string;
+  types?: string[];
+  order?: "regional" | "global";
+}
+
+export interface ReadOptions extends Selection {
+  fromRevision?: number;
+  backwards?: boolean;
+  /** Most events to read. 0 means all. */
+  limit?: number;
+}
+
+export interface FollowOptions extends Selection {
+  /** Cursor of a batch. Use it only with the selection that it came from. */
+  cursor?: Uint8Array;
+}
+
+/** Event to append. `event` makes one with a JSON payload. */
+export interface NewEvent {
+  stream: string;
+  type: string;
+  payload?: Uint8Array;
+  metadata?: Record<string, string>;
+  /** UUID. A second append with this id returns the first result. */
+  id?: string;
+}
+
+/** Returns an event with `data` as its JSON payload. */
+export function event(stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata">): NewEvent {
+  const metadata = { "content-type": "application/json", ...more?.metadata };
+  return { stream, type, payload: Buffer.from(JSON.stringify(data)), metadata, id: more?.id };
+}
+
+/** Event that was read. */
+export interface Event extends Required<NewEvent> {
+  /** Region that wrote the event. */
+  region: string;
+  unixMs: number;
+  /** Place in the stream, from 0, in the region that was read. */
+  revision: number;
+  /** Place in the order that was read. */
+  position: number;
+  /** Parses the payload as JSON. */
+  json(): unknown;
+}
+
+/** Next events of a subscription. About once a second, an idle subscription gets a batch without events. */
+export interface Batch {
+  events: Event[];
+  /** Place after the last of these events, valid in every region. */
+  cursor: Uint8Array;
+  /** Sign that all existing events were delivered. */
+  caughtUp: boolean;
+  /** Regions that the global order waits for. */
+  blockedBy: string[];
+}
+
+/** Append that was acknowledged. */
+export interface Appended {
+  /** Last revision of each stream that was written. */
+  revisions: Record<string, number>;
+  /** Regional position of the first event. */
+  position: number;
+  /** Number of regions that are known to hold the events. */
+  regions: number;
+  /** True if an earlier attempt wrote the events. */
+  repeated: boolean;
+}
+
+/** Append with its producer and sequence, for `Client.retry`. It is valid in this process only. */
+export interface RetryKey {
+  readonly request: AppendRequest;
+  readonly firstSent: number;
+  readonly endpoints: string;
+}
+
+/** State of a stream, computed from its events. */
+export interface Aggregate {
+  stream: string;
+  /** Version of the definition. */
+  version: number;
+  value: Record<string, unknown>;
+  events: number;
+  /** Events that the definition does not fit. */
+  badEvents: number;
+  /** Events that the value includes, for `observed` of `Client.prepare`. */
+  token: Uint8Array;
+}
