@@ -63,9 +63,9 @@ compare:
     benches/peers.sh
     cargo run --release -p anabranch-bench -- compare --out benches/RESULTS.md
 
-# Runs the Python example against a demo of its own.
-python:
-    scripts/python-example.sh
+# Installs the Python and TypeScript packages, and tests them against nodes of their own.
+clients:
+    scripts/clients.sh
 
 # Runs the Compose demo with the binary of this machine, and its drill. Installs Docker for that time.
 compose-drill:

@@ -1,0 +1,88 @@
+"""Makes the calls of cases.json with the Python client. Reads a step from each line, and prints its result."""
+import json
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from uuid import UUID
+
+from anabranch import AnabranchError, Client, Conflict, Refused, Tls, Unknown, event
+
+
+def appended(result):
+    [revision] = result.revisions.values()
+    return {"revision": revision, "repeated": result.repeated}
+
+
+class Steps:
+    client = None
+
+    def connect(self, to, endpoints, ca="ca.pem", anonymous=False, session=False, timeout=60, attempt_timeout=30):
+        files = [ca] if anonymous else [ca, "app.pem", "app-key.pem"]
+        tls = None if to == "us" else Tls(*(Path(file).read_bytes() for file in files))
+        token = self.client.session_token() if session else b""
+        if self.client:
+            self.client.close()
+        self.client = Client(endpoints, tls=tls, timeout=timeout, attempt_timeout=attempt_timeout).with_session(token)
+
+    def append(self, stream, types, data=None, size=0, id=None, expect=None, within=0, **options):
+        events = [event(stream, type, data or "x" * size, id=id and UUID(id)) for type in types]
+        expect = None if expect is None else {stream: expect}
+        return appended(self.client.append(events, expect=expect, regions_within=within, **options))
+
+    def retry(self):
+        return appended(self.client.retry(self.key))
+
+    def flood(self, stream, count):
+        with ThreadPoolExecutor(64) as threads:
+            list(threads.map(lambda _: self.append(stream, ["A"]), range(count)))
+        return {"count": len(list(self.client.read(stream)))}
+
+    def read(self, **options):
+        return {"types": [each.type for each in self.client.read(**options)]}
+
+    def first(self, stream):
+        first = next(self.client.read(stream))
+        return {"data": first.json(), "id": str(first.id), "region": first.region, "metadata": first.metadata}
+
+    def follow(self, resume=False, **options):
+        self.batches = self.client.follow(cursor=self.cursor if resume else None, **options)
+
+    def take(self, count):
+        types = []
+        while len(types) < count:
+            batch = next(self.batches)
+            types += [each.type for each in batch.events]
+            self.cursor = batch.cursor
+        return {"types": types}
+
+    def define(self, definition):
+        self.client.define(definition)
+
+    def operate(self, stream, operation):
+        self.client.append([self.client.prepare(stream, [operation])])
+
+    def aggregate(self, stream):
+        return {"value": self.client.aggregate(stream).value}
+
+    def query(self, category, field, above):
+        return {"streams": [each.stream for each in self.client.query(category, [(field, "GREATER", above)])]}
+
+    def watch(self, stream):
+        self.aggregates = self.client.watch(stream)
+
+    def next(self):
+        return {"value": next(self.aggregates).value}
+
+
+steps = Steps()
+for line in sys.stdin:
+    step = json.loads(line)
+    try:
+        result = getattr(steps, step.pop("do"))(**step) or {}
+    except AnabranchError as error:
+        result = {"error": type(error).__name__, "refused": isinstance(error, Refused), "message": str(error)}
+        if isinstance(error, Conflict):
+            result["actual"] = error.actual[step["stream"]]
+        if isinstance(error, Unknown):
+            steps.key = error.retry_key
+    print(json.dumps(result), flush=True)

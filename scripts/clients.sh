@@ -1,0 +1,62 @@
+#!/usr/bin/env bash
+# Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
+# (client/cases/README.md). The nodes use the ports 21100 to 21131.
+#
+# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch (`cargo build --release`) or the path of
+# another binary in $ANABRANCH.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+export ANABRANCH
+work=$(mktemp -d)
+finish() {
+    for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
+    wait
+    rm -rf "$work"
+}
+trap finish EXIT
+
+# A build writes beside its sources, so it gets a copy without the results of earlier builds.
+tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client | tar -x -C "$work"
+cd "$work"
+mkdir python typescript
+
+# Prints the code blocks of one language in a page.
+code() {
+    awk -v fence='```'"$1" '/^```/ { inside = $0 == fence; next } inside' "$2"
+}
+
+check_python() {
+    cd python
+    python3 -m venv --without-pip venv
+    # Unlike a flag, the variable also reaches the environment of the build.
+    PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check ../client/python
+    code python ../client/python/README.md >readme.py
+    # Compiled modules make the many starts of the projection cheap.
+    unset PYTHONDONTWRITEBYTECODE
+    # gRPC would log each wrong certificate that the cases use.
+    GRPC_VERBOSITY=NONE exec venv/bin/python -u ../client/cases/check.py python 21100
+}
+
+check_typescript() {
+    cd typescript
+    echo '{}' >package.json
+    npm install --no-fund --no-audit ../client/typescript
+    code ts ../client/typescript/README.md >readme.mts
+    cp ../client/cases/steps.mts .
+    local tools=../client/typescript/node_modules
+    $tools/.bin/tsc --strict --skipLibCheck --module nodenext --lib es2022 --typeRoots $tools/@types --types node ./*.mts
+    exec python3 -u ../client/cases/check.py typescript 21120
+}
+
+# Both mostly wait, so they run at the same time.
+check_python >python.log 2>&1 &
+python=$!
+check_typescript >typescript.log 2>&1 &
+typescript=$!
+failed=0
+wait $python || failed=1
+wait $typescript || failed=1
+tail -n +1 python.log typescript.log
+exit $failed
