@@ -3,6 +3,7 @@
 mod aggregate;
 mod bad_days;
 mod classes;
+mod client_cases;
 mod conflicts;
 mod export;
 mod health;
