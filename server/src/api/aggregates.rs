@@ -68,6 +68,8 @@ impl Service for Api {
         if let Some(known) = known {
             if *known == definition {
                 response.repeated = true;
+                let context = shard.state().region(|region| region.frontier().clone());
+                response.session_token = SessionToken { context }.encode();
                 return Ok(Response::new(response));
             }
             check_version(&known, &definition)?;
