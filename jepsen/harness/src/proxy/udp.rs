@@ -65,6 +65,16 @@ impl Proxy {
     /// # Errors
     /// A socket cannot be bound.
     pub async fn start(target: SocketAddr, delay: Duration) -> io::Result<Self> {
+        Self::start_with(move |_| Some(target), delay).await
+    }
+    /// Starts a proxy whose target depends on the sender. Packets of a sender without a target are dropped.
+    ///
+    /// # Errors
+    /// A socket cannot be bound.
+    pub async fn start_with(
+        target_of: impl Fn(SocketAddr) -> Option<SocketAddr> + Send + 'static,
+        delay: Duration,
+    ) -> io::Result<Self> {
         let front = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
         let address = front.local_addr()?;
         let state = Arc::new(State {
@@ -75,7 +85,7 @@ impl Proxy {
         });
         state.set_delay(delay);
         let mut tasks = JoinSet::new();
-        tasks.spawn(pass_on(front, target, state.clone()));
+        tasks.spawn(pass_on(front, target_of, state.clone()));
         Ok(Self { address, state, _tasks: tasks })
     }
     /// Returns the address where the proxy listens.
@@ -104,7 +114,11 @@ struct Way {
     _back: JoinSet<()>,
 }
 
-async fn pass_on(front: Arc<UdpSocket>, target: SocketAddr, state: Arc<State>) {
+async fn pass_on(
+    front: Arc<UdpSocket>,
+    target_of: impl Fn(SocketAddr) -> Option<SocketAddr>,
+    state: Arc<State>,
+) {
     let mut ways: BTreeMap<SocketAddr, Way> = BTreeMap::new();
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {
@@ -114,6 +128,7 @@ async fn pass_on(front: Arc<UdpSocket>, target: SocketAddr, state: Arc<State>) {
             continue;
         }
         if !ways.contains_key(&sender) {
+            let Some(target) = target_of(sender) else { continue };
             forget_idlest(&mut ways);
             let Ok(way) = open(&front, sender, target, &state).await else { continue };
             ways.insert(sender, way);
