@@ -1,6 +1,6 @@
 //! The kill test. Three regions of three real processes are written to and read while nodes are killed,
-//! paused, cut off and wiped, run out of disk space and get wrong clocks. Afterwards the laws are checked
-//! against the answers that clients got.
+//! paused, cut off and wiped, run out of disk space and get wrong clocks. Meanwhile an operator changes
+//! the regions. Afterwards the laws are checked against the answers that clients got.
 //!
 //! ```text
 //!  nemesis ──► torture ──► cluster (processes, disks, clocks) ── proxy (between regions, between nodes)

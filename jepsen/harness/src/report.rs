@@ -118,6 +118,9 @@ fn happened(findings: &Findings) -> Table {
         let how_much = if left_out { "left out".to_owned() } else { struck };
         table.add_row([kind.name().to_owned(), how_much]);
     }
+    for (verb, count) in &findings.done.commands {
+        table.add_row([format!("anabranch regions {verb}"), count.to_string()]);
+    }
     for (what, count) in rows {
         table.add_row([what.to_owned(), count.to_string()]);
     }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Blueprint, Cluster, Lives, NODES, REGIONS, Sight, all_places};
-use crate::nemesis::{Kind, Shape, plan};
+use crate::nemesis::{Change, Kind, Procedure, Shape, changes, plan};
 use crate::proxy::Traffic;
 use crate::torture::{Done, torture};
 
@@ -21,6 +21,10 @@ use crate::torture::{Done, torture};
 const OBSERVE_EVERY: Duration = Duration::from_millis(1_000);
 /// Number of rounds between two questions for the hash of the global order.
 const CHAINS_EVERY: u64 = 3;
+/// Time that subscribers have to finish after a region is sealed. A subscriber that has seen a lost event only gets
+/// `WriteLost`, and would use up the whole patience. The checks do not expect it to finish. The slow subscriber
+/// must finish: it may sleep for 4 s, and then has nearly all events to read.
+const FINISH_AFTER_SEAL: Duration = Duration::from_secs(12);
 
 /// Settings of a run.
 #[derive(Debug, Clone)]
@@ -65,8 +69,9 @@ pub struct Findings {
 /// # Errors
 /// The cluster cannot be started or read. Then nothing is known about the laws.
 pub async fn run(settings: &Settings) -> anyhow::Result<Findings> {
-    let mut cluster = Cluster::start(&settings.cluster).await?;
-    let found = find_out(&mut cluster, settings).await.map_err(|error| {
+    let changes = changes(settings.cluster.seed, REGIONS.len(), settings.lasts);
+    let mut cluster = Cluster::start(&settings.cluster, guest(&changes)).await?;
+    let found = find_out(&mut cluster, settings, &changes).await.map_err(|error| {
         // The reason may be a node that exited.
         match in_words(&cluster.deaths()) {
             deaths if deaths.is_empty() => error,
@@ -82,32 +87,37 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Findings> {
     found
 }
 
-async fn find_out(cluster: &mut Cluster, settings: &Settings) -> anyhow::Result<Findings> {
+async fn find_out(
+    cluster: &mut Cluster,
+    settings: &Settings,
+    changes: &[Change],
+) -> anyhow::Result<Findings> {
     wait_for_start(cluster, settings.patience).await?;
     let began = std::time::Instant::now();
     let ledger = Arc::new(Ledger::new(Arc::new(move || began.elapsed())));
     let sites: Arc<dyn Sites> = Arc::new(cluster.sites());
     let seed = settings.cluster.seed;
     let clients = Plan::busy(seed, settings.writers, settings.think);
-    let every: Vec<usize> = (0..REGIONS.len()).collect();
-    let start = |home: &usize| Workload::start(&sites, &clients, &ledger, *home);
-    let mut workloads: Vec<Workload> = every.iter().map(start).collect();
+    let start = |home| Workload::start(&sites, &clients, &ledger, home);
+    let mut workloads: Vec<Workload> = (0..REGIONS.len()).map(start).collect();
     let observer = observe(sites.clone(), ledger.clone(), cluster.lives());
 
     let Settings { lasts, patience: within, .. } = *settings;
     let faults = plan(seed, &shape(cluster, settings));
     let controls: Vec<Control> = workloads.iter().map(Workload::control).collect();
-    let tortured = torture(cluster, &faults, lasts, within, &ledger);
+    let tortured = torture(cluster, &faults, changes, lasts, within, &ledger);
     let (done, ()) = tokio::join!(tortured, surge(&controls, lasts));
     let done = done?;
     cluster.heal().await?;
     let healed = ledger.now();
-    let served = harvest::served(&*sites, &every, &ledger, healed, within).await;
+    let remaining = cluster.remaining();
+    let served = harvest::served(&*sites, &remaining, &ledger, healed, within).await;
+    controls.iter().for_each(Control::stop_writing);
     for workload in &mut workloads {
-        workload.stop_writing().await;
+        workload.writers_ended().await;
     }
 
-    let nodes = Nodes::all(&*sites);
+    let nodes = Nodes::of(&*sites, &remaining);
     let converged = nodes.converge(true, within).await;
     let recovery = ledger.now().saturating_sub(healed);
     drop(observer);
@@ -117,28 +127,55 @@ async fn find_out(cluster: &mut Cluster, settings: &Settings) -> anyhow::Result<
         Err(words) => (Agreed { events: 0, global: 0 }, words),
     };
     let not_converged = done.problems.iter().cloned().chain(not_converged).collect();
-    let mut evidence = Evidence::default();
+    let mut evidence = Evidence { expectations: done.expectations.clone(), ..Evidence::default() };
+    let finish_within = if done.commands.contains_key("seal") { FINISH_AFTER_SEAL } else { within };
     for control in &controls {
-        let all = (0..REGIONS.len()).collect();
-        control.finish_reading(agreed_on.events, agreed_on.global, all, within);
-    }
-    for workload in workloads {
-        evidence.subscribed.extend(workload.subscribers_ended().await);
+        control.finish_reading(
+            agreed_on.events,
+            agreed_on.global,
+            remaining.clone(),
+            finish_within,
+        );
     }
     evidence.recovery = Some(Recovery { within: within * 2, served, agreed, not_converged });
-    evidence.regions = harvest::read(&*sites, &every, seed).await?;
+    evidence.regions = harvest::read(&*sites, &remaining, seed).await?;
     evidence.selections = harvest::select(&*sites, &evidence.regions, seed).await?;
     evidence.served = nodes.served().await?;
     evidence.listed = nodes.listed().await?;
     evidence.prints = nodes.prints().await?;
     evidence.blames = nodes.blames(&evidence.expectations.hold_back(), within).await;
+    for workload in workloads {
+        evidence.subscribed.extend(workload.subscribers_ended().await);
+    }
     evidence.deaths = cluster.deaths();
     evidence.history = ledger.history();
+    if let Some(guest) = guest(changes) {
+        forget_early_watermarks(&mut evidence, REGIONS[guest]);
+    }
     let verdicts = checks::all(&evidence);
     let impossible = cluster.no_disks().map(|why| (Kind::FullDisk, why.to_owned()));
     let impossible = impossible.into_iter().collect();
     let (packets, bytes) = cluster.traffic();
     Ok(Findings { evidence, verdicts, done, impossible, packets, bytes, recovery })
+}
+
+/// Returns the region that joins during the run.
+fn guest(changes: &[Change]) -> Option<usize> {
+    changes.iter().find(|change| change.procedure == Procedure::Join).map(|join| join.region)
+}
+
+/// Removes the watermarks that were observed before a node held an event of the guest.
+///
+/// A status does not have the node's watermark. The observer takes the lowest watermark of all listed regions
+/// instead, and that falls when the guest is added to the list.
+fn forget_early_watermarks(evidence: &mut Evidence, guest: &str) {
+    for seen in &mut evidence.history.observations {
+        let has_guest = seen.frontier.iter().any(|(origin, _)| origin.region.as_str() == guest);
+        // An observation with a hash has a frontier that is newer than its watermark.
+        if !has_guest || seen.global_chain.is_some() {
+            seen.watermark = None;
+        }
+    }
 }
 
 /// Returns the faults that are possible. Prints a line if no disk can be filled.

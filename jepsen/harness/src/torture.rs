@@ -4,16 +4,20 @@
 //! ended, however long that took. So a region with a wiped node has no other fault until the new node is a
 //! voter. Faults that no longer fit into the time are left out and counted.
 
+mod operator;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anabranch_history::evidence::Expectations;
 use anabranch_history::ledger::Ledger;
+use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::{Cluster, NODES, Network, NodeAt, Region};
-use crate::nemesis::{Fault, Filling, Kind, Line, Loss, What};
+use crate::nemesis::{Change, Fault, Filling, Kind, Line, Loss, What};
 
 /// Interval at which free space is taken again on a disk that should be full.
 const FILL_AGAIN: Duration = Duration::from_millis(100);
@@ -29,29 +33,36 @@ pub struct Done {
     pub noticed: u32,
     /// Number of nodes that replaced a wiped node and are voters now.
     pub replaced: u32,
+    /// Number of times that each command of `anabranch regions` succeeded.
+    pub commands: BTreeMap<&'static str, u32>,
+    /// Regions that were parked or removed, for the checks.
+    pub expectations: Expectations,
     /// Problems that must not happen.
     pub problems: Vec<String>,
 }
 
 /// Cluster where the faults happen, and their results.
 struct Stage<'a> {
+    /// Regions, by their numbers. A fault holds the lock of its region until the fault ends.
+    regions: Vec<tokio::sync::Mutex<&'a mut Region>>,
     network: &'a Network,
     ledger: &'a Ledger,
     began: Instant,
     /// Time after which no fault begins.
     over: Instant,
-    /// Longest time until a new node is a voter.
+    /// Longest time until a new node is a voter, or until a command succeeds.
     patience: Duration,
     done: Mutex<Done>,
 }
 
-/// Carries out `faults`. Returns when all of them have ended and `lasts` has passed.
+/// Carries out `faults` and `changes`. Returns when all of them have ended and `lasts` has passed.
 ///
 /// # Errors
 /// An action on the cluster failed that should always be possible.
 pub async fn torture(
     cluster: &mut Cluster,
     faults: &[Fault],
+    changes: &[Change],
     lasts: Duration,
     patience: Duration,
     ledger: &Ledger,
@@ -59,16 +70,16 @@ pub async fn torture(
     let (regions, network) = cluster.split();
     let began = Instant::now();
     let done = Mutex::default();
-    let stage = Stage { network, ledger, began, over: began + lasts, patience, done };
+    let regions = regions.iter_mut().map(tokio::sync::Mutex::new).collect();
+    let stage = Stage { regions, network, ledger, began, over: began + lasts, patience, done };
     let of = |line: Line| faults.iter().filter(move |fault| fault.what.line() == line);
-    let in_regions = regions.iter_mut().map(|region| {
-        let faults = of(Line::Region(region.number()));
-        stage.in_region(region, faults)
-    });
+    let in_regions =
+        (0..stage.regions.len()).map(|number| stage.in_region(number, of(Line::Region(number))));
     tokio::try_join!(
         try_join_all(in_regions),
         stage.between(of(Line::Links)),
         stage.of_clocks(of(Line::Clocks)),
+        stage.operate(changes).map(Ok),
     )?;
     sleep_until(stage.over).await;
     Ok(stage.done.into_inner())
@@ -107,12 +118,16 @@ impl Stage<'_> {
 
     async fn in_region(
         &self,
-        region: &mut Region,
+        number: usize,
         faults: impl Iterator<Item = &Fault>,
     ) -> anyhow::Result<()> {
         for fault in faults {
             if !self.is_due(fault).await {
                 continue;
+            }
+            let region = &mut **self.regions[number].lock().await;
+            if region.is_gone() {
+                break;
             }
             let what = &fault.what;
             let lasts = fault.lasts;

@@ -21,7 +21,7 @@ const PORTS: std::ops::Range<u16> = 17_000..32_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeAddresses {
     pub(super) inside: Addresses,
-    gossip: SocketAddr,
+    pub(super) gossip: SocketAddr,
 }
 
 impl NodeAddresses {
@@ -97,6 +97,8 @@ pub(super) struct Papers {
     routes: BTreeMap<NodeAt, Vec<(SocketAddr, SocketAddr)>>,
     /// Gossip addresses of the nodes of one region, as another region sees them.
     gossip: BTreeMap<(usize, usize), Vec<SocketAddr>>,
+    /// Region that joins later. The configurations of the other regions do not name it.
+    guest: Option<usize>,
 }
 
 impl Papers {
@@ -106,6 +108,7 @@ impl Papers {
         layout: Layout,
         links: &Links,
         wires: &Wires,
+        guest: Option<usize>,
     ) -> anyhow::Result<Self> {
         let ca = DevCa::generate()?;
         let authority = folder.join("ca.pem");
@@ -120,7 +123,7 @@ impl Papers {
         let pairs = (0..REGIONS.len())
             .flat_map(|from| others(from).map(move |to| (from, to)))
             .map(|(from, to)| ((from, to), links.addresses(from, to)));
-        Ok(Self { folder: folder.to_owned(), layout, routes, gossip: pairs.collect() })
+        Ok(Self { folder: folder.to_owned(), layout, routes, gossip: pairs.collect(), guest })
     }
 
     /// Returns the configuration file of a place.
@@ -144,9 +147,10 @@ impl Papers {
         let Role { id, data, joined } = &roles[at.1];
         let folder = self.folder.display();
         let data = data.display();
+        let guest = self.guest == Some(at.0);
         let mut toml = format!(
             "cluster = \"harness\"\nregion = \"{region}\"\nnode = {id}\njoin = {joined}\n\
-             data-dir = \"{data}\"\n\n\
+             guest = {guest}\ndata-dir = \"{data}\"\n\n\
              [tls]\nca = \"{folder}/ca.pem\"\ncert = \"{folder}/{name}.pem\"\nkey = \"{folder}/{name}-key.pem\"\n\n\
              [log]\nsegment-size = \"1MiB\"\ncache-size = \"16MiB\"\n"
         );
@@ -161,7 +165,7 @@ impl Papers {
         for (to, via) in &self.routes[&at] {
             let _ = write!(toml, "\n[[routes]]\nto = \"{to}\"\nvia = \"{via}\"\n");
         }
-        for other in others(at.0) {
+        for other in others(at.0).filter(|other| Some(*other) != self.guest) {
             let gossip: Vec<String> =
                 self.gossip[&(at.0, other)].iter().map(|at| format!("\"{at}\"")).collect();
             let gossip = gossip.join(", ");

@@ -27,6 +27,7 @@ pub use clocks::Clocks;
 use config::{Layout, Papers, Role, node_id, others};
 use disk::SmallDisk;
 pub use disk::mib_for;
+pub use operator::ASK_AGAIN;
 use operator::Operator;
 use process::Process;
 pub use process::command;
@@ -92,14 +93,26 @@ pub struct Network {
     pub clocks: Clocks,
     /// View of the status of all nodes.
     pub sight: Sight,
+    papers: Arc<Papers>,
+    operator: Operator,
+}
+
+impl Network {
+    /// Runs `anabranch regions` once, with the configuration of a node. Returns true if the command succeeds.
+    ///
+    /// # Errors
+    /// The command cannot be run.
+    pub async fn change_regions(&self, at: NodeAt, words: &[&str]) -> anyhow::Result<bool> {
+        self.operator.change_regions(&self.papers.file(at), words).await
+    }
 }
 
 impl Cluster {
-    /// Writes configurations and certificates, and starts all nodes.
+    /// Writes configurations and certificates, and starts all nodes. The region `guest` waits for an invitation.
     ///
     /// # Errors
     /// A file, a socket or a process cannot be created.
-    pub async fn start(blueprint: &Blueprint) -> anyhow::Result<Self> {
+    pub async fn start(blueprint: &Blueprint, guest: Option<usize>) -> anyhow::Result<Self> {
         let Blueprint { folder, binary, delay, disk_mib, seed } = blueprint;
         let layout = Layout::choose()?;
         let mut links = Links::new(*delay);
@@ -110,6 +123,11 @@ impl Cluster {
             }
             wires.add(&layout.inside(from)).await.context("bind a proxy")?;
         }
+        for to in all_places().filter(|at| Some(at.0) == guest) {
+            let senders = all_places().filter(|at| at.0 != to.0);
+            let senders = senders.map(|at| (at.0, layout.node(at).gossip));
+            links.add_junction(to, senders).await.context("bind a proxy")?;
+        }
         let clocks = Clocks::new(folder, all_places())?;
         let first = |at: NodeAt| node_id(at.0, at.1 as u64);
         let urls = all_places().map(|at| (at, layout.node(at).api_url(), first(at)));
@@ -118,7 +136,8 @@ impl Cluster {
             Ok(disks) => (disks, None),
             Err(error) => (BTreeMap::new(), Some(format!("{error:#}"))),
         };
-        let papers = Arc::new(Papers::new(folder, layout, &links, &wires)?);
+        let papers = Arc::new(Papers::new(folder, layout, &links, &wires, guest)?);
+        let operator = Operator::new(binary, folder);
         let lives = Lives::default();
         let mut regions = Vec::new();
         for number in 0..REGIONS.len() {
@@ -135,14 +154,16 @@ impl Cluster {
             let papers = papers.clone();
             let sight = sight.clone();
             let lives = lives.clone();
-            let operator = Operator::new(binary, folder);
+            let operator = operator.clone();
             let ever = NODES as u64;
-            let mut region = Region { number, nodes, ever, papers, operator, sight, lives };
+            let mut region =
+                Region { number, nodes, ever, papers, operator, sight, lives, is_gone: false };
             region.write_papers()?;
             (0..NODES).try_for_each(|node| region.restart(node))?;
             regions.push(region);
         }
-        Ok(Self { regions, network: Network { links, wires, clocks, sight }, lives, no_disks })
+        let network = Network { links, wires, clocks, sight, papers, operator };
+        Ok(Self { regions, network, lives, no_disks })
     }
 
     /// Returns the regions, so that each can be used separately, and the parts that they share.
@@ -166,7 +187,12 @@ impl Cluster {
         Addresses::new((0..REGIONS.len()).map(|region| self.api(region)).collect())
     }
 
-    /// Ends all faults and starts every node that is down.
+    /// Returns the numbers of the regions that were not given up.
+    pub fn remaining(&self) -> Vec<usize> {
+        self.regions.iter().filter(|region| !region.is_gone()).map(Region::number).collect()
+    }
+
+    /// Ends all faults and starts every node that is down, except in a region that was given up.
     ///
     /// # Errors
     /// A process cannot be started or resumed, or a clock cannot be set right.
@@ -174,7 +200,7 @@ impl Cluster {
         self.network.links.heal();
         self.network.wires.heal();
         self.network.clocks.set_right()?;
-        for region in &mut self.regions {
+        for region in self.regions.iter_mut().filter(|region| !region.is_gone()) {
             region.heal().await?;
         }
         Ok(())

@@ -11,6 +11,10 @@ use super::process::command;
 
 /// Time for new nodes to catch up, before the command is repeated.
 const CATCH_UP_SECONDS: u64 = 10;
+/// Time for a change of the regions, before the command is repeated. `seal` listens for 3 s of it.
+const CHANGE_SECONDS: u64 = 6;
+/// Pause before a command is repeated.
+pub const ASK_AGAIN: Duration = Duration::from_millis(300);
 /// Longest time for the command. It should end earlier.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -39,17 +43,36 @@ impl Operator {
         voters: &BTreeSet<u64>,
     ) -> anyhow::Result<bool> {
         let voters: Vec<String> = voters.iter().map(u64::to_string).collect();
+        self.run(config, &["members", "--voters", &voters.join(",")], CATCH_UP_SECONDS).await
+    }
+
+    /// Runs `anabranch regions` in the region of `config`. Results are as for [`Self::set_voters`].
+    pub(super) async fn change_regions(
+        &self,
+        config: &Path,
+        words: &[&str],
+    ) -> anyhow::Result<bool> {
+        self.run(config, &[&["regions"], words].concat(), CHANGE_SECONDS).await
+    }
+
+    async fn run(
+        &self,
+        config: &Path,
+        words: &[&str],
+        within_seconds: u64,
+    ) -> anyhow::Result<bool> {
+        let running = || format!("run `anabranch {}`", words.join(" "));
         let mut child = command(&self.binary, &self.log)?
-            .args(["members", "--voters", &voters.join(",")])
-            .args(["--within", &CATCH_UP_SECONDS.to_string()])
+            .args(words)
+            .args(["--within", &within_seconds.to_string()])
             .arg("--config")
             .arg(config)
             .spawn()
-            .context("run `anabranch members`")?;
+            .with_context(running)?;
         match timeout(PATIENCE, child.wait()).await {
-            Ok(status) => Ok(status.context("wait for `anabranch members`")?.success()),
+            Ok(status) => Ok(status.with_context(running)?.success()),
             Err(_) => {
-                child.kill().await.context("kill `anabranch members`")?;
+                child.kill().await.with_context(running)?;
                 Ok(false)
             }
         }

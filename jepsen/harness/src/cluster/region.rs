@@ -11,15 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::config::{Papers, Role, node_id};
 use super::disk::SmallDisk;
-use super::operator::Operator;
+use super::operator::{ASK_AGAIN, Operator};
 use super::process::Process;
 use super::sight::Sight;
 use super::{Lives, NODES};
 
 /// Exit code of a node that cannot continue.
 const CANNOT_GO_ON: i32 = 4;
-/// Pause before a change of members is requested again.
-const ASK_AGAIN: Duration = Duration::from_millis(300);
 
 /// Nodes of a region, by their places. Dropping it kills the processes.
 pub struct Region {
@@ -31,6 +29,7 @@ pub struct Region {
     pub(super) operator: Operator,
     pub(super) sight: Sight,
     pub(super) lives: Lives,
+    pub(super) is_gone: bool,
 }
 
 /// Node that has a place in the region now.
@@ -61,6 +60,21 @@ impl Region {
     pub async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
         self.lives.end((self.number, node));
         self.nodes[node].process.kill().await
+    }
+    /// Kills all nodes for good.
+    ///
+    /// # Errors
+    /// A node cannot be killed.
+    pub async fn give_up(&mut self) -> anyhow::Result<()> {
+        self.is_gone = true;
+        for node in 0..NODES {
+            self.kill(node).await?;
+        }
+        Ok(())
+    }
+    /// Returns true if the region was given up.
+    pub fn is_gone(&self) -> bool {
+        self.is_gone
     }
     /// Starts a node that was killed.
     ///

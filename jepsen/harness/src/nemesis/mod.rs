@@ -1,10 +1,12 @@
 //! Faults and their times. They are drawn from a seed before the run.
 
+mod changes;
 mod plan;
 
 use std::fmt;
 use std::time::Duration;
 
+pub use changes::{Change, Procedure, changes};
 pub use plan::{Shape, plan};
 
 /// Kind of fault, as reports count it.

@@ -16,7 +16,7 @@ use rand::{Rng, SeedableRng};
 use super::{Fault, Filling, Kind, Line, Loss, Victim, What};
 
 /// Time without faults at the beginning. The cluster forms, and the first appends are made.
-const CALM_BEFORE: Duration = Duration::from_secs(3);
+pub(super) const CALM_BEFORE: Duration = Duration::from_secs(3);
 /// Largest error of the clocks of a whole region. A larger error would make the other regions object.
 const SKEW_MS_MAX: i64 = 1_400;
 const STEP_MS: std::ops::RangeInclusive<i64> = 200..=2_000;
@@ -114,7 +114,7 @@ impl Deck {
     }
 }
 
-fn millis(rng: &mut SmallRng, from: u64, to: u64) -> Duration {
+pub(super) fn millis(rng: &mut SmallRng, from: u64, to: u64) -> Duration {
     Duration::from_millis(rng.random_range(from..to))
 }
 
