@@ -5,30 +5,38 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anabranch_client::wire::StatusResponse;
 use anabranch_client::{AppendError, Client, Dot, From, Order, Refusal, Subscription, event};
 use anabranch_core::RegionName;
+use anabranch_harness::proxy::Links;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::process::Command;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::processes::{Place, Processes};
 use crate::target::{Target, scratch};
 use crate::writers::{self, Load};
 
-const EU: usize = 0;
-const US: usize = 1;
-const ASIA: usize = 2;
+pub(crate) const EU: usize = 0;
+pub(crate) const US: usize = 1;
+pub(crate) const ASIA: usize = 2;
 const NODES: usize = 3;
 const STREAM: &str = "probe-1";
+const KIND: &str = "Probed";
 const PACE: Duration = Duration::from_millis(10);
 /// Time in which the clients work before the disaster.
 const CALM: Duration = Duration::from_millis(300);
+/// Time until the operator undoes a mistake.
+const MISTAKE_LASTS: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 const ASK_EVERY: Duration = Duration::from_millis(250);
-const GIVE_UP_AFTER: Duration = Duration::from_secs(900);
+pub(crate) const GIVE_UP_AFTER: Duration = Duration::from_secs(900);
 
 /// Size of the store.
 #[derive(Debug, Clone, Args)]
@@ -63,6 +71,9 @@ pub async fn run(args: &DisastersArgs) -> anyhow::Result<()> {
     );
     println!("|---|---|---|---|---|");
     lose_nodes(&mut target).await?;
+    let links = target.processes()?.insert_proxies(EU, US).await?;
+    cut_link(&mut target, &links).await?;
+    corrupt_record(&mut target).await?;
     lose_regions(target.processes()?).await
 }
 
@@ -86,9 +97,85 @@ async fn lose_nodes(target: &mut Target) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Drops all packets between the regions of the writer and the subscriber. Events then have to go through `asia`.
+async fn cut_link(target: &mut Target, links: &Links) -> anyhow::Result<()> {
+    target.ready().await?;
+    let nodes = target.processes()?;
+    await_link(nodes, "direct").await?;
+    let cut = async |nodes: &mut Processes| {
+        links.set_cut((EU, US), true);
+        links.set_cut((US, EU), true);
+        await_link(nodes, "relayed").await
+    };
+    watch("the link between `eu` and `us` is cut", nodes, cut).await?.none()?;
+    links.heal();
+    await_link(nodes, "direct").await
+}
+
+/// Waits until `eu` and `us` both report this state of their link.
+async fn await_link(nodes: &Processes, link: &str) -> anyhow::Result<()> {
+    for (region, other) in [(EU, "us"), (US, "eu")] {
+        let is_so = |status: &StatusResponse| {
+            status.regions.iter().any(|it| it.region == other && it.link == link)
+        };
+        until(nodes, &nodes.places(region), &format!("a {link} link"), is_so).await?;
+    }
+    Ok(())
+}
+
+/// Damages the log of a follower. The node must notice that when it starts, and is then replaced.
+async fn corrupt_record(target: &mut Target) -> anyhow::Result<()> {
+    let leader = target.client(EU)?.status().await?.leader as usize;
+    let place = Place { region: EU, node: leader % NODES };
+    let corrupt = async |nodes: &mut Processes| {
+        let before = nodes.endpoints()[EU].client()?.status().await?.position;
+        nodes.kill(place).await?;
+        let folder = nodes.data(place)?.join("shard-0/log");
+        spawn_blocking(move || flip_bit(&folder)).await??;
+        nodes.start_again(place)?;
+        let log = nodes.ended(place).await?;
+        ensure!(log.contains("is damaged"), "the node does not name the damage: {log}");
+        replace(nodes, place).await?;
+        until(nodes, &[place], "all events", |status| status.global_position >= before).await
+    };
+    watch("a record is corrupt: its node is replaced", target.processes()?, corrupt).await?.none()
+}
+
+/// Flips a bit in the writer's first event in the newest segment. A node checks that segment when it starts.
+fn flip_bit(log: &Path) -> anyhow::Result<()> {
+    let files = fs::read_dir(log)?.flatten().map(|file| file.path());
+    let newest = files.filter(|file| file.extension().is_some_and(|it| it == "seg")).max();
+    let newest = newest.context("the log has no segment")?;
+    let mut bytes = fs::read(&newest)?;
+    let at = bytes.windows(KIND.len()).position(|it| it == KIND.as_bytes());
+    bytes[at.context("the newest segment has no event of the writer")?] ^= 1;
+    Ok(fs::write(newest, bytes)?)
+}
+
+/// Puts a new node in the place of one that has ended, as docs/runbooks/lost-disk.md describes.
+async fn replace(nodes: &mut Processes, place: Place) -> anyhow::Result<()> {
+    let old = place.node + 1;
+    let new = NODES + 1;
+    let data = nodes.data(place)?;
+    fs::rename(data, data.with_extension("damaged"))?;
+    nodes.reconfigure(place.region, &format!("id = {old}"), &format!("id = {new}"))?;
+    let joins = format!("node = {new}\njoin = true");
+    nodes.reconfigure(place.region, &format!("node = {old}"), &joins)?;
+    nodes.start_again(place)?;
+    let voters: Vec<_> = (1..=new).filter(|id| *id != old).map(|id| id.to_string()).collect();
+    repeat(nodes, place, &["members", "--voters", &voters.join(",")]).await
+}
+
 async fn lose_regions(nodes: &mut Processes) -> anyhow::Result<()> {
-    let [eu, asia] =
-        [EU, ASIA].map(|region| std::array::from_fn::<_, NODES, _>(|node| Place { region, node }));
+    let [eu, asia] = [EU, ASIA].map(|region| nodes.places(region));
+    let mistake = async |nodes: &mut Processes| {
+        operate(nodes, &["park", "eu"]).await?;
+        sleep(MISTAKE_LASTS).await;
+        operate(nodes, &["return", "eu"]).await
+    };
+    watch("`park` of the writer's region by mistake, and `return`", nodes, mistake)
+        .await?
+        .none()?;
     let restart = async |nodes: &mut Processes| {
         kill(nodes, &eu).await?;
         start(nodes, &eu)
@@ -119,23 +206,27 @@ async fn lose_regions(nodes: &mut Processes) -> anyhow::Result<()> {
     watch("the region is lost with all its disks: `seal`", nodes, seal).await.map(drop)
 }
 
-async fn kill(nodes: &mut Processes, places: &[Place]) -> anyhow::Result<()> {
+pub(crate) async fn kill(nodes: &mut Processes, places: &[Place]) -> anyhow::Result<()> {
     for place in places {
         nodes.kill(*place).await?;
     }
     Ok(())
 }
 
-fn start(nodes: &mut Processes, places: &[Place]) -> anyhow::Result<()> {
+pub(crate) fn start(nodes: &mut Processes, places: &[Place]) -> anyhow::Result<()> {
     places.iter().try_for_each(|place| nodes.start_again(*place))
 }
 
 /// Runs `anabranch regions` in `us` until it succeeds.
-async fn operate(nodes: &Processes, words: &[&str]) -> anyhow::Result<()> {
+pub(crate) async fn operate(nodes: &Processes, words: &[&str]) -> anyhow::Result<()> {
+    repeat(nodes, Place { region: US, node: 0 }, &[&["regions"], words].concat()).await
+}
+
+/// Runs `anabranch` with the configuration of a node until it succeeds.
+async fn repeat(nodes: &Processes, place: Place, words: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(nodes.binary());
-    command.arg("regions").args(words).kill_on_drop(true);
-    command
-        .env("ANABRANCH_CONFIG", nodes.data(Place { region: US, node: 0 })?.with_extension("toml"));
+    command.args(words).kill_on_drop(true);
+    command.env("ANABRANCH_CONFIG", nodes.data(place)?.with_extension("toml"));
     let began = Instant::now();
     loop {
         let output = command.output().await?;
@@ -144,6 +235,26 @@ async fn operate(nodes: &Processes, words: &[&str]) -> anyhow::Result<()> {
         }
         ensure!(began.elapsed() < GIVE_UP_AFTER / 2, "{}", String::from_utf8_lossy(&output.stderr));
         sleep(ASK_EVERY).await;
+    }
+}
+
+/// Waits until the status of one of these nodes shows `what`.
+pub(crate) async fn until(
+    nodes: &Processes,
+    places: &[Place],
+    what: &str,
+    shows: impl Fn(&StatusResponse) -> bool,
+) -> anyhow::Result<()> {
+    let began = Instant::now();
+    loop {
+        for place in places {
+            let site = &nodes.endpoints()[place.region];
+            if site.client()?.status_at(&site.nodes[place.node]).await.is_ok_and(|it| shows(&it)) {
+                return Ok(());
+            }
+        }
+        ensure!(began.elapsed() < GIVE_UP_AFTER / 2, "no node of {places:?} has {what}");
+        sleep(LOOK_EVERY).await;
     }
 }
 
@@ -220,7 +331,7 @@ async fn write(client: &Client, is_over: &Cell<bool>) -> anyhow::Result<Progress
     let mut progress = Progress::new();
     loop {
         let is_last = is_over.get();
-        match client.append(STREAM, event("Probed")).retry_elsewhere(true).await {
+        match client.append(STREAM, event(KIND)).retry_elsewhere(true).await {
             Ok(appended) if is_last => return progress.add(appended.first).map(|()| progress),
             Ok(appended) => progress.add(appended.first)?,
             Err(AppendError::Refused(Refusal::WriteLost(lost))) => client.session().give_up(&lost),

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use anabranch_cli::demo::cluster::Endpoints;
 use anabranch_core::RegionName;
 use anabranch_gossip::DevCa;
 use anabranch_harness::cluster::{command, find_or_build};
+use anabranch_harness::proxy::Links;
 use anyhow::{Context as _, ensure};
 use tokio::process::Child;
 
@@ -166,6 +168,54 @@ impl Processes {
         Ok(())
     }
 
+    /// Waits until a node ends by itself, and returns its log.
+    ///
+    /// # Errors
+    /// There is no such node, or its log cannot be read.
+    pub async fn ended(&mut self, place: Place) -> anyhow::Result<String> {
+        let at = self.at(place)?;
+        self.nodes[at].child.wait().await?;
+        Ok(fs::read_to_string(self.nodes[at].data.with_extension("log"))?)
+    }
+
+    /// Returns the places of a region's nodes.
+    pub fn places(&self, region: usize) -> Vec<Place> {
+        (0..self.endpoints[region].nodes.len()).map(|node| Place { region, node }).collect()
+    }
+
+    /// Replaces a text in the configurations of a region. Each node reads it at its next start.
+    ///
+    /// # Errors
+    /// A file cannot be read or written.
+    pub fn reconfigure(&self, region: usize, old: &str, new: &str) -> anyhow::Result<()> {
+        for place in self.places(region) {
+            let config = self.data(place)?.with_extension("toml");
+            fs::write(&config, fs::read_to_string(&config)?.replace(old, new))?;
+        }
+        Ok(())
+    }
+
+    /// Puts proxies between two regions, and restarts both. The proxies work until the result is dropped.
+    ///
+    /// # Errors
+    /// A socket, file or process cannot be created.
+    pub async fn insert_proxies(&mut self, one: usize, other: usize) -> anyhow::Result<Links> {
+        let mut links = Links::new(Duration::ZERO);
+        for (from, to) in [(one, other), (other, one)] {
+            let gossip = |at: &Place| address(self.first_port, to as u16, at.node as u16 + 1, 2);
+            let direct: Vec<_> = self.places(to).iter().map(gossip).collect();
+            links.add(from, to, &direct).await?;
+            for (old, new) in direct.iter().zip(links.addresses(from, to)) {
+                self.reconfigure(from, &old.to_string(), &new.to_string())?;
+            }
+            for place in self.places(from) {
+                self.kill(place).await?;
+                self.start_again(place)?;
+            }
+        }
+        Ok(links)
+    }
+
     fn at(&self, place: Place) -> anyhow::Result<usize> {
         let Place { region, node } = place;
         let each = self.nodes.len() / self.endpoints.len().max(1);
@@ -190,6 +240,11 @@ impl Processes {
         let id = |node: &Node| Ok(node.child.id().context("a node has ended")?.to_string());
         self.nodes.iter().map(id)
     }
+}
+
+/// Returns an address of a node. `kind` is 0 for the API, 1 for Raft, and 2 for gossip.
+fn address(first_port: u16, region: u16, node: u16, kind: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, first_port + kind * 100 + region * REGION_PORTS + node).into()
 }
 
 /// Starts the node with this data folder, which may not exist yet.
@@ -232,7 +287,7 @@ impl Papers<'_> {
         &self.regions[usize::from(self.at)]
     }
     fn address(&self, region: u16, node: u16, kind: u16) -> String {
-        format!("127.0.0.1:{}", self.first_port + kind * 100 + region * REGION_PORTS + node)
+        address(self.first_port, region, node, kind).to_string()
     }
     fn pem(&self, what: &str) -> PathBuf {
         self.folder.join(format!("{}-{what}.pem", self.region()))
