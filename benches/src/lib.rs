@@ -4,6 +4,7 @@
 //! generator: [`load`] runs one case, and [`suite`] a table of cases. RESULTS.md has the results, with the
 //! command behind each. [`compare`] measures other stores beside Anabranch.
 
+pub mod absence;
 pub mod aggregates;
 pub mod baseline;
 pub mod catch_up;

@@ -1,6 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
-use anabranch_bench::{aggregates, compare, disasters, floors, instructions, load, served, suite};
+use anabranch_bench::{
+    absence, aggregates, compare, disasters, floors, instructions, load, served, suite,
+};
 use clap::{Parser, Subcommand};
 
 /// Measures appends, replays and lag, beside what the disk itself can do.
@@ -25,6 +27,10 @@ enum What {
     Instructions(instructions::InstructionsArgs),
     /// Kills nodes and regions, and measures what their clients notice.
     Disasters(disasters::DisastersArgs),
+    /// Measures the time from `seal` until the global order moves, by the events that a survivor lacks.
+    Seal(absence::AbsenceArgs),
+    /// Measures what a region that is away costs the others, as events accumulate.
+    Away(absence::AbsenceArgs),
     /// Runs all cases of RESULTS.md and writes them as a table.
     Suite(suite::SuiteArgs),
     /// Measures other stores and Anabranch in turn, in one run (`benches/peers.sh` downloads the others).
@@ -54,6 +60,8 @@ fn main() -> anyhow::Result<()> {
             }
             What::Floors(args) => floors::run(&args).await,
             What::Disasters(args) => disasters::run(&args).await,
+            What::Seal(args) => absence::seal(&args).await,
+            What::Away(args) => absence::away(&args).await,
             What::Suite(args) => suite::run(&args).await,
             What::Compare(args) => compare::run(&args).await,
         }

@@ -97,7 +97,7 @@ pub async fn write_in(
 }
 
 /// Writes to some regions. `name` returns the name of a writer, given its region and its number there.
-async fn write_to(
+pub(crate) async fn write_to(
     target: &Target,
     regions: Range<usize>,
     load: Load,
