@@ -10,8 +10,8 @@ use std::time::Duration;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, NodeId, RegionName, Request, ShardId};
 use anabranch_gossip::{
-    Cut, DevCa, Environment, Gossip, GossipConfig, LinkRules, PeerRegion, Served, ShapedUdp,
-    SystemResolver, Tuning,
+    Answer, Cut, DevCa, Environment, Gossip, GossipConfig, LinkRules, NotReady, PeerRegion, Served,
+    ShapedUdp, SystemResolver, Tuning,
 };
 use anabranch_log::LogOptions;
 use anabranch_log::derived::FileCheckpoints;
@@ -22,6 +22,7 @@ use anabranch_server::raft::{Identity, Node, Timings};
 use anabranch_server::shard::{Shard, ShardConfig, ShardParts};
 use anabranch_server::views::states::SharedStates;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -185,7 +186,8 @@ impl World {
             resolver: Arc::new(SystemResolver),
             clock: Arc::new(move || clock.unix_ms()),
         };
-        let served = Served { source: shard.source(), answer: None };
+        let served =
+            Served { source: shard.source(), answer: Some(Arc::new(Founders(self.names.clone()))) };
         let shards = BTreeMap::from([(SHARD, served)]);
         Gossip::start(config, &tls, environment, shards).expect("it starts")
     }
@@ -411,4 +413,23 @@ pub async fn ready(shard: &Shard) {
         }
     };
     tokio::time::timeout(Duration::from_secs(10), born).await.expect("a lone node leads soon");
+}
+
+/// Answer to the only question that shards ask without a gateway: a new log asks for the founders.
+struct Founders(Vec<RegionName>);
+
+impl Answer for Founders {
+    fn answer<'a>(
+        &'a self,
+        _: &'a RegionName,
+        _: ShardId,
+        _: Bytes,
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, NotReady>> {
+        let mut names: Vec<_> = self.0.iter().map(RegionName::as_str).collect();
+        names.sort_unstable();
+        Box::pin(std::future::ready(Ok(anabranch_proto::carried::answered(Ok(names
+            .join(",")
+            .into())))))
+    }
 }

@@ -138,13 +138,13 @@ fn run_lives(seed: u64) -> [usize; 4] {
 #[test]
 fn regions_that_join_and_are_sealed_keep_the_laws() {
     let mut reached = [0; 4];
-    for seed in seeds(20) {
+    for seed in seeds(60) {
         let outcome = std::panic::catch_unwind(|| run_lives(seed));
         assert!(outcome.is_ok(), "seed {seed} broke a law; repeat with ANABRANCH_SEED={seed}");
         reached.iter_mut().zip(outcome.unwrap_or_default()).for_each(|(sum, more)| *sum += more);
     }
     println!("joined, sealed, with losses, renewed: {reached:?}");
-    assert!(seeds(20).count() < 20 || reached.iter().all(|count| *count >= 5));
+    assert!(seeds(60).count() < 60 || reached.iter().all(|count| *count >= 5));
 }
 
 /// Puts each bug back in a process of its own, because a planted bug stays for the rest of its process.

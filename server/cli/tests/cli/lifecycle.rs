@@ -50,8 +50,12 @@ fn refused(region: &Region, command: &str, words: &str) {
 }
 
 fn agree(region: &Region) {
-    let verified = at(region, "verify --wait 60");
-    assert!(verified.starts_with("equal: all "), "{verified}");
+    // The command fails at once while a link is not up yet.
+    eventually("all regions hold the same events", || {
+        run(["verify", "--wait", "10", "--endpoint", &region.endpoint])
+            .stdout
+            .starts_with(b"equal: all ")
+    });
 }
 
 fn until_silent(region: &Region) {
