@@ -106,7 +106,7 @@ impl<V: View> Follower<V> {
                 if !self.states.scan(self.keys.all(), None, 1)?.is_empty() {
                     self.states.remove_all(self.keys.all())?;
                 }
-                return Ok(());
+                Kept::default()
             }
             Some(kept) => {
                 Kept::decode(Reader::new(kept)).map_err(|_| StateError::Damaged { key })?

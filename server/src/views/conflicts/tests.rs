@@ -586,3 +586,14 @@ async fn a_list_that_is_behind_or_damaged_returns_an_error() {
     let list = kept.all(ReadOrder::Regional).await;
     assert_eq!(told(&known(&sites[0]), &list, false), wanted, "found again");
 }
+
+#[tokio::test]
+async fn conflicts_are_listed_if_all_states_were_removed_before_the_start() {
+    let sites = world(500, 60);
+    let states = MemoryStates::new();
+    let shared = Arc::new(SharedStates::over(Arc::new(states.clone())));
+    shared.remove_all(&[]).unwrap();
+    let mut kept = Kept::over(&sites[0], states, shared);
+    kept.follow();
+    assert_ne!(kept.all(ReadOrder::Regional).await, []);
+}
