@@ -20,6 +20,7 @@ use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::AppendError;
 use crate::event::{IntoEvents, NewEvent};
 use crate::failure::Failure;
+use crate::groups::Delivery;
 use crate::lane;
 use crate::nodes::Node;
 use crate::producer::{Line, Slot};
@@ -124,6 +125,7 @@ pub struct Append {
     first_sent: Option<Duration>,
     retry_elsewhere: bool,
     own_rights_only: bool,
+    done: Option<v1::append_request::Done>,
 }
 
 impl Append {
@@ -143,6 +145,7 @@ impl Append {
             first_sent: None,
             retry_elsewhere: false,
             own_rights_only: false,
+            done: None,
         }
     }
     pub(crate) fn of_line(mut self, line: Arc<Line>) -> Self {
@@ -222,6 +225,17 @@ impl Append {
     /// for more. Off by default.
     pub fn own_rights_only(mut self, only: bool) -> Self {
         self.own_rights_only = only;
+        self
+    }
+
+    /// Settles an event of a consumer group as done, in the same entry of the log. So the append is written once,
+    /// however often the event is delivered. If the event is no longer this member's, the append is refused.
+    ///
+    /// Call it again for further events of the same group. The append is made in the region that handed them out.
+    pub fn done(mut self, delivery: &Delivery) -> Self {
+        let done = self.done.get_or_insert_default();
+        done.group = delivery.group.to_string();
+        done.receipts.push(delivery.receipt.clone());
         self
     }
 
@@ -314,6 +328,7 @@ impl Sending {
             session_token: client.session().to_send(),
             session_deadline_ms: client.session_wait_ms(),
             first_sent_ms_ago: 0,
+            done: append.done,
             traceparent: client.traceparent().unwrap_or_default().to_owned(),
         };
         let retry = AppendRetry::new(now, chosen.size(), policy, retry_key.clone(), doubt);

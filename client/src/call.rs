@@ -148,12 +148,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let options = self.options();
-        let asking = Asking {
-            portable: false,
-            patience: options.timeout,
-            answer_within: options.attempt_timeout,
-        };
+        let asking = Asking { answer_within: self.options().attempt_timeout, ..self.asking(false) };
         let ask =
             |channel| ask(ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX));
         self.ask(asking, ask).await
@@ -163,7 +158,7 @@ impl Client {
     pub(crate) fn asking(&self, portable: bool) -> Asking {
         let options = self.options();
         let answer_within = options.attempt_timeout + options.session_wait;
-        Asking { portable, patience: options.timeout, answer_within }
+        Asking { portable, patience: options.timeout, answer_within, pause_max: Duration::MAX }
     }
     pub(crate) fn session_wait_ms(&self) -> u32 {
         u32::try_from(self.options().session_wait.as_millis()).unwrap_or(u32::MAX)
@@ -195,7 +190,9 @@ impl Client {
                     )))
                 }
             };
-            sleep(route.after(self, failure)?).await;
+            let is_told = matches!(failure, ReadFailure::Later { .. });
+            let pause = route.after(self, failure)?;
+            sleep(if is_told { pause } else { pause.min(asking.pause_max) }).await;
         }
     }
 }
@@ -209,4 +206,6 @@ pub(crate) struct Asking {
     pub(crate) patience: Duration,
     /// Time limit for the answer of one node.
     pub(crate) answer_within: Duration,
+    /// Longest pause between two attempts, unless the node asks for more.
+    pub(crate) pause_max: Duration,
 }

@@ -172,6 +172,9 @@ impl Client {
     pub(crate) fn jitter(&self) -> f64 {
         self.shared.rng.lock().random()
     }
+    pub(crate) fn random(&self) -> u64 {
+        self.shared.rng.lock().random()
+    }
     pub(crate) fn region_named(&self, name: &str) -> Result<usize, AppendError> {
         let unknown = || {
             AppendError::invalid("retry_key.region", format!("this client knows no region {name}"))

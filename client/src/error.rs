@@ -164,6 +164,9 @@ pub enum ReadError {
     /// [`Session::give_up`](crate::Session::give_up).
     #[error(transparent)]
     WriteLost(#[from] WriteLost),
+    /// A consumer group does not allow it.
+    #[error(transparent)]
+    Group(#[from] anabranch_core::groups::GroupRefused),
     /// No node could answer until the deadline, or none ever would.
     #[error("no node answered in {waited:?}: {}", cause(last))]
     Unavailable {

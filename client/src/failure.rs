@@ -223,6 +223,7 @@ impl ReadFailure {
             }
             Some(reason) => match read_refusal(&status, reason) {
                 Some(Refusal::WriteLost(lost)) => Self::Final(lost.into()),
+                Some(Refusal::Group(refused)) => Self::Final(refused.into()),
                 _ => Self::Broken(status),
             },
             None if is_misfit(&status) => Self::Misfit(status),

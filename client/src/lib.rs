@@ -49,6 +49,7 @@ mod error;
 mod event;
 mod failure;
 mod feed;
+mod groups;
 mod lane;
 mod nodes;
 mod plain;
@@ -68,6 +69,7 @@ pub use aggregates::{
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::ProducerTag;
+pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
 pub use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
 pub use anabranch_core::{Context, Dot, EventId, Origin, ProducerId, ReadOrder as Order, Stamp};
 pub use anabranch_proto::convert::Expected as Expect;
@@ -85,6 +87,7 @@ pub use conflicts::{
 };
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{Event, IntoEvents, NewEvent, Place, event};
+pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use producer::Producer;
 pub use read::{Events, Filter, From, Read};
 pub use session::{BadToken, Session};

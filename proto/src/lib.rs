@@ -25,3 +25,6 @@ pub mod internal {
         tonic::include_proto!("anabranch.internal.v1");
     }
 }
+
+/// Encoding and decoding of the messages.
+pub use prost::Message;

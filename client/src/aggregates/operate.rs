@@ -184,6 +184,7 @@ fn refusal(error: ReadError) -> AppendError {
             let last = anabranch_proto::convert::cause(&last);
             AppendError::Unavailable { waited, last }
         }
+        ReadError::Group(refused) => AppendError::Refused(refused.into()),
         ReadError::WriteLost(lost) => AppendError::Refused(lost.into()),
         ReadError::Refused { code, message } => AppendError::Rejected { code, message },
         ReadError::Malformed { problem } => {

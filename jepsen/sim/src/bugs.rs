@@ -29,7 +29,9 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
 pub fn all() -> Vec<String> {
     use anabranch_core::planted::Bug;
 
-    let bugs = Bug::ALL.iter().filter(|bug| !Bug::OF_MEMBERS.contains(bug));
+    let bugs = Bug::ALL
+        .iter()
+        .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug));
     bugs.map(|bug| bug.name().to_owned()).collect()
 }
 

@@ -172,6 +172,7 @@ fn an_append_within_the_limits_always_fits_into_a_message() {
             session_token: vec![1; SESSION_TOKEN_BYTES].into(),
             session_deadline_ms: u32::MAX,
             first_sent_ms_ago: u64::MAX,
+            done: None,
         };
         let bytes = message.encoded_len();
         assert!(bytes <= limits.message_bytes(), "{bytes} of {}", limits.message_bytes());

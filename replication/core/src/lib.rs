@@ -29,6 +29,7 @@ pub mod declared;
 pub mod digest;
 pub mod durations;
 pub mod event;
+pub mod groups;
 pub mod id;
 pub mod import;
 pub mod limits;

@@ -45,7 +45,12 @@ impl Limits {
         let expectations = self.append_streams * (self.name_bytes + EXPECTATION_FRAMING);
         // From 128 on, a length takes a second byte. At least 128 bytes follow such a length.
         let long_lengths = self.append_bytes / 32;
-        self.append_bytes + long_lengths + self.append_events * event + expectations + HEAD_BYTES
+        self.append_bytes
+            + long_lengths
+            + self.append_events * event
+            + expectations
+            + RECEIPTS_BYTES
+            + HEAD_BYTES
     }
 }
 
@@ -56,6 +61,8 @@ const EVENT_FRAMING: usize = 32;
 const ENTRY_FRAMING: usize = 6;
 /// Bytes that an expectation takes besides the name of its stream: tags, lengths and the revision.
 const EXPECTATION_FRAMING: usize = 32;
+/// Bytes of the receipts that an append may settle.
+const RECEIPTS_BYTES: usize = 128 * crate::groups::HELD_MAX;
 /// Bytes for everything else in an append: its session token, producer and numbers, and fields of
 /// later releases.
 const HEAD_BYTES: usize = SESSION_TOKEN_BYTES + 4 * 1024;

@@ -172,9 +172,49 @@ bugs! {
     NameReusedEarly = "name-reused-early",
     /// Any region takes over the rights of a sealed one, without waiting for its events (law 7).
     RightsTakenUnfenced = "rights-taken-unfenced",
+    /// A member settles an event that was taken away from it (law of groups).
+    LateOwnerSettles = "late-owner-settles",
+    /// An event counts as passed when it fails for the first time (law of groups).
+    RetryPasses = "retry-passes",
+    /// Replayed events are not handed out before the leader changes (law of groups).
+    ReplayUnnoticed = "replay-unnoticed",
+    /// A checkpoint lacks the parked events (law of groups).
+    ParkedNotInCheckpoint = "parked-not-in-checkpoint",
+    /// A late request of a member frees events that it got since (law of groups).
+    OldRequestCounts = "old-request-counts",
+    /// A new leader hands out events that members still hold (law of groups).
+    HeldEventsForgotten = "held-events-forgotten",
+    /// Settling an event also settles all earlier ones of its origin (law of groups).
+    SettlesAllBefore = "settles-all-before",
+    /// A failed event comes again at once (law of groups).
+    RetryWithoutPause = "retry-without-pause",
+    /// The next event of a stream overtakes one that has failed (law of groups).
+    FailedEventOvertaken = "failed-event-overtaken",
+    /// The old home settles while the hand-over is on its way (law of groups).
+    SettlesDuringHandOver = "settles-during-hand-over",
+    /// A region settles that is not the home of the group (law of groups).
+    AnyRegionSettles = "any-region-settles",
+    /// An event is settled again while its record is on its way (law of groups).
+    SettledOnItsWayMissed = "settled-on-its-way-missed",
 }
 
 impl Bug {
+    /// Bugs about consumer groups. The random model of the module `groups` finds them.
+    pub const OF_GROUPS: &[Self] = &[
+        Self::LateOwnerSettles,
+        Self::RetryPasses,
+        Self::ReplayUnnoticed,
+        Self::ParkedNotInCheckpoint,
+        Self::OldRequestCounts,
+        Self::HeldEventsForgotten,
+        Self::SettlesAllBefore,
+        Self::RetryWithoutPause,
+        Self::FailedEventOvertaken,
+        Self::SettlesDuringHandOver,
+        Self::AnyRegionSettles,
+        Self::SettledOnItsWayMissed,
+    ];
+
     /// Bugs about the members. The random model of this crate finds them: it makes thousands of
     /// changes in the time in which the simulation makes one.
     pub const OF_MEMBERS: &[Self] = &[
@@ -217,21 +257,20 @@ pub const fn is(_: Bug) -> bool {
 
 #[cfg(feature = "planted-bugs")]
 mod bank {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::Bug;
 
-    static PLANTED: AtomicU64 = AtomicU64::new(0);
+    static PLANTED: [AtomicBool; Bug::ALL.len()] = [const { AtomicBool::new(false) }; _];
 
     /// Returns true if the bug is put back.
     pub fn is(bug: Bug) -> bool {
-        PLANTED.load(Ordering::Relaxed) & (1 << bug as u8) != 0
+        PLANTED[bug as usize].load(Ordering::Relaxed)
     }
 
     /// Puts bugs back, for the rest of the process.
     pub fn plant(bugs: &[Bug]) {
-        let bits = bugs.iter().fold(0, |bits, bug| bits | 1 << *bug as u8);
-        PLANTED.fetch_or(bits, Ordering::Relaxed);
+        bugs.iter().for_each(|bug| PLANTED[*bug as usize].store(true, Ordering::Relaxed));
     }
 }
 
@@ -243,8 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bug_has_a_name_of_its_own_and_fits_the_set() {
-        assert!(Bug::ALL.len() <= 64);
+    fn every_bug_has_a_name_of_its_own() {
         for bug in Bug::ALL {
             assert_eq!(bug.name().parse(), Ok(*bug));
             assert!(bug.words().contains("(law"), "{}", bug.name());

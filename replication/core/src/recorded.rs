@@ -23,7 +23,7 @@ use crate::sample::{
 };
 
 /// Compares `written` with the bytes recorded under `name`, and returns the recorded bytes.
-fn recorded(name: &str, written: &[u8]) -> Bytes {
+pub(crate) fn recorded(name: &str, written: &[u8]) -> Bytes {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded");
     let file = folder.join(format!("{name}.hex"));
     let text = lines_of_hex(written);

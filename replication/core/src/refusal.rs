@@ -12,6 +12,7 @@ use crate::aggregate::BadOperation;
 use crate::class::Home;
 use crate::context::Context;
 use crate::event::EventId;
+use crate::groups::GroupRefused;
 use crate::id::{Dot, RegionName, Seq};
 use crate::rights::Counter;
 use crate::sequencer::{ClassRefused, Expectation, Expected};
@@ -139,6 +140,9 @@ pub enum Refusal {
     /// The caller has written or seen events that went down with a sealed region.
     #[error(transparent)]
     WriteLost(#[from] WriteLost),
+    /// A consumer group does not allow it.
+    #[error(transparent)]
+    Group(#[from] GroupRefused),
     /// The region accepts no appends. Another region does.
     #[error("{region} accepts no appends, because it {why}: ask another region")]
     Inactive {
@@ -316,6 +320,7 @@ impl Refusal {
             | Self::WrongRevision { .. }
             | Self::HomesDiffer { .. }
             | Self::WriteLost(_)
+            | Self::Group(_)
             | Self::Class(_)
             | Self::RightsShort { .. }
             | Self::BadRights(_)

@@ -51,6 +51,7 @@ use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
 use crate::event::{EventRef, RequestRef};
+use crate::groups::{self, Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
@@ -188,6 +189,7 @@ pub struct Region {
     rights: Rights,
     versions: Versions,
     members: Members,
+    groups: Groups,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -451,12 +453,17 @@ impl Region {
         }
     }
 
-    /// Applies an event that changes homes, rights, versions of declarations or members.
+    /// Applies an event that changes homes, rights, versions of declarations, members or groups.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         if is_of_classes(event.stream) {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
             if let Ok(change) = Change::read(event.stream, event.kind, event.payload) {
                 self.homes.take(&change, &dot, bundle.stamp());
+            }
+        } else if let Some(name) = groups::name_in(event.stream) {
+            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+            if let Ok(record) = Record::read(event.kind, event.payload) {
+                self.groups.take(name, record, &dot, bundle.stamp());
             }
         } else if event.stream == STREAM {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -625,6 +632,10 @@ impl Region {
     /// Returns the amounts that each region may take from bounded counters.
     pub fn rights(&self) -> &Rights {
         &self.rights
+    }
+    /// Returns the consumer groups.
+    pub fn groups(&self) -> &Groups {
+        &self.groups
     }
     /// Returns the highest versions of declarations.
     pub(crate) fn versions(&self) -> &Versions {

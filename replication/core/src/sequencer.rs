@@ -11,6 +11,7 @@
 //! the sequencer is dropped. The next leader starts a new one from the applied state.
 
 mod admit;
+mod groups;
 mod overlay;
 mod vote;
 

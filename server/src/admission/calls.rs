@@ -8,11 +8,18 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 25] = [
+const METHODS: [(&str, &str); 32] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
     ("Events", "ListStreams"),
+    ("Groups", "Fetch"),
+    ("Groups", "Settle"),
+    ("Groups", "Claim"),
+    ("Groups", "Create"),
+    ("Groups", "Change"),
+    ("Groups", "List"),
+    ("Groups", "Describe"),
     ("Aggregates", "Get"),
     ("Aggregates", "Operate"),
     ("Aggregates", "Prepare"),

@@ -255,7 +255,7 @@ impl Api {
     }
 }
 
-fn region(field: &str, name: &str) -> Result<RegionName, Status> {
+pub(super) fn region(field: &str, name: &str) -> Result<RegionName, Status> {
     RegionName::new(name).map_err(|error| invalid(field, &error.to_string(), 0, 0))
 }
 

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::{AskError, Gossip};
-use anabranch_proto::carried;
 use anabranch_proto::convert::{REGION, invalid};
 use anabranch_proto::internal::Call;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
@@ -24,6 +23,8 @@ use anabranch_proto::v1::classes_server::ClassesServer;
 use anabranch_proto::v1::cluster_server::ClusterServer;
 use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
+use anabranch_proto::v1::groups_server::GroupsServer;
+use anabranch_proto::{Message, carried};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -46,10 +47,13 @@ use crate::gateway::forward::{hops, passed_on, set_hops, was_forwarded};
 
 /// Longest time that a call may take, if the caller does not say.
 const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
-/// Largest request that is passed on. The largest ones carry session tokens.
-const REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// Calls that are passed on: they only read, and have one answer.
-const METHODS: [&str; 11] = [
+/// Largest request that is passed on. The largest ones carry session tokens and receipts.
+const REQUEST_BYTES_MAX: usize = 128 * 1024;
+/// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
+const METHODS: [&str; 14] = [
+    super::consume::CLAIM,
+    "/anabranch.v1.Groups/List",
+    "/anabranch.v1.Groups/Describe",
     "/anabranch.v1.Cluster/Status",
     "/anabranch.v1.Cluster/Fingerprint",
     "/anabranch.v1.Events/ListStreams",
@@ -116,6 +120,7 @@ impl Api {
             .add_service(AggregatesServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ConflictsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ClassesServer::new(self.clone()))
+            .add_service(GroupsServer::new(self.clone()))
     }
 
     async fn answer_for_region(
@@ -185,6 +190,27 @@ impl Api {
         unary(self.routes(), &call.method, request, left).await
     }
 
+    /// Calls the leader of another region, which has the time `within` for its answer.
+    pub(super) async fn call_in<T: Message + Default>(
+        &self,
+        region: &RegionName,
+        method: &str,
+        message: &impl Message,
+        within: Duration,
+    ) -> Result<T, Status> {
+        let call = Call {
+            method: method.to_owned(),
+            message: message.encode_to_vec().into(),
+            ..Call::default()
+        };
+        // Two steps of the way each keep half of the time for a second try.
+        let answer = self
+            .ask(region, call, Way { within: 4 * within, may_pass_on: true, may_relay: true })
+            .await?;
+        T::decode(answer)
+            .map_err(|error| Status::unavailable(format!("the answer of region {region}: {error}")))
+    }
+
     /// Asks another region. Only leaders have sessions with all regions.
     async fn ask(&self, region: &RegionName, call: Call, way: Way) -> Result<Bytes, Status> {
         match self.other_leader() {
@@ -238,7 +264,7 @@ impl Api {
     }
 
     /// Returns the address of the leader, if that is another node.
-    fn other_leader(&self) -> Option<String> {
+    pub(super) fn other_leader(&self) -> Option<String> {
         let shard = self.gateway.shards().iter().next()?;
         let leadership = shard.raft().leadership().borrow().clone();
         let leader = leadership.leader.filter(|_| !leadership.mine);

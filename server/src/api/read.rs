@@ -162,7 +162,7 @@ impl Api {
         Ok(check_name(field, name, &self.gateway.settings().limits).map_err(Failed::from)?)
     }
 
-    fn filter(&self, filter: v1::Filter) -> Result<Filter, Status> {
+    pub(super) fn filter(&self, filter: v1::Filter) -> Result<Filter, Status> {
         let check = |field: &str, list: Vec<String>| {
             if list.len() > FILTER_ENTRIES {
                 let limit = FILTER_ENTRIES as u64;

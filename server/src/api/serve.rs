@@ -10,6 +10,7 @@ use anabranch_proto::v1::classes_server::ClassesServer;
 use anabranch_proto::v1::cluster_server::ClusterServer;
 use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
+use anabranch_proto::v1::groups_server::GroupsServer;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
 use tonic::service::InterceptorLayer;
@@ -38,12 +39,13 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Time between two looks at the health, which can also change because nothing is heard.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     "",
     "anabranch.v1.Events",
     "anabranch.v1.Aggregates",
     "anabranch.v1.Conflicts",
     "anabranch.v1.Classes",
+    "anabranch.v1.Groups",
     "anabranch.v1.Cluster",
 ];
 
@@ -118,6 +120,7 @@ pub async fn serve(
         .add_service(of_members.layer(aggregates))
         .add_service(of_members.layer(conflicts))
         .add_service(of_members.layer(classes))
+        .add_service(of_members.layer(GroupsServer::new(api.clone())))
         .add_service(cluster)
         .add_service(health_service)
         .add_service(reflection().build_v1()?)

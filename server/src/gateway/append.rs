@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anabranch_core::class::is_of_classes;
 use anabranch_core::event::Event;
+use anabranch_core::groups;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
@@ -352,9 +353,13 @@ fn keep_trace(append: &mut Append, limits: &Limits) {
     }
 }
 
-/// Returns whether the append is about a category that has a home, or about its home itself.
+/// Returns true if the append is about a group, about a category that has a home, or about its home itself.
 fn has_home(shard: &Shard, append: &Append) -> bool {
     let Submission { request, expectations, .. } = &append.submission;
+    // The record of a group is the last event.
+    if request.events.last().is_some_and(|event| groups::name_in(&event.stream).is_some()) {
+        return true;
+    }
     shard.state().region(|region| {
         let homes = region.homes();
         let has_home = |stream: &str| is_of_classes(stream) || homes.of(stream).is_some();

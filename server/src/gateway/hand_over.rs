@@ -1,4 +1,4 @@
-//! A region on standby hands all its homes and rights to another region.
+//! A region on standby hands all its homes, groups and rights to another region.
 
 use std::time::Duration;
 
@@ -69,7 +69,11 @@ fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
     });
     if rights.is_empty() {
         let releases = region.homes().releases(own, to, own);
-        return releases.iter().map(|release| Submission::from(release.event()).into()).collect();
+        let events = releases
+            .iter()
+            .map(|release| release.event())
+            .chain(region.groups().hand_over(own, to, false));
+        return events.map(|event| Submission::from(event).into()).collect();
     }
     rights.iter().map(|(counter, held)| pass(counter, *held, to)).collect()
 }

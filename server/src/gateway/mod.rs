@@ -27,6 +27,7 @@ mod append;
 pub(crate) mod carry;
 mod failure;
 pub(crate) mod forward;
+mod groups;
 mod hand_over;
 mod rights;
 mod settings;
@@ -38,6 +39,7 @@ pub(crate) use append::with_margin;
 pub use append::{Append, Appended, Call};
 pub use carry::AnswerCall;
 pub use failure::{AppendError, Doubt, Failed};
+pub use groups::ClaimError;
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
 
@@ -96,6 +98,7 @@ struct Inner {
     leaders: Leaders,
     admission: Admission,
     carried: Tally,
+    dispatches: parking_lot::Mutex<groups::Dispatches>,
     stopping: CancellationToken,
     /// True once the region goes on without this node.
     has_left: watch::Sender<bool>,
@@ -123,6 +126,7 @@ impl Gateway {
             leaders: Leaders::new(net, tls.clone(), settings.connect_within),
             admission: Admission::new(settings.held_bytes_max),
             carried: Tally::default(),
+            dispatches: Default::default(),
             stopping: CancellationToken::new(),
             has_left: watch::Sender::new(false),
             identity,

@@ -8,7 +8,7 @@ use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
-use anabranch_core::{Limits, ShardId};
+use anabranch_core::{Limits, ShardId, groups};
 
 use super::{Append, shards};
 
@@ -70,9 +70,18 @@ pub(crate) fn check_name(field: &str, name: String, limits: &Limits) -> Result<S
     Ok(name)
 }
 
+/// Checks the name of a consumer group.
+pub(crate) fn check_group<'a>(field: &str, name: &'a str) -> Result<&'a str, Invalid> {
+    if groups::is_name(name) {
+        return Ok(name);
+    }
+    let problem = format!("must have 1 to {} letters, digits, '-', '_' or '.'", groups::NAME_BYTES);
+    Err(Invalid::new(field, problem, groups::NAME_BYTES as u64, name.len() as u64))
+}
+
 /// Checks a number. The field's name is put together only for a refusal: this is asked for every field of
 /// every event.
-fn at_most(
+pub(crate) fn at_most(
     field: impl fmt::Display,
     unit: &str,
     limit: usize,

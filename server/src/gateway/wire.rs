@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use anabranch_core::event::{Event, ProducerTag, Request};
+use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Record};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Refusal, SessionToken, Stamp};
@@ -19,13 +20,15 @@ use bytes::Bytes;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
 
+use super::validate::{at_most, check_group};
 use super::{Append, AppendError, Appended, Doubt, Failed};
 use crate::traces::TraceParent;
 
 /// Reads an append. Payloads are not copied.
 pub(crate) fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
     let events = message.events.into_iter().enumerate();
-    let events = events.map(|(nth, event)| read_event(nth, event)).collect::<Result<_, _>>()?;
+    let events = events.map(|(nth, event)| read_event(nth, event));
+    let events = events.chain(message.done.map(read_done)).collect::<Result<_, _>>()?;
     let expectations = message.expectations.into_iter().enumerate();
     let expectations = expectations.map(|(nth, expectation)| {
         let field = || format!("expectations[{nth}].expected");
@@ -53,6 +56,20 @@ fn read_event(nth: usize, event: v1::NewEvent) -> Result<Event, Invalid> {
         let problem = format!("has {bytes} bytes instead of 16 or none");
         Invalid::new(format!("events[{nth}].id"), problem, 16, bytes as u64)
     })
+}
+
+/// Returns the record that settles the events.
+fn read_done(done: v1::append_request::Done) -> Result<Event, Invalid> {
+    let receipts = read_receipts("done.receipts", done.receipts)?;
+    let settled = receipts.into_iter().map(|receipt| (receipt, Outcome::Done));
+    Ok(Record::Settled(settled.collect()).event(check_group("done.group", &done.group)?))
+}
+
+/// Reads the receipts of a member.
+pub(crate) fn read_receipts(field: &str, receipts: Vec<Bytes>) -> Result<Vec<Receipt>, Invalid> {
+    at_most(field, "receipts", HELD_MAX, receipts.len())?;
+    let bad = |error| Invalid::new(field, format!("is not a receipt: {error}"), 0, 0);
+    receipts.into_iter().map(|bytes| Receipt::decode(bytes).map_err(bad)).collect()
 }
 
 fn read_producer(producer: v1::Producer) -> Result<ProducerTag, Invalid> {
@@ -101,6 +118,8 @@ pub(super) fn append(append: Append) -> v1::AppendRequest {
         session_deadline_ms: short_ms(append.seen_within),
         first_sent_ms_ago: ms(first_sent),
         traceparent: append.trace.map(|trace| trace.to_string()).unwrap_or_default(),
+        // Its record is among the events.
+        done: None,
     }
 }
 

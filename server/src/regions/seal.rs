@@ -104,6 +104,12 @@ impl Procedure<'_> {
         let releases =
             estate.iter().flat_map(|sealed| state.homes().releases(sealed, self.own, self.own));
         let mut events: Vec<_> = releases.take(AT_ONCE).map(|release| release.event()).collect();
+        events.extend(
+            estate
+                .iter()
+                .flat_map(|sealed| state.groups().hand_over(sealed, self.own, true))
+                .take(AT_ONCE),
+        );
         if events.is_empty() && take_rights {
             self.check_counters(state, heir)?;
             events.extend(

@@ -60,6 +60,7 @@ fn one_of_each() -> Vec<Refusal> {
             last: Seq(9),
         }
         .into(),
+        Refusal::Group(anabranch_core::groups::Why::Unknown.of("billing", None)),
         Refusal::Inactive { region: RegionName::new("us").unwrap(), why: Inactive::Standby },
         Refusal::NotLeader { leader: "eu-2:4000".into() },
         Refusal::no_leader("the region has no leader"),

@@ -17,13 +17,14 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
+use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
-/// Version of the format. Earlier ones lack the rights of other regions, so they are not read.
+/// Version of the format. Earlier ones lack groups and the rights of other regions, so they are not read.
 const VERSION: u8 = 8;
 
 /// Bytes of streams after which a new part begins.
@@ -74,6 +75,7 @@ impl Region {
         self.homes.encode(&mut after_streams);
         self.rights.encode(&mut after_streams);
         self.versions.encode(&mut after_streams);
+        self.groups.encode(&mut after_streams);
         self.members.encode(&mut after_streams);
         after_streams.put_u64(self.watermark.0);
         after_streams.put_u32(self.settled);
@@ -112,6 +114,7 @@ impl Region {
         region.homes = Homes::decode(&mut reader)?;
         region.rights = Rights::decode(&mut reader)?;
         region.versions = Versions::decode(&mut reader)?;
+        region.groups = Groups::decode(&mut reader)?;
         let founders = region.identity.as_ref().map(|identity| identity.founders.clone());
         let founders = founders.unwrap_or_default();
         region.members = Members::decode(founders, &mut reader)?;

@@ -8,6 +8,7 @@ use super::{Draft, Expected, Sequencer, Submission};
 use crate::class::{self, Change, Declared, Entry, Home, Lookup};
 use crate::declared::Versions;
 use crate::event::{Event, category};
+use crate::groups::{self, Record};
 use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
@@ -94,7 +95,7 @@ pub enum ClassRefused {
 }
 
 /// Refuses a home or rights for a region that is not a member, or is on standby.
-fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
+pub(super) fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
     if region.members().contains(named) {
         let standby = || Refusal::Class(ClassRefused::Standby { region: named.clone() });
         return region.membership().is_standby(named).then(standby);
@@ -186,6 +187,10 @@ impl Overlay {
             let homes = Predicted { overlay: self, region };
             let entry = change.and_then(|change| homes.effect(&change, dot, stamp));
             entry.into_iter().for_each(|entry| self.put_home(entry, way));
+        } else if let Some(name) = groups::name_in(stream) {
+            if let Ok(record) = Record::read(kind, payload) {
+                self.note_record(name, record, way);
+            }
         } else if kind == rights::EVENT_TYPE {
             for (share, change) in
                 rights::steps(&dot.origin.region, stream, payload).unwrap_or_default()
@@ -215,14 +220,19 @@ impl Sequencer {
                 Err(bad) => Some(Refusal::Class(bad.into())),
             };
         }
-        self.elsewhere(region, submission)
+        self.check_record(region, submission)
+            .err()
+            .or_else(|| self.elsewhere(region, submission))
             .or_else(|| self.short(region, submission))
             .or_else(|| leap(region, submission))
     }
 
-    /// Returns true if the event only hands a home over, or passes rights on. A region on standby still
+    /// Returns true if the event only hands a home over, passes rights on, or is about a group. A region on standby still
     /// does that.
     fn gives_away(&self, event: &Event) -> bool {
+        if groups::name_in(&event.stream).is_some() {
+            return true;
+        }
         if class::is_of_classes(&event.stream) {
             return event.kind == class::RELEASED;
         }
@@ -310,7 +320,7 @@ impl Sequencer {
 
     /// Refuses if another region is the home of a stream. Also refuses an expectation if this
     /// region is the home, but not all regions have confirmed it.
-    fn elsewhere(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
+    pub(super) fn elsewhere(&self, region: &Region, submission: &Submission) -> Option<Refusal> {
         if !self.overlay.has_homes(region) {
             return None;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Ticket, Verdict};
 use crate::class::{Declared, Home};
 use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
-use crate::id::ProducerId;
+use crate::id::{Dot, ProducerId};
 use crate::refusal::Refusal;
 use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::rights::Share;
@@ -29,6 +29,8 @@ pub(super) struct Overlay {
     pub(super) declared: HashMap<Box<str>, (Declared, Ticket)>,
     pub(super) moved: HashMap<Box<str>, (Home, Ticket)>,
     pub(super) rights: HashMap<Share, (u128, Ticket)>,
+    pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
+    pub(super) settling: HashMap<(u64, Dot, u32), ((), Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
 
@@ -43,6 +45,9 @@ pub(super) struct OnItsWay {
     pub(super) categories: Vec<Box<str>>,
     pub(super) moved: Vec<Box<str>>,
     pub(super) shares: Vec<Share>,
+    /// Consumer groups that it changes, and attempts that it settles.
+    pub(super) groups: Vec<Box<str>>,
+    pub(super) attempts: Vec<(u64, Dot, u32)>,
     /// True if it holds votes about the members.
     pub(super) votes: bool,
 }
@@ -57,6 +62,8 @@ impl OnItsWay {
             categories: Vec::new(),
             moved: Vec::new(),
             shares: Vec::new(),
+            groups: Vec::new(),
+            attempts: Vec::new(),
             votes: false,
         }
     }
@@ -153,6 +160,8 @@ impl Overlay {
         land(&mut self.declared, &way.categories, way.ticket);
         land(&mut self.moved, &way.moved, way.ticket);
         land(&mut self.rights, &way.shares, way.ticket);
+        land(&mut self.changing, &way.groups, way.ticket);
+        land(&mut self.settling, &way.attempts, way.ticket);
     }
 }
 

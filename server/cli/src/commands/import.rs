@@ -131,7 +131,7 @@ pub async fn run(args: Args) -> Result<Exit> {
             if entry.line < args.from_line {
                 continue;
             }
-            if own::is_vote(&entry) {
+            if own::stays_behind(&entry) {
                 batch.pass(entry.line);
                 continue;
             }

@@ -7,6 +7,7 @@ mod classes;
 mod conflicts;
 mod connect;
 mod export;
+mod groups;
 mod health;
 mod import;
 mod kept;
@@ -59,6 +60,8 @@ enum Command {
     Append(append::Args),
     Read(read::Args),
     Subscribe(subscribe::Args),
+    #[command(subcommand)]
+    Groups(groups::Command),
     Streams(streams::Args),
     #[command(subcommand)]
     Aggregate(aggregate::Command),
@@ -157,6 +160,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Append(args) => append::run(args).await,
         Command::Read(args) => read::run(args).await,
         Command::Subscribe(args) => subscribe::run(args).await,
+        Command::Groups(command) => groups::run(command).await,
         Command::Streams(args) => streams::run(args).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,

@@ -6,6 +6,7 @@ mod classes;
 mod client_cases;
 mod conflicts;
 mod export;
+mod groups;
 mod health;
 mod lifecycle;
 mod link;

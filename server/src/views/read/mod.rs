@@ -13,6 +13,7 @@ mod error;
 mod filter;
 mod global;
 mod global_back;
+pub mod groups;
 mod place;
 mod reader;
 mod regional;

@@ -16,7 +16,7 @@ use anabranch_client::{Classes, Client, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Operations};
 use anabranch_core::atlas::members;
 use anabranch_core::class::{Change, Homes, is_of_classes};
-use anabranch_core::{Dot, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, rights};
+use anabranch_core::{Dot, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, rights};
 use anyhow::Result;
 
 use crate::commands::connect::explain;
@@ -32,9 +32,9 @@ pub struct Own {
     deletions: u64,
 }
 
-/// Returns true if regions of the old installation voted with this event.
-pub fn is_vote(entry: &Entry) -> bool {
-    entry.stream == members::STREAM
+/// Returns true for votes of regions and records of consumer groups. They name events of the old installation.
+pub fn stays_behind(entry: &Entry) -> bool {
+    entry.stream == members::STREAM || groups::name_in(&entry.stream).is_some()
 }
 
 impl Own {

@@ -1,0 +1,172 @@
+//! The loop of a member. Fetching, handling and settling run beside each other, in the caller's task.
+
+use std::time::Duration;
+
+use anabranch_core::groups::{HELD_MAX, Outcome, Why};
+use bytes::Bytes;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::{Delivery, Group, Member};
+use crate::error::ReadError;
+
+/// Time after which a busy member tells the leader that it is still there.
+const BUSY: Duration = Duration::from_millis(100);
+/// Pause after a call has failed at all nodes.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Loop of a member that is being prepared.
+#[must_use = "nothing is consumed before `until` is awaited"]
+pub struct Consume<H> {
+    member: Member,
+    handler: H,
+    at_once: usize,
+}
+
+impl Group {
+    /// Calls `handler` for each event that a new member gets, and settles the event as it says.
+    ///
+    /// A handler that is not done within the group's time-out is dropped, and its event is retried.
+    pub fn consume<H, F>(&self, handler: H) -> Consume<H>
+    where
+        H: Fn(Delivery) -> F,
+        F: Future<Output = Outcome>,
+    {
+        Consume { member: self.member(), handler, at_once: 16 }
+    }
+}
+
+impl<H: Fn(Delivery) -> F, F: Future<Output = Outcome>> Consume<H> {
+    /// Sets the number of events that are handled at the same time, from 1 to 500. The default is 16.
+    pub fn at_once(self, events: usize) -> Self {
+        Self { at_once: events.clamp(1, HELD_MAX), ..self }
+    }
+
+    /// Runs until `stop` is done. Then lets the handlers finish, settles their events, and leaves the group.
+    ///
+    /// # Errors
+    /// Only those that waiting cannot mend, such as a group that does not exist. After `stop`, also
+    /// [`ReadError::Unavailable`]. Events that are not settled then go to other members.
+    pub async fn until(self, stop: impl Future) -> Result<(), ReadError> {
+        let stop = stop.map(drop).shared();
+        let freed = Notify::new();
+        // The credits bound both queues.
+        let (fetched, deliveries) = mpsc::unbounded_channel();
+        let (handled, outcomes) = mpsc::unbounded_channel();
+        let fetching = async {
+            tokio::select! {
+                biased;
+                () = stop.clone() => {}
+                error = self.fetch(fetched, &freed) => return error,
+            }
+            self.stay().await
+        };
+        let working = async {
+            tokio::try_join!(biased; self.handle(deliveries, handled), self.settle(outcomes, &freed, &stop))
+        };
+        tokio::select! {
+            biased;
+            error = fetching => return Err(error),
+            worked = working => worked?,
+        };
+        self.member.leave().await
+    }
+
+    async fn fetch(
+        &self,
+        fetched: mpsc::UnboundedSender<Vec<Delivery>>,
+        freed: &Notify,
+    ) -> ReadError {
+        loop {
+            let credits = self.at_once.saturating_sub(self.member.held());
+            if credits == 0 {
+                tokio::select! {
+                    biased;
+                    () = freed.notified() => continue,
+                    error = self.stay() => return error,
+                }
+            }
+            match self.member.fetch(credits).await {
+                Ok(deliveries) => drop(fetched.send(deliveries)),
+                Err(error) if may_pass(&error) => pause_after(&error).await,
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Keeps the events that the member holds, and takes no more.
+    async fn stay(&self) -> ReadError {
+        loop {
+            sleep(BUSY).await;
+            if let Err(error) = self.member.fetch(0).await
+                && !may_pass(&error)
+            {
+                return error;
+            }
+        }
+    }
+
+    async fn handle(
+        &self,
+        mut deliveries: mpsc::UnboundedReceiver<Vec<Delivery>>,
+        handled: mpsc::UnboundedSender<(Bytes, Outcome)>,
+    ) -> Result<(), ReadError> {
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(outcome) = running.next() => drop(handled.send(outcome)),
+                Some(more) = deliveries.recv() => running.extend(more.into_iter().map(|one| self.handle_one(one))),
+                else => return Ok(()),
+            }
+        }
+    }
+
+    async fn handle_one(&self, delivery: Delivery) -> (Bytes, Outcome) {
+        let receipt = delivery.receipt.clone();
+        let limit = delivery.timeout;
+        let outcome = timeout(limit, (self.handler)(delivery)).await;
+        (
+            receipt,
+            outcome
+                .unwrap_or_else(|_| Outcome::Retry(format!("it was not handled within {limit:?}"))),
+        )
+    }
+
+    async fn settle(
+        &self,
+        mut outcomes: mpsc::UnboundedReceiver<(Bytes, Outcome)>,
+        freed: &Notify,
+        stop: &(impl Future + Clone),
+    ) -> Result<(), ReadError> {
+        let mut batch = Vec::new();
+        while outcomes.recv_many(&mut batch, HELD_MAX).await > 0 {
+            while let Err(error) = self.member.settle(&batch).await {
+                if !may_pass(&error) || stop.clone().now_or_never().is_some() {
+                    return Err(error);
+                }
+                pause_after(&error).await;
+            }
+            batch.clear();
+            freed.notify_one();
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if the error may end without a change of this program.
+fn may_pass(error: &ReadError) -> bool {
+    match error {
+        ReadError::Group(refused) => refused.why == Why::Full,
+        ReadError::Refused { code, .. } => *code == Code::Unavailable,
+        other => other.retryable(),
+    }
+}
+
+async fn pause_after(error: &ReadError) {
+    tracing::warn!(%error, "a member of a group cannot work now, and keeps trying");
+    sleep(PAUSE).await;
+}

@@ -1,0 +1,157 @@
+//! A member of a group: it fetches events, and settles them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anabranch_core::groups::{GroupRefused, Outcome};
+use anabranch_proto::convert::required;
+use anabranch_proto::v1;
+use anabranch_proto::v1::settlement::Outcome as Wire;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{Group, service};
+use crate::call::Asking;
+use crate::error::ReadError;
+use crate::event::Event;
+
+/// Longest pause between two attempts. A new leader waits only a moment for members to say what they hold.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Event that a member has to settle.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    /// The event.
+    pub event: Event,
+    /// Number of the attempt, from 1.
+    pub attempt: u32,
+    /// Time that the member has. After it, the event goes to another member.
+    pub timeout: Duration,
+    /// Right to settle the event.
+    pub receipt: Bytes,
+    pub(crate) group: Arc<str>,
+}
+
+/// Member of a group, for programs that need their own loop. Most use [`Group::consume`].
+///
+/// Call [`fetch`](Self::fetch) at least every 10 s, with 0 credits if the member is busy. Otherwise it counts as gone.
+pub struct Member {
+    group: Group,
+    id: u64,
+    requests: AtomicU64,
+    held: Mutex<BTreeSet<Bytes>>,
+}
+
+impl Group {
+    /// Returns a new member. Sends nothing yet.
+    pub fn member(&self) -> Member {
+        Member {
+            group: self.clone(),
+            id: self.client.random(),
+            requests: AtomicU64::new(1),
+            held: Mutex::default(),
+        }
+    }
+}
+
+impl Member {
+    /// Returns the number of events that are fetched, and not settled yet. It can be 500 at most.
+    pub fn held(&self) -> usize {
+        self.held.lock().len()
+    }
+
+    /// Returns up to `credits` events, all of different streams. Returns none if there are none for a second.
+    ///
+    /// Make one such call at a time. It may be cancelled: the next one frees the events of the lost answer.
+    pub async fn fetch(&self, credits: usize) -> Result<Vec<Delivery>, ReadError> {
+        let answer = self.ask(credits, false).await?;
+        let timeout = Duration::from_millis(answer.timeout_ms.into());
+        let group = Arc::from(&*self.group.name);
+        let deliveries =
+            answer.deliveries.into_iter().map(|v1::Delivery { event, receipt, attempt }| {
+                Ok(Delivery {
+                    event: required("event", event)?.try_into()?,
+                    attempt,
+                    timeout,
+                    receipt,
+                    group: Arc::clone(&group),
+                })
+            });
+        let mut deliveries = deliveries.collect::<Result<Vec<_>, ReadError>>()?;
+        let mut held = self.held.lock();
+        deliveries.retain(|delivery| held.insert(delivery.receipt.clone()));
+        Ok(deliveries)
+    }
+
+    /// Ends attempts, durably. Returns those that had ended before: by a time-out, or by
+    /// [`Append::done`](crate::Append::done). After an error, call it again.
+    pub async fn settle(
+        &self,
+        settled: &[(Bytes, Outcome)],
+    ) -> Result<Vec<GroupRefused>, ReadError> {
+        let Group { client, name } = &self.group;
+        let ask = |channel| async {
+            let settlements = settled.iter().cloned().map(settlement).collect();
+            service(channel)
+                .settle(v1::SettleRequest {
+                    group: name.clone(),
+                    settlements,
+                    session_token: client.session().to_send(),
+                })
+                .await
+        };
+        let answer = client.ask(self.asking(), ask).await?;
+        client.session().merge_answer(&answer.session_token)?;
+        let mut held = self.held.lock();
+        for (receipt, _) in settled {
+            held.remove(receipt);
+        }
+        answer.refused.into_iter().map(|refused| Ok(refused.try_into()?)).collect()
+    }
+
+    /// Gives back the events that are not settled. Other members get them at once, and no attempt is counted.
+    pub async fn leave(&self) -> Result<(), ReadError> {
+        self.held.lock().clear();
+        self.ask(0, true).await.map(drop)
+    }
+
+    async fn ask(&self, credits: usize, at_once: bool) -> Result<v1::FetchResponse, ReadError> {
+        let Group { client, name } = &self.group;
+        let ask = |channel| {
+            let request = v1::FetchRequest {
+                group: name.clone(),
+                member: self.id,
+                number: self.requests.fetch_add(1, Ordering::Relaxed),
+                held: self.held.lock().iter().cloned().collect(),
+                credits: credits.try_into().unwrap_or(u32::MAX),
+                at_once,
+                session_token: client.session().to_send(),
+            };
+            async { service(channel).fetch(request).await }
+        };
+        let answer = client.ask(self.asking(), ask).await?;
+        client.session().merge_answer(&answer.session_token)?;
+        Ok(answer)
+    }
+
+    fn asking(&self) -> Asking {
+        let usual = self.group.client.asking(true);
+        Asking {
+            pause_max: PAUSE_MAX,
+            answer_within: usual.answer_within.max(Duration::from_secs(2)),
+            ..usual
+        }
+    }
+}
+
+fn settlement((receipt, outcome): (Bytes, Outcome)) -> v1::Settlement {
+    let (outcome, reason) = match outcome {
+        Outcome::Done => (Wire::Done, String::new()),
+        Outcome::Retry(reason) => (Wire::Retry, reason),
+        Outcome::Park(reason) => (Wire::Park, reason),
+    };
+    let reason = reason.chars().take(anabranch_core::groups::REASON_BYTES).collect();
+    v1::Settlement { receipt, outcome: outcome.into(), reason }
+}

@@ -1,0 +1,349 @@
+//! Consumer groups: members share the events of many streams, and each stream stays in order.
+//!
+//! Everything that must survive is an event in a stream `$group-…` (a [`Record`]). So every node of every
+//! region knows which events a group has settled, and which have failed. The sequencer lets each attempt
+//! be settled once. An append can carry such a record, so output and progress are one entry.
+//!
+//! Which member works on which event is not recorded. The leader of the group's home decides that in
+//! memory ([`Dispatch`]), and a new leader learns it from the members.
+//!
+//! Source: docs/adr/0020-consumer-groups.md.
+
+mod dispatch;
+mod dots;
+mod record;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use dispatch::{Dispatch, Found, Request};
+pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in};
+
+use crate::atlas::members::Members;
+use crate::class::Home;
+use crate::context::Context;
+use crate::event::{Event, EventId};
+use crate::id::{Dot, RegionName};
+use crate::planted::{self, Bug};
+use crate::stamp::Stamp;
+use dots::Dots;
+
+/// Largest number of groups.
+pub const GROUPS_MAX: usize = 16_384;
+/// Number of parked events at which a group hands out no new events.
+pub const PARKED_MAX: usize = 10_000;
+/// Largest number of events that one member holds.
+pub const HELD_MAX: usize = 500;
+
+/// Events that a group handles, and how. They never change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    /// Category of the streams; empty for all.
+    pub category: String,
+    /// Types of the events; empty for all.
+    pub types: Vec<String>,
+    /// Beginnings of the names of the streams; empty for all.
+    pub stream_prefixes: Vec<String>,
+    /// True if each region hands out the events that were written there.
+    pub is_regional: bool,
+    /// Time that a member has for an event.
+    pub timeout: Duration,
+    /// Number of failed attempts after which an event is parked.
+    pub attempts: u32,
+}
+
+/// Event that a member could not handle.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failed {
+    /// Hash of its stream.
+    lane: u64,
+    /// Number of attempts that failed. A replay begins at 0 again.
+    pub attempts: u32,
+    /// True if it is put aside, and its stream continues without it.
+    pub is_parked: bool,
+    /// Reason of the last failure.
+    pub reason: String,
+    /// Time of the last failure.
+    pub stamp: Stamp,
+}
+
+/// Start of a group: its creation, or its last reset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Start {
+    /// Number among the starts and deletions under this name.
+    number: u32,
+    stamp: Stamp,
+    /// Hash of the event. Records and receipts name the start by it.
+    id: u64,
+}
+
+impl Start {
+    /// Of two starts that did not know of each other, the earlier one counts.
+    fn replaces(&self, known: &Self) -> bool {
+        (known.number, self.stamp, self.id) < (self.number, known.stamp, known.id)
+    }
+}
+
+/// A group, as far as its records are held.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Group {
+    start: u64,
+    settings: Settings,
+    home: Home,
+    /// Events that are done, were once parked, or are not for this group. It only grows.
+    passed: Dots,
+    failed: BTreeMap<Dot, Failed>,
+    /// Number of records that were taken in, and of replays among them.
+    version: u64,
+    replays: u64,
+}
+
+/// Reason why something is refused for a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Why {
+    /// There is no group of this name.
+    #[error("does not exist")]
+    Unknown,
+    /// The name is taken.
+    #[error("exists with other settings; delete it first, or choose another name")]
+    Exists,
+    /// The request is about an earlier state of the group.
+    #[error("was reset or handed over in the meantime")]
+    Outdated,
+    /// The event is done or parked.
+    #[error("has settled the event already")]
+    Settled,
+    /// The attempt has failed or timed out.
+    #[error("has taken the event away from this member")]
+    NotOwner,
+    /// Only parked events are replayed or dropped.
+    #[error("has not parked the event")]
+    NotParked,
+    /// The group waits for an operator.
+    #[error("has {PARKED_MAX} parked events, and takes no new ones; replay or drop them")]
+    Full,
+}
+
+/// Refusal that names the group, and the event if it is about one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("group {group} {why}{}", .event.as_ref().map(|dot| format!(": {dot}")).unwrap_or_default())]
+pub struct GroupRefused {
+    /// Name of the group.
+    pub group: String,
+    /// Reason.
+    pub why: Why,
+    /// Event that it is about.
+    pub event: Option<Dot>,
+}
+
+impl Why {
+    /// Returns the refusal for a group.
+    pub fn of(self, group: &str, event: Option<&Dot>) -> GroupRefused {
+        GroupRefused { group: group.to_owned(), why: self, event: event.cloned() }
+    }
+}
+
+impl Group {
+    /// Returns the id of the group's creation or last reset.
+    pub fn start(&self) -> u64 {
+        self.start
+    }
+    /// Returns the settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+    /// Returns the region that changes the group. Unless the group is regional, it also hands out all events.
+    pub fn home(&self) -> &Home {
+        &self.home
+    }
+    /// Returns the region that hands out and settles the events that `writer` wrote.
+    pub fn decider<'a>(&'a self, writer: &'a RegionName, members: &'a Members) -> &'a RegionName {
+        if self.settings.is_regional {
+            members.heir(writer).unwrap_or(writer)
+        } else {
+            &self.home.region
+        }
+    }
+    /// Returns `read`, with the events right behind it that need not be looked at.
+    pub fn skip(&self, read: &Context) -> Context {
+        self.passed.extend(read)
+    }
+    /// Returns the parked events.
+    pub fn parked(&self) -> impl Iterator<Item = (&Dot, &Failed)> {
+        self.failed.iter().filter(|(_, failed)| failed.is_parked)
+    }
+    /// Returns true if no new events are handed out, because too many are parked.
+    pub fn is_full(&self) -> bool {
+        self.failed.len() >= PARKED_MAX && self.parked().count() >= PARKED_MAX
+    }
+    /// Returns the events that were parked, and are to be handled again.
+    pub fn replayed(&self) -> impl Iterator<Item = (&Dot, &Failed)> {
+        self.failed.iter().filter(|(dot, failed)| !failed.is_parked && self.has_passed(dot))
+    }
+    /// Returns true if the group has left the event behind. It comes again only by a replay.
+    pub fn has_passed(&self, dot: &Dot) -> bool {
+        self.passed.contains(dot)
+    }
+
+    /// Returns the number of the attempt that is due for an event, from 1. `None` if it is settled.
+    fn attempt(&self, dot: &Dot) -> Option<u32> {
+        match self.failed.get(dot) {
+            Some(failed) => (!failed.is_parked).then_some(failed.attempts.saturating_add(1)),
+            None => (!self.has_passed(dot)).then_some(1),
+        }
+    }
+
+    /// Checks that the holder of a receipt may settle its event.
+    ///
+    /// # Errors
+    /// [`Why::Outdated`], [`Why::Settled`] or [`Why::NotOwner`].
+    pub fn check(&self, receipt: &Receipt) -> Result<(), Why> {
+        match self.attempt(&receipt.dot) {
+            _ if receipt.start != self.start => Err(Why::Outdated),
+            None => Err(Why::Settled),
+            Some(due) if due == receipt.attempt || planted::is(Bug::LateOwnerSettles) => Ok(()),
+            Some(_) => Err(Why::NotOwner),
+        }
+    }
+
+    /// Returns the record that makes `to` the home.
+    pub fn hand_over(&self, to: &RegionName, is_forced: bool) -> Record {
+        let home = Home { region: to.clone(), epoch: self.home.epoch.saturating_add(1) };
+        Record::Changed { start: self.start, change: Change::HandOver { home, is_forced } }
+    }
+
+    /// Two homes may have settled one event, after a forced hand-over. Then *done* wins, in any order.
+    fn settle(&mut self, receipt: Receipt, outcome: Outcome, stamp: Stamp) {
+        let attempts = receipt.attempt;
+        let (is_parked, reason) = match outcome {
+            Outcome::Done => {
+                self.failed.remove(&receipt.dot);
+                return self.passed.insert(receipt.from, &receipt.dot);
+            }
+            _ if self.attempt(&receipt.dot).is_none() => return,
+            Outcome::Retry(reason) => (attempts >= self.settings.attempts, reason),
+            Outcome::Park(reason) => (true, reason),
+        };
+        if is_parked || planted::is(Bug::RetryPasses) {
+            self.passed.insert(receipt.from, &receipt.dot);
+        }
+        self.failed
+            .insert(receipt.dot, Failed { lane: receipt.lane, attempts, is_parked, reason, stamp });
+    }
+
+    fn change(&mut self, change: Change) {
+        match change {
+            Change::HandOver { home, .. } => {
+                if (home.epoch, &home.region) > (self.home.epoch, &self.home.region) {
+                    self.home = home;
+                }
+            }
+            Change::Drop(which) => {
+                self.failed.retain(|dot, failed| !(failed.is_parked && which.contains(dot)))
+            }
+            Change::Replay(which) => {
+                self.replays += u64::from(!planted::is(Bug::ReplayUnnoticed));
+                for (_, failed) in self
+                    .failed
+                    .iter_mut()
+                    .filter(|(dot, failed)| failed.is_parked && which.contains(dot))
+                {
+                    failed.is_parked = false;
+                    failed.attempts = 0;
+                }
+            }
+        }
+    }
+}
+
+/// All groups.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Groups {
+    groups: BTreeMap<String, Group>,
+    /// Last start or deletion under each name.
+    starts: BTreeMap<String, Start>,
+}
+
+impl Groups {
+    /// Returns a group.
+    ///
+    /// # Errors
+    /// [`Why::Unknown`].
+    pub fn named(&self, name: &str) -> Result<&Group, GroupRefused> {
+        self.groups.get(name).ok_or_else(|| Why::Unknown.of(name, None))
+    }
+    /// Returns all groups, by name.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&String, &Group)> {
+        self.groups.iter()
+    }
+    /// Returns the number of the next start or deletion under a name.
+    pub fn next_number(&self, name: &str) -> u32 {
+        self.starts.get(name).map_or(1, |start| start.number.saturating_add(1))
+    }
+    /// Returns the events that move all groups whose home is `from`.
+    pub fn hand_over<'a>(
+        &'a self,
+        from: &'a RegionName,
+        to: &'a RegionName,
+        is_forced: bool,
+    ) -> impl Iterator<Item = Event> + 'a {
+        let homed = self.iter().filter(move |(_, group)| group.home.region == *from);
+        homed.map(move |(name, group)| group.hand_over(to, is_forced).event(name))
+    }
+
+    /// Takes in a record that is held now.
+    pub(crate) fn take(&mut self, name: &str, record: Record, by: &Dot, stamp: Stamp) {
+        match record {
+            Record::Started { number, settings, home, after } => {
+                if let Some(start) = self.start(name, number, by, stamp) {
+                    let home = Home { region: home, epoch: 1 };
+                    let passed = Dots::from(&after);
+                    let group = Group {
+                        start,
+                        settings,
+                        home,
+                        passed,
+                        failed: BTreeMap::new(),
+                        version: 0,
+                        replays: 0,
+                    };
+                    self.groups.insert(name.to_owned(), group);
+                }
+            }
+            Record::Deleted { number } => {
+                if self.start(name, number, by, stamp).is_some() {
+                    self.groups.remove(name);
+                }
+            }
+            Record::Changed { start, change } => {
+                if let Some(group) = self.groups.get_mut(name).filter(|group| group.start == start)
+                {
+                    group.version += 1;
+                    group.change(change);
+                }
+            }
+            Record::Settled(settled) => {
+                let Some(group) = self.groups.get_mut(name) else { return };
+                for (receipt, outcome) in settled {
+                    if receipt.start == group.start {
+                        group.version += 1;
+                        group.settle(receipt, outcome, stamp);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the id of a start or deletion, if it counts.
+    fn start(&mut self, name: &str, number: u32, by: &Dot, stamp: Stamp) -> Option<u64> {
+        let start = Start { number, stamp, id: xxhash_rust::xxh3::xxh3_64(&EventId::of_dot(by).0) };
+        if self.starts.get(name).is_some_and(|known| !start.replaces(known)) {
+            return None;
+        }
+        self.starts.insert(name.to_owned(), start);
+        Some(start.id)
+    }
+}

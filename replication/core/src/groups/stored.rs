@@ -1,0 +1,137 @@
+//! Groups in checkpoints, and the parts that records share with them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Dots, Failed, Group, Groups, Settings, Start};
+use crate::class::Home;
+use crate::codec::{DecodeError, Put, Reader};
+use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::planted::{self, Bug};
+use crate::stamp::Stamp;
+
+impl Groups {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_varint(self.starts.len() as u64);
+        for (name, start) in &self.starts {
+            out.put_slice_with_len(name.as_bytes());
+            out.put_u32(start.number);
+            out.put_u64(start.stamp.0);
+            out.put_u64(start.id);
+            let group = self.groups.get(name);
+            out.put_byte(group.is_some().into());
+            group.iter().for_each(|group| group.encode(out));
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut groups = Self::default();
+        for _ in 0..reader.count("groups", 22)? {
+            let name = get_text(reader)?;
+            let start = Start {
+                number: reader.u32("number")?,
+                stamp: Stamp(reader.u64("stamp")?),
+                id: reader.u64("start")?,
+            };
+            if reader.byte("group")? > 0 {
+                groups.groups.insert(name.clone(), Group::decode(start.id, reader)?);
+            }
+            groups.starts.insert(name, start);
+        }
+        Ok(groups)
+    }
+}
+
+impl Group {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.settings.encode(out);
+        put_home(&self.home, out);
+        self.passed.encode(out);
+        out.put_varint(self.version);
+        out.put_varint(self.replays);
+        out.put_varint(self.failed.len() as u64);
+        for (dot, failed) in &self.failed {
+            put_dot(dot, out);
+            out.put_u64(failed.lane);
+            out.put_u32(failed.attempts);
+            out.put_byte(failed.is_parked.into());
+            out.put_slice_with_len(failed.reason.as_bytes());
+            out.put_u64(failed.stamp.0);
+        }
+    }
+
+    fn decode(start: u64, reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut group = Self {
+            start,
+            settings: Settings::decode(reader)?,
+            home: get_home(reader)?,
+            passed: Dots::decode(reader)?,
+            version: reader.varint("version")?,
+            replays: reader.varint("replays")?,
+            failed: BTreeMap::new(),
+        };
+        for _ in 0..reader.count("failed events", Origin::ENCODED_MIN)? {
+            let dot = get_dot(reader)?;
+            let failed = Failed {
+                lane: reader.u64("lane")?,
+                attempts: reader.u32("attempts")?,
+                is_parked: reader.byte("parked")? > 0,
+                reason: get_text(reader)?,
+                stamp: Stamp(reader.u64("stamp")?),
+            };
+            if !(failed.is_parked && planted::is(Bug::ParkedNotInCheckpoint)) {
+                group.failed.insert(dot, failed);
+            }
+        }
+        Ok(group)
+    }
+}
+
+impl Settings {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_slice_with_len(self.category.as_bytes());
+        for list in [&self.types, &self.stream_prefixes] {
+            out.put_varint(list.len() as u64);
+            list.iter().for_each(|text| out.put_slice_with_len(text.as_bytes()));
+        }
+        out.put_byte(self.is_regional.into());
+        out.put_u32(self.timeout.as_millis().try_into().unwrap_or(u32::MAX));
+        out.put_u32(self.attempts);
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let list = |reader: &mut Reader| -> Result<Vec<String>, DecodeError> {
+            (0..reader.count("filter", 1)?).map(|_| get_text(reader)).collect()
+        };
+        Ok(Self {
+            category: get_text(reader)?,
+            types: list(reader)?,
+            stream_prefixes: list(reader)?,
+            is_regional: reader.byte("scope")? > 0,
+            timeout: Duration::from_millis(reader.u32("time-out")?.into()),
+            attempts: reader.u32("attempts")?,
+        })
+    }
+}
+
+pub(super) fn get_text(reader: &mut Reader) -> Result<String, DecodeError> {
+    Ok(reader.text("text of a group")?.as_str().to_owned())
+}
+
+pub(super) fn put_dot(dot: &Dot, out: &mut Vec<u8>) {
+    dot.origin.encode(out);
+    out.put_varint(dot.seq.0);
+}
+
+pub(super) fn get_dot(reader: &mut Reader) -> Result<Dot, DecodeError> {
+    Ok(Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("number")?) })
+}
+
+pub(super) fn put_home(home: &Home, out: &mut Vec<u8>) {
+    home.region.encode(out);
+    out.put_u32(home.epoch);
+}
+
+pub(super) fn get_home(reader: &mut Reader) -> Result<Home, DecodeError> {
+    Ok(Home { region: RegionName::decode(reader)?, epoch: reader.u32("epoch")? })
+}

@@ -1,0 +1,173 @@
+//! Rules for the records of consumer groups: one region writes them, and it settles each attempt once.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::admit::no_member;
+use super::overlay::{OnItsWay, Overlay};
+use super::{Sequencer, Submission};
+use crate::class::Home;
+use crate::event::Event;
+use crate::groups::{self, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
+use crate::id::RegionName;
+use crate::planted::{self, Bug};
+use crate::refusal::{Invalid, Refusal};
+use crate::region::Region;
+
+/// Time after which a change of a group is likely to be applied.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+
+impl Overlay {
+    /// Records which events a record on its way settles, or that it changes its group.
+    pub(super) fn note_record(&mut self, name: &str, record: Record, way: &mut OnItsWay) {
+        let Record::Settled(settled) = record else {
+            way.groups.push(name.into());
+            self.changing.insert(name.into(), ((), way.ticket));
+            return;
+        };
+        for (receipt, _) in settled {
+            way.attempts.push(receipt.key());
+            self.settling.insert(receipt.key(), ((), way.ticket));
+        }
+    }
+}
+
+impl Sequencer {
+    /// Checks the record of a group in a submission, if it has one.
+    pub(super) fn check_record(
+        &self,
+        region: &Region,
+        submission: &Submission,
+    ) -> Result<(), Refusal> {
+        let mut records = submission
+            .request
+            .events
+            .iter()
+            .filter_map(|event| Some((groups::name_in(&event.stream)?, event)));
+        let Some((name, event)) = records.next() else { return Ok(()) };
+        let invalid = |problem: String| Refusal::from(Invalid::new("events", problem, 0, 0));
+        if records.next().is_some() || !groups::is_name(name) {
+            return Err(invalid(
+                "may have only one record of a group, with a valid name".to_owned(),
+            ));
+        }
+        let record = Record::read(&event.kind, &event.payload);
+        let record = record
+            .map_err(|error| invalid(format!("has a bad record of group {name}: {error}")))?;
+        if self.overlay.changing.contains_key(name) && !planted::is(Bug::SettlesDuringHandOver) {
+            return Err(Refusal::too_many(format!("changes of group {name}"), RETRY_AFTER));
+        }
+        Check { sequencer: self, region, name, event }.record(&record)?;
+        match self.elsewhere(region, submission) {
+            Some(Refusal::NotHome { stream, home }) => {
+                let first = (event.stream.clone(), self.own.region.clone());
+                Err(Refusal::HomesDiffer { first, second: (stream, home.region) })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Check of one record.
+struct Check<'a> {
+    sequencer: &'a Sequencer,
+    region: &'a Region,
+    name: &'a str,
+    event: &'a Event,
+}
+
+impl Check<'_> {
+    fn record(&self, record: &Record) -> Result<(), Refusal> {
+        let groups = self.region.groups();
+        let group = groups.named(self.name);
+        match record {
+            Record::Settled(settled) => self.settled(group?, settled),
+            Record::Changed { start, change } => {
+                let group = group?;
+                self.is_current(*start == group.start())?;
+                self.change(group, change)
+            }
+            Record::Deleted { number } => {
+                self.is_current(*number == groups.next_number(self.name))?;
+                self.is_here(group?.home())
+            }
+            Record::Started { number, home, after, .. } => {
+                self.is_current(
+                    *number == groups.next_number(self.name)
+                        && self.region.frontier().covers(after),
+                )?;
+                self.is_active(home)?;
+                match group {
+                    Ok(group) => self.is_current(group.home().region == *home)?,
+                    Err(_) if groups.iter().len() < GROUPS_MAX => {}
+                    Err(_) => {
+                        let problem = format!("cannot be created: there are {GROUPS_MAX} groups");
+                        let most = GROUPS_MAX as u64;
+                        return Err(Refusal::NotNow(Invalid::new(
+                            "group",
+                            problem,
+                            most,
+                            most + 1,
+                        )));
+                    }
+                }
+                self.is_here(&Home { region: home.clone(), epoch: 1 })
+            }
+        }
+    }
+
+    fn change(&self, group: &Group, change: &Change) -> Result<(), Refusal> {
+        match change {
+            Change::HandOver { home, is_forced } => {
+                self.is_current(group.home().epoch.checked_add(1) == Some(home.epoch))?;
+                self.is_active(&home.region)?;
+                self.is_here(if *is_forced { home } else { group.home() })
+            }
+            Change::Replay(which) | Change::Drop(which) => {
+                self.is_here(group.home())?;
+                let parked: BTreeSet<_> = group.parked().map(|(dot, _)| dot).collect();
+                let other = which.iter().find(|dot| !parked.contains(dot));
+                other.map_or(Ok(()), |dot| Err(Why::NotParked.of(self.name, Some(dot)).into()))
+            }
+        }
+    }
+
+    fn settled(&self, group: &Group, settled: &[(Receipt, Outcome)]) -> Result<(), Refusal> {
+        let decider = |receipt: &Receipt| {
+            group.decider(&receipt.dot.origin.region, self.region.membership()).clone()
+        };
+        let Some(region) = settled.first().map(|(first, _)| decider(first)) else { return Ok(()) };
+        if !planted::is(Bug::AnyRegionSettles) {
+            self.is_here(&Home { region: region.clone(), epoch: group.home().epoch })?;
+        }
+        let mut named = BTreeSet::new();
+        for (receipt, _) in settled {
+            let refuse = |why: Why| Refusal::from(why.of(self.name, Some(&receipt.dot)));
+            group.check(receipt).map_err(refuse)?;
+            let is_on_its_way = self.sequencer.overlay.settling.contains_key(&receipt.key())
+                && !planted::is(Bug::SettledOnItsWayMissed);
+            if is_on_its_way || !named.insert(&receipt.dot) {
+                return Err(refuse(Why::Settled));
+            }
+            if decider(receipt) != region || !self.region.frontier().covers_dot(&receipt.dot) {
+                return Err(refuse(Why::NotOwner));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_here(&self, home: &Home) -> Result<(), Refusal> {
+        if home.region == self.sequencer.own.region {
+            return Ok(());
+        }
+        Err(Refusal::NotHome { stream: self.event.stream.clone(), home: home.clone() })
+    }
+
+    fn is_active(&self, home: &RegionName) -> Result<(), Refusal> {
+        no_member(self.region, home).map_or(Ok(()), Err)
+    }
+
+    fn is_current(&self, is_current: bool) -> Result<(), Refusal> {
+        if is_current { Ok(()) } else { Err(Why::Outdated.of(self.name, None).into()) }
+    }
+}

@@ -1,0 +1,179 @@
+//! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
+//! reads the events from its own log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
+use anabranch_core::{Context, SessionToken};
+use anabranch_log::store::PlacedEvent;
+use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
+use anabranch_proto::v1;
+use anabranch_proto::v1::groups_client::GroupsClient;
+use anabranch_proto::v1::settlement::Outcome as Asked;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::Api;
+use super::groups::named;
+use super::refusal::{of_read, short_ms};
+use crate::admission::Account;
+use crate::env::blocking;
+use crate::gateway::forward::passed_on;
+use crate::gateway::validate::at_most;
+use crate::gateway::wire::read_receipts;
+use crate::gateway::{Call, ClaimError, Failed};
+use crate::shard::Shard;
+use crate::views::read::groups::by_dots;
+
+/// Path of the call at the leader that hands the events out.
+pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
+/// Longest wait for the first event.
+const WAIT: Duration = Duration::from_secs(1);
+/// Longest wait for the answer of the leader.
+const CLAIM_WITHIN: Duration = Duration::from_secs(2);
+
+impl Api {
+    pub(super) async fn handle_fetch(
+        &self,
+        account: Arc<Account>,
+        request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let (shard, _) = self.enter_group(&request.group, request.session_token.clone()).await?;
+        let mut answer = self.claim_there(shard, request).await?;
+        if answer.deliveries.is_empty() {
+            return Ok(answer);
+        }
+        self.await_session(shard, answer.session_token.clone(), 0).await?;
+        let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
+        let receipts = read_receipts("receipt", receipts).map_err(Failed::from)?;
+        let dots = receipts.iter().map(|receipt| receipt.dot.clone()).collect();
+        let store = shard.state().store().clone();
+        let _turn = account.step().await?;
+        let events = blocking(move || by_dots(&store, dots, recorded)).await;
+        let mut events = events.map_err(|error| of_read(error.into()))?;
+        for (delivery, receipt) in answer.deliveries.iter_mut().zip(&receipts) {
+            delivery.event = events.remove(&receipt.dot);
+        }
+        shard.state().tally().read(receipts.len());
+        // The revisions count what this region holds (ADR 0013).
+        answer.session_token = SessionToken { context: held(shard) }.encode();
+        Ok(answer)
+    }
+
+    /// Asks the leader of the region that hands the events out.
+    async fn claim_there(
+        &self,
+        shard: &Shard,
+        request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let region = shard.state().region(|region| {
+            named(region, &request.group).map(|group| self.gateway.dispatcher_of(group))
+        })?;
+        if region != *self.gateway.identity().region() {
+            return self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await;
+        }
+        let Some(address) = self.other_leader() else { return self.handle_claim(request).await };
+        let leaders = self.gateway.leaders();
+        let mut leader = GroupsClient::new(leaders.channel(&address)?);
+        let asked = leader.claim(passed_on(request, CLAIM_WITHIN));
+        let answer = leaders
+            .hear(&address, shard.raft().leadership(), Instant::now() + CLAIM_WITHIN, asked)
+            .await;
+        Ok(answer?.into_inner())
+    }
+
+    pub(super) async fn handle_claim(
+        &self,
+        request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let v1::FetchRequest {
+            group,
+            member,
+            number,
+            held: receipts,
+            credits,
+            at_once,
+            session_token,
+        } = request;
+        let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
+        let credits = credits as usize;
+        at_most("credits", "events, with those that are held", HELD_MAX, receipts.len() + credits)
+            .map_err(Failed::from)?;
+        if number == 0 {
+            return Err(invalid("number", "is 0, the first is 1", 0, 0));
+        }
+        let mut request = Request {
+            member,
+            number,
+            held: read_receipts("held", receipts).map_err(Failed::from)?,
+            credits,
+        };
+        let (shard, seen) = self.enter_group(&group, session_token).await?;
+        let known = held(shard);
+        request.held.retain(|receipt| known.covers_dot(&receipt.dot));
+        let timeout = shard
+            .state()
+            .region(|region| named(region, &group).map(|group| group.settings().timeout))?;
+        let taken =
+            self.gateway.claim(shard, &group, &request, until).await.map_err(
+                |error| match error {
+                    ClaimError::Refused(refusal) => refusal_status(refusal),
+                    ClaimError::Store(error) => of_read(error.into()),
+                },
+            )?;
+        let delivery = |receipt: &Receipt| v1::Delivery {
+            event: None,
+            receipt: receipt.encode(),
+            attempt: receipt.attempt,
+        };
+        Ok(v1::FetchResponse {
+            deliveries: taken.iter().map(delivery).collect(),
+            timeout_ms: short_ms(timeout),
+            session_token: SessionToken {
+                context: if taken.is_empty() { seen } else { held(shard) },
+            }
+            .encode(),
+        })
+    }
+
+    pub(super) async fn handle_settle(
+        &self,
+        call: &Call,
+        request: v1::SettleRequest,
+    ) -> Result<v1::SettleResponse, Status> {
+        let v1::SettleRequest { group, settlements, session_token } = request;
+        let receipts = settlements.iter().map(|one| one.receipt.clone()).collect();
+        let receipts = read_receipts("settlements", receipts).map_err(Failed::from)?;
+        let settled =
+            receipts.into_iter().zip(settlements).map(|(receipt, one)| match one.outcome() {
+                Asked::Unspecified => Err(invalid("settlements.outcome", "is missing", 0, 0)),
+                Asked::Done => Ok((receipt, Outcome::Done)),
+                Asked::Retry => Ok((receipt, Outcome::Retry(one.reason))),
+                Asked::Park => Ok((receipt, Outcome::Park(one.reason))),
+            });
+        let settled = settled.collect::<Result<_, _>>()?;
+        let (shard, mut context) = self.enter_group(&group, session_token).await?;
+        let refused = self.gateway.settle(shard, call, &group, settled, &mut context).await?;
+        Ok(v1::SettleResponse {
+            refused: refused.into_iter().map(Into::into).collect(),
+            session_token: SessionToken { context }.encode(),
+        })
+    }
+}
+
+pub(super) fn held(shard: &Shard) -> Context {
+    shard.state().region(|region| region.frontier().clone())
+}
+
+/// Copies the payload. Otherwise each small event would keep its whole bundle in memory.
+fn recorded(one: PlacedEvent) -> v1::RecordedEvent {
+    let event = recorded_event(
+        one.origin(),
+        one.stamp(),
+        &one.event,
+        one.revision,
+        Place::Regional(one.position),
+    );
+    v1::RecordedEvent { payload: event.payload.to_vec().into(), ..event }
+}

@@ -1,0 +1,333 @@
+//! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::groups::{Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
+use anabranch_core::region::Region;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, SessionToken};
+use anabranch_proto::convert::{invalid, refusal_status, required};
+use anabranch_proto::v1;
+use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
+use anabranch_proto::v1::group_start::From;
+use anabranch_proto::v1::groups_server::Groups;
+use bytes::Bytes;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::append::within;
+use super::classes::region as region_name;
+use super::consume::held;
+use super::page::page_size;
+use super::refusal::of_read;
+use crate::env::blocking;
+use crate::gateway::validate::{at_most, check_group};
+use crate::gateway::{Append, AppendError, Call, Failed};
+use crate::shard::Shard;
+use crate::views::read::groups::{Lag, before_time, by_dots};
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const ATTEMPTS_DEFAULT: u32 = 10;
+/// Bytes of all names in the filter of a group. Every node keeps them in memory.
+const FILTER_BYTES: usize = 4 * 1024;
+/// Steps through the log in which a lag is counted: about 100,000 events.
+const LAG_STEPS: usize = 50;
+
+#[tonic::async_trait]
+impl Groups for Api {
+    async fn create(
+        &self,
+        request: Request<v1::CreateGroupRequest>,
+    ) -> Result<Response<v1::GroupChanged>, Status> {
+        let call = self.call_of(&request);
+        let v1::CreateGroupRequest { group: name, settings, start, home, session_token } =
+            request.into_inner();
+        let (shard, _) = self.enter_group(&name, session_token).await?;
+        let settings = self.group_settings(settings.unwrap_or_default())?;
+        let home = if home.is_empty() {
+            self.gateway.identity().region().clone()
+        } else {
+            region_name("home", &home)?
+        };
+        let after = self.place(shard, start.unwrap_or_default()).await?;
+        self.write_record(shard, call, &name, None, |region| match region.groups().named(&name) {
+            Ok(known) if *known.settings() == settings => Ok(None),
+            Ok(_) => Err(refusal_status(Why::Exists.of(&name, None).into())),
+            Err(_) => Ok(Some(Record::Started {
+                number: region.groups().next_number(&name),
+                settings,
+                home,
+                after,
+            })),
+        })
+        .await
+    }
+
+    async fn change(
+        &self,
+        request: Request<v1::ChangeGroupRequest>,
+    ) -> Result<Response<v1::GroupChanged>, Status> {
+        let call = self.call_of(&request);
+        let v1::ChangeGroupRequest { group: name, change, session_token, id } =
+            request.into_inner();
+        let id = (!id.is_empty())
+            .then(|| {
+                id[..]
+                    .try_into()
+                    .map(EventId)
+                    .map_err(|_| invalid("id", "must have 16 bytes", 16, id.len() as _))
+            })
+            .transpose()?;
+        let (shard, _) = self.enter_group(&name, session_token).await?;
+        let asked = required("change", change)?;
+        let after = match &asked {
+            Asked::Reset(start) => self.place(shard, start.clone()).await?,
+            _ => Context::new(),
+        };
+        self.write_record(shard, call, &name, id, |region| record_for(region, &name, asked, after))
+            .await
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListGroupsRequest>,
+    ) -> Result<Response<v1::ListGroupsResponse>, Status> {
+        let v1::ListGroupsRequest { after, limit, session_token } = request.into_inner();
+        let limit = page_size(limit)?;
+        let shard = self.gateway.shards().only("group", "one list")?;
+        self.await_session(shard, session_token, 0).await?;
+        let groups = shard.state().region(|region| {
+            let page = region.groups().iter().filter(|(name, _)| **name > after).take(limit);
+            page.map(|(name, group)| summary(name, group)).collect()
+        });
+        Ok(Response::new(v1::ListGroupsResponse { groups }))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<v1::DescribeGroupRequest>,
+    ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
+        let account = self.account(request.extensions());
+        let message = request.into_inner();
+        let shard =
+            self.enter_group(&message.group, message.session_token.clone()).await?.0.clone();
+        let unix_ms = self.gateway.clock().unix_ms();
+        account.long_work(move |_| describe(&shard, message, unix_ms)).await.map(Response::new)
+    }
+
+    async fn fetch(
+        &self,
+        request: Request<v1::FetchRequest>,
+    ) -> Result<Response<v1::FetchResponse>, Status> {
+        self.handle_fetch(self.account(request.extensions()), request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
+    async fn claim(
+        &self,
+        request: Request<v1::FetchRequest>,
+    ) -> Result<Response<v1::FetchResponse>, Status> {
+        self.handle_claim(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn settle(
+        &self,
+        request: Request<v1::SettleRequest>,
+    ) -> Result<Response<v1::SettleResponse>, Status> {
+        self.handle_settle(&self.call_of(&request), request.into_inner()).await.map(Response::new)
+    }
+}
+
+impl Api {
+    fn call_of<T>(&self, request: &Request<T>) -> Call {
+        Call::new(self.account(request.extensions()), within(request.metadata()))
+    }
+
+    /// Checks the name of a group, and waits until this node holds what the caller has seen.
+    pub(super) async fn enter_group(
+        &self,
+        name: &str,
+        token: Bytes,
+    ) -> Result<(&Shard, Context), Status> {
+        check_group("group", name).map_err(Failed::from)?;
+        let shard = self.gateway.shards().only("group", "one group")?;
+        Ok((shard, self.await_session(shard, token, 0).await?))
+    }
+
+    fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
+        let filter = self.filter(wire.filter.unwrap_or_default())?;
+        let names = filter.types.iter().chain(&filter.stream_prefixes).chain([&wire.category]);
+        at_most("filter", "bytes", FILTER_BYTES, names.map(String::len).sum())
+            .map_err(Failed::from)?;
+        if wire.category.contains('-') {
+            return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
+        }
+        Ok(Settings {
+            category: wire.category,
+            types: filter.types,
+            stream_prefixes: filter.stream_prefixes,
+            is_regional: wire.regional,
+            timeout: crate::gateway::wire::duration(wire.timeout_ms.into())
+                .unwrap_or(TIMEOUT_DEFAULT),
+            attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
+        })
+    }
+
+    /// Returns the events that a group leaves out if it begins at `start`.
+    async fn place(&self, shard: &Shard, start: v1::GroupStart) -> Result<Context, Status> {
+        let state = Arc::clone(shard.state());
+        match start.from {
+            None => Ok(Context::new()),
+            Some(From::End(_)) => Ok(state.region(|region| region.frontier().clone())),
+            Some(From::UnixMs(unix_ms)) => blocking(move || before_time(&*state, unix_ms))
+                .await
+                .map_err(|error| of_read(error.into())),
+            Some(From::Cursor(bytes)) => {
+                let cursor = Cursor::decode(bytes)
+                    .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+                self.await_session(shard, SessionToken { context: cursor.context }.encode(), 0)
+                    .await
+            }
+        }
+    }
+
+    /// Appends the record that `make` returns. There is none if the group is as wanted already.
+    async fn write_record(
+        &self,
+        shard: &Shard,
+        call: Call,
+        name: &str,
+        id: Option<EventId>,
+        make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
+    ) -> Result<Response<v1::GroupChanged>, Status> {
+        let (record, seen) =
+            shard.state().region(|region| (make(region), region.frontier().clone()));
+        let repeated = || {
+            Response::new(v1::GroupChanged {
+                repeated: true,
+                session_token: SessionToken { context: held(shard) }.encode(),
+            })
+        };
+        let Some(record) = record? else { return Ok(repeated()) };
+        match self
+            .gateway
+            .append(
+                call,
+                Append { seen, ..Submission::from(Event { id, ..record.event(name) }).into() },
+            )
+            .await
+        {
+            Ok(appended) => Ok(Response::new(v1::GroupChanged {
+                repeated: false,
+                session_token: appended.token.encode(),
+            })),
+            Err(failed) if is_repeat(&failed.error) => Ok(repeated()),
+            Err(failed) => Err(match &*failed.error {
+                // It is this node that is out of date, so the caller may simply ask again.
+                AppendError::Refused(Refusal::Group(refused)) if refused.why == Why::Outdated => {
+                    refusal_status(Refusal::too_many(
+                        format!("changes of group {name}"),
+                        Duration::from_millis(50),
+                    ))
+                }
+                _ => failed.into(),
+            }),
+        }
+    }
+}
+
+/// Returns true if a record with this id is written already. The second one differs, because it was made later.
+fn is_repeat(error: &AppendError) -> bool {
+    match error {
+        // The refusal has this form after it has come from another node.
+        AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",
+        other => matches!(other, AppendError::Refused(Refusal::IdReused { .. })),
+    }
+}
+
+/// Returns a group, or the refusal for one that does not exist.
+pub(super) fn named<'a>(region: &'a Region, name: &str) -> Result<&'a Group, Status> {
+    region.groups().named(name).map_err(|unknown| refusal_status(unknown.into()))
+}
+
+fn record_for(
+    region: &Region,
+    name: &str,
+    asked: Asked,
+    after: Context,
+) -> Result<Option<Record>, Status> {
+    let group = named(region, name)?;
+    let number = region.groups().next_number(name);
+    let home = group.home().region.clone();
+    let start = group.start();
+    let dots = |Parked { events }| -> Result<BTreeSet<Dot>, Status> {
+        // The record names each event. Another region may be parking further ones.
+        if events.is_empty() {
+            return Ok(group.parked().map(|(dot, _)| dot.clone()).take(PARKED_MAX).collect());
+        }
+        at_most("events", "events", HELD_MAX, events.len()).map_err(Failed::from)?;
+        events.into_iter().map(|dot| Ok(dot.try_into()?)).collect()
+    };
+    Ok(Some(match asked {
+        Asked::Reset(_) => {
+            Record::Started { number, settings: group.settings().clone(), home, after }
+        }
+        Asked::HandOver(to) | Asked::TakeOver(to) if to == home.as_str() => return Ok(None),
+        Asked::HandOver(to) => group.hand_over(&region_name("hand_over", &to)?, false),
+        Asked::TakeOver(to) => group.hand_over(&region_name("take_over", &to)?, true),
+        Asked::Replay(which) => Record::Changed { start, change: Change::Replay(dots(which)?) },
+        Asked::Drop(which) => Record::Changed { start, change: Change::Drop(dots(which)?) },
+        Asked::Delete(_) => Record::Deleted { number },
+    }))
+}
+
+fn summary(name: &str, group: &Group) -> v1::GroupSummary {
+    v1::GroupSummary {
+        group: name.to_owned(),
+        settings: Some(group.settings().clone().into()),
+        home: group.home().region.to_string(),
+        parked: group.parked().count() as u64,
+    }
+}
+
+fn describe(
+    shard: &Shard,
+    asked: v1::DescribeGroupRequest,
+    unix_ms: u64,
+) -> Result<v1::DescribeGroupResponse, Status> {
+    let state = &**shard.state();
+    let group = state.region(|region| named(region, &asked.group).cloned())?;
+    let after = asked.parked_after.map(Dot::try_from).transpose()?;
+    let parked = group.parked().filter(|(dot, _)| Some(*dot) > after.as_ref());
+    let parked: Vec<_> = parked.take(page_size(asked.parked_limit)?).collect();
+    let dots = parked.iter().map(|(dot, _)| (*dot).clone()).collect();
+    let names = by_dots(state.store(), dots, |one| {
+        (one.event.stream.to_string(), one.event.kind.to_string())
+    });
+    let mut names = names.map_err(|error| of_read(error.into()))?;
+    let parked = parked.into_iter().map(|(dot, failed)| {
+        let (stream, r#type) = names.remove(dot).unwrap_or_default();
+        v1::ParkedEvent {
+            dot: Some(dot.into()),
+            stream,
+            r#type,
+            reason: failed.reason.clone(),
+            attempts: failed.attempts,
+            unix_ms: failed.stamp.unix_ms(),
+        }
+    });
+    let lag = Lag::of(state, &group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
+    Ok(v1::DescribeGroupResponse {
+        summary: Some(summary(&asked.group, &group)),
+        lag_events: lag.events,
+        lag_bytes: lag.bytes,
+        lag_ms: lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())),
+        lag_is_partial: lag.is_partial,
+        cursor: Cursor { order: ReadOrder::Regional, context: group.skip(&Context::new()) }
+            .encode(),
+        parked: parked.collect(),
+    })
+}
