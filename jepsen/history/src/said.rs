@@ -1,4 +1,5 @@
-//! Events that the store itself reads: changes of class, operations, changes of rights, and votes.
+//! Events that the store itself reads: changes of class, operations, changes of rights, votes, and the records
+//! of consumer groups.
 //!
 //! The content of these events does not follow from their ids. The ledger records it in full.
 
@@ -7,6 +8,7 @@ use anabranch_core::aggregate::{self, Action, Operation, Operations};
 use anabranch_core::atlas::members;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::category;
+use anabranch_core::groups::{Outcome, Record};
 use anabranch_core::{RegionName, rights};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,12 @@ pub const HOMED: [&str; 2] = ["deed", "lease"];
 pub const SEATS: &str = "seats";
 /// Name of the bounded counter of these streams.
 pub const LEFT: &str = "left";
+/// Category whose events a consumer group handles.
+pub const CONSUMED: &str = "set";
+/// Type of the output of a consumer. The payload is the dot of the input.
+pub const HANDLED: &str = "Handled";
+/// Type under which all records of a group are kept. The payload lists the dots that the record settles for good.
+pub const OF_GROUP: &str = "Group";
 
 /// Types of the events by which regions decide which of them are members.
 const VOTES: [&str; 5] =
@@ -43,9 +51,14 @@ impl Said {
     ///
     /// Returns `None` for definitions too: their content follows from the event's name.
     pub fn of(id: EventId, kind: &str, payload: &[u8]) -> Option<Self> {
+        if kind.starts_with(OF_GROUP) {
+            return Record::read(kind, payload).ok().map(Self::of_group);
+        }
         // Regions write votes by themselves. They also write the events that pass rights and homes on.
         let read = match Class::of(Name::of(id).writer) {
-            _ if [rights::EVENT_TYPE, class::RELEASED].contains(&kind) || VOTES.contains(&kind) => {
+            _ if [rights::EVENT_TYPE, class::RELEASED, HANDLED].contains(&kind)
+                || VOTES.contains(&kind) =>
+            {
                 true
             }
             Some(Class::Resident) => [class::DECLARED, class::ENDED].contains(&kind),
@@ -54,6 +67,13 @@ impl Said {
         };
         let payload = std::str::from_utf8(payload).ok().filter(|_| read)?;
         Some(Self { kind: kind.to_owned(), payload: payload.to_owned() })
+    }
+
+    fn of_group(record: Record) -> Self {
+        let settled = if let Record::Settled(settled) = record { settled } else { Vec::new() };
+        let for_good = settled.iter().filter(|(_, outcome)| !matches!(outcome, Outcome::Retry(_)));
+        let dots: Vec<_> = for_good.map(|(receipt, _)| receipt.dot.to_string()).collect();
+        Self { kind: OF_GROUP.to_owned(), payload: dots.join(" ") }
     }
 
     /// Builds a change of class.
@@ -75,9 +95,11 @@ impl Said {
         Self { kind: rights::EVENT_TYPE.to_owned(), payload }
     }
 
-    /// Returns true if a region may have written the event by itself, without a client.
+    /// Returns true if a region may have written the event by itself, or for a consumer. The ledger has neither.
     pub fn is_of_the_store(&self) -> bool {
-        VOTES.contains(&&*self.kind) || self.kind == class::RELEASED || self.passes_on()
+        VOTES.contains(&&*self.kind)
+            || [class::RELEASED, OF_GROUP, HANDLED].contains(&&*self.kind)
+            || self.passes_on()
     }
     /// Returns true if the event only moves rights between regions.
     fn passes_on(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::reads::Walk;
 use crate::scribe::{Scribe, Wish};
 
 /// Category of the sets.
-const CATEGORY: &str = "set";
+const CATEGORY: &str = anabranch_history::said::CONSUMED;
 /// Number of sets.
 const SETS: u32 = 3;
 

@@ -5,7 +5,7 @@
 //!  Plan::draw(seed) ─► Workload::start(.., home) ─► registers, transactors, collectors, hoppers,
 //!  Sites (whose sockets?) ─┘    one a region        producers, tellers, probers, definers,
 //!                                                   residents, spenders, changers,
-//!                                                   subscribers, surge
+//!                                                   consumers, subscribers, surge
 //!                                                              │
 //!                                              ledger ◄────────┘      harvest: converge, read, prints
 //! ```
@@ -15,6 +15,7 @@
 
 mod changer;
 mod collector;
+mod consumer;
 mod definer;
 mod dice;
 mod everywhere;
@@ -207,6 +208,9 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     }
     for nth in 0..mix.changers {
         writers.spawn(changer::run(home.clone(), nth));
+    }
+    for nth in 0..mix.consumers {
+        writers.spawn(consumer::run(home.clone(), nth));
     }
     writers.spawn(surge::run(home.clone(), surging));
     writers

@@ -34,6 +34,8 @@ pub struct Mix {
     pub spenders: u32,
     /// Clients that change aggregates by operations.
     pub changers: u32,
+    /// Members of a consumer group. They have their own pace, and do not count as writers.
+    pub consumers: u32,
 }
 
 impl Mix {
@@ -120,6 +122,7 @@ impl Plan {
             residents: 1,
             spenders: 1,
             changers: 1,
+            consumers: 0,
         };
         let reach = match rng.random_range(0..100) {
             0..75 => Reach::Small,
@@ -159,6 +162,7 @@ impl Plan {
             residents: 1,
             spenders: 1,
             changers: 1,
+            consumers: 1,
         };
         Self {
             seed,

@@ -16,6 +16,7 @@ pub mod exactly_once;
 pub mod expected_revision;
 pub mod fencing;
 pub mod global_order;
+pub mod groups;
 pub mod homes;
 pub mod honesty;
 pub mod limits;
@@ -39,7 +40,7 @@ pub use crate::verdict::{Broken, Verdict};
 pub type Check = fn(&Case<'_>) -> Verdict;
 
 /// Checkers of all laws.
-pub const ALL: [Check; 25] = [
+pub const ALL: [Check; 26] = [
     processes::check,
     recovery::check,
     durable::check,
@@ -60,6 +61,7 @@ pub const ALL: [Check; 25] = [
     homes::check,
     bounded::check,
     operations::check,
+    groups::check,
     atomic::check,
     fencing::check,
     walks::check,

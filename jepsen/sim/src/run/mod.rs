@@ -15,7 +15,7 @@ use anabranch_workload::{Plan as Work, Sites};
 use anyhow::bail;
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, NodeAt, Shape, region_name};
+use crate::cluster::{Cluster, LEAN_FROM, NodeAt, Shape, region_name};
 use crate::journal::Journal;
 use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
 use crate::panics;
@@ -149,7 +149,9 @@ impl Run {
         let (overload, pressed) = watch::channel(false);
         let shared = Shared::default();
         let sites: Arc<dyn Sites> = Arc::new(cluster.sites(&BTreeSet::new()));
-        let work = Work::draw(settings.seed, cluster.shape().regions());
+        let mut work = Work::draw(settings.seed, cluster.shape().regions());
+        // Older seeds stay as they are, because the corpus names them.
+        work.mix.consumers = (settings.seed >= LEAN_FROM && settings.seed.is_multiple_of(5)).into();
         for home in 0..cluster.shape().regions() {
             let sites = sites.clone();
             let ledger = ledger.clone();
