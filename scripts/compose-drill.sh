@@ -118,6 +118,7 @@ eventually healthy
 eventually scraped
 echo "All nine nodes are healthy, and Prometheus reads their metrics."
 
+quietly compose exec -T load-eu /usr/bin/anabranch groups create watched --from end
 python3 scripts/check-monitoring.py "$run/queries.json"
 answers() {
     inside python3 scripts/check-queries.py "$run/queries.json" http://127.0.0.1:7090

@@ -192,6 +192,14 @@ async function tour(regions, browser) {
   await page.locator(".names").getByRole("link", { name: "cart-2" }).click();
   await heading("cart-2");
 
+  await page.getByRole("link", { name: "Groups" }).click();
+  await run("groups", "create", "tickets", "--category", "seat", "--attempts", "1", "--endpoint", regions.at("eu"));
+  await page.getByRole("link", { name: "tickets" }).click();
+  await heading("tickets is 2 events behind");
+  await run("groups", "consume", "tickets", "--limit", "1", "--run", "exit 3", "--endpoint", regions.at("eu"));
+  await sees("exit status: 3");
+  await picture("groups");
+
   await page.getByRole("link", { name: "Aggregates" }).click();
   await page.getByRole("link", { name: "stock-1" }).click();
   await heading("All regions have the same state");

@@ -37,6 +37,9 @@ def main() -> None:
             # Region us is in the configuration, but does not run.
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
+            answers.of("anabranch groups create billing --attempts 1; anabranch groups consume billing --limit 1 --run false")
+            answers.check("groups", "lag: … events", "parked at … after attempt …")
+
             answers.of("cp certs/us.pem certs/eu.pem; cp certs/us-key.pem certs/eu-key.pem")
             answers.check("certificates", "the certificate names region us, but this node belongs to region eu")
             assert "error" not in answers.of("anabranch serve --check"), "the page has made new certificates"

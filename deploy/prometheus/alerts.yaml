@@ -190,3 +190,18 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: node {{ $labels.node }} has {{ $value | humanizePercentage }} of the allowed files open"
           runbook_url: docs/runbooks/open-files.md
+
+      - alert: AnabranchGroupBehind
+        expr: max by (region, group) (anabranch_group_lag_seconds) > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: an event has waited {{ $value | humanizeDuration }} for group {{ $labels.group }}"
+          runbook_url: docs/runbooks/groups.md
+      - alert: AnabranchGroupParks
+        expr: max by (region, group) (anabranch_group_parked_events) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: group {{ $labels.group }} has {{ $value }} parked events"
+          runbook_url: docs/runbooks/groups.md

@@ -248,3 +248,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, region: eu, node: "1"}
             exp_annotations: {summary: "eu: node 1 has 90.04% of the allowed files open", runbook_url: docs/runbooks/open-files.md}
+
+  - name: A consumer group that is behind, and one that parks
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_group_lag_seconds{region="eu", node="1", group="mail"}', values: 1200x30}
+      - {series: 'anabranch_group_lag_seconds{region="eu", node="1", group="billing"}', values: 2x30}
+      - {series: 'anabranch_group_parked_events{region="eu", node="1", group="mail"}', values: 0x30}
+      - {series: 'anabranch_group_parked_events{region="eu", node="1", group="billing"}', values: 3x30}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: AnabranchGroupBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu, group: mail}
+            exp_annotations: {summary: "eu: an event has waited 20m 0s for group mail", runbook_url: docs/runbooks/groups.md}
+      - eval_time: 10m
+        alertname: AnabranchGroupParks
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu, group: billing}
+            exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}

@@ -13,8 +13,16 @@ const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; fr
                       form-action 'self'";
 
 /// Addresses of the pages. The document is the same for all of them.
-const PAGES: [&str; 7] =
-    ["/", "/region/{name}", "/streams", "/aggregates", "/conflicts", "/proof", "/runbook/{name}"];
+const PAGES: [&str; 8] = [
+    "/",
+    "/region/{name}",
+    "/streams",
+    "/groups",
+    "/aggregates",
+    "/conflicts",
+    "/proof",
+    "/runbook/{name}",
+];
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/markdown; charset=utf-8";
@@ -25,7 +33,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 26] = files! {
+static FILES: [(&str, &str, &str); 28] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -38,6 +46,7 @@ static FILES: [(&str, &str, &str); 26] = files! {
     "/streams.js", SCRIPT, "pages/streams.js";
     "/aggregates.js", SCRIPT, "pages/aggregates.js";
     "/conflicts.js", SCRIPT, "pages/conflicts.js";
+    "/groups.js", SCRIPT, "pages/groups.js";
     "/proof.js", SCRIPT, "pages/proof.js";
     "/runbook.js", SCRIPT, "pages/runbook.js";
     "/runbooks/calls-fail.md", TEXT, "../../../docs/runbooks/calls-fail.md";
@@ -46,6 +55,7 @@ static FILES: [(&str, &str, &str); 26] = files! {
     "/runbooks/damaged-record.md", TEXT, "../../../docs/runbooks/damaged-record.md";
     "/runbooks/disk-full.md", TEXT, "../../../docs/runbooks/disk-full.md";
     "/runbooks/does-not-start.md", TEXT, "../../../docs/runbooks/does-not-start.md";
+    "/runbooks/groups.md", TEXT, "../../../docs/runbooks/groups.md";
     "/runbooks/lost-disk.md", TEXT, "../../../docs/runbooks/lost-disk.md";
     "/runbooks/node-hangs.md", TEXT, "../../../docs/runbooks/node-hangs.md";
     "/runbooks/open-files.md", TEXT, "../../../docs/runbooks/open-files.md";

@@ -86,6 +86,19 @@ impl Page<'_> {
         self.counter("concurrent_pairs", "Pairs of concurrent events in these conflicts", [([], found)])
     }
 
+    pub(super) fn group_lag_events(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+        self.gauge("group_lag_events", "Events that a consumer group has neither done nor parked. The count stops after about 10,000 events of the log", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
+    }
+    pub(super) fn group_lag_bytes(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+        self.gauge("group_lag_bytes", "Size of these events", groups.into_iter().map(|(group, bytes)| ([("group", group)], bytes)))
+    }
+    pub(super) fn group_lag(&mut self, groups: impl IntoIterator<Item = (String, Duration)>) -> fmt::Result {
+        self.gauge("group_lag_seconds", "Age of the oldest of these events", groups.into_iter().map(|(group, age)| ([("group", group)], age.as_secs_f64())))
+    }
+    pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+        self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
+    }
+
     pub(super) fn leader(&mut self, leads: bool) -> fmt::Result {
         self.gauge("leader", "1 if this node is the leader of its region; otherwise 0", [([], u64::from(leads))])
     }

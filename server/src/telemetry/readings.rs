@@ -20,10 +20,15 @@ use crate::api::Api;
 use crate::env::{Clock, blocking};
 use crate::raft::Identity;
 use crate::shard::Shard;
+use crate::views::read::groups::Lag;
 
 /// Type of the text that [`Readings::metrics`] returns.
 pub const METRICS_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
+/// Steps through the log in which the lag of one group is counted.
+const LAG_STEPS: usize = 5;
+/// Largest number of groups in a scrape.
+const GROUPS_SHOWN: usize = 200;
 /// States of a link, as metrics show them.
 const LINK_STATES: [&str; 3] = ["direct", "relayed", "down"];
 
@@ -145,6 +150,7 @@ impl Collector for Readings {
         page.global_order_waits_for(regions.map(|name| (name.clone(), waits_for(name))))?;
         page.conflicts(status.conflicts)?;
         page.concurrent_pairs(status.concurrent_pairs)?;
+        self.groups(&mut page, leads)?;
         page.leader(leads)?;
         page.elections(status.term)?;
         let followers = status.nodes.iter().filter(|_| leads);
@@ -159,6 +165,31 @@ impl Collector for Readings {
 }
 
 impl Readings {
+    /// Writes the consumer groups. Counting reads the log, so only the leader in a group's home does it.
+    fn groups(&self, page: &mut Page<'_>, leads: bool) -> fmt::Result {
+        let state = &**self.0.shard.state();
+        let groups: Vec<_> = state.region(|region| {
+            let own = region
+                .groups()
+                .iter()
+                .filter(|(_, group)| leads && group.home().region == *self.0.identity.region());
+            own.take(GROUPS_SHOWN).map(|(name, group)| (name.clone(), group.clone())).collect()
+        });
+        let lags: Vec<_> = groups
+            .iter()
+            .filter_map(|(name, group)| Some((name, Lag::of(state, group, LAG_STEPS).ok()?)))
+            .collect();
+        let lags = || lags.iter().map(|(name, lag)| ((*name).clone(), lag));
+        page.group_lag_events(lags().map(|(name, lag)| (name, lag.events)))?;
+        page.group_lag_bytes(lags().map(|(name, lag)| (name, lag.bytes)))?;
+        page.group_lag(lags().map(|(name, lag)| {
+            (name, lag.oldest.map_or(Duration::ZERO, |oldest| self.age(oldest)))
+        }))?;
+        page.group_parked(
+            groups.iter().map(|(name, group)| (name.clone(), group.parked().count() as u64)),
+        )
+    }
+
     /// Writes what only a leader knows of the other regions. Other nodes write no values.
     fn regions(&self, page: &mut Page<'_>, status: &StatusResponse, leads: bool) -> fmt::Result {
         let others = || status.regions.iter().filter(|region| leads && region.link != "own");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use anabranch_client::Expect;
+use anabranch_client::{Expect, Outcome};
 use anabranch_server::config::{Listen, Peer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -173,6 +173,22 @@ async fn each_metric_moves_when_its_thing_happens() {
         other.unwrap();
     }
     becomes(leading, "concurrent_pairs_total", |pairs| pairs > 0.0).await;
+
+    here.append("job-1", vec![event("Bad"), event("Good"), event("Good")]).await.unwrap();
+    here.group("jobs").create().category("job").await.unwrap();
+    let member = client_of(following).group("jobs").member();
+    let bad = loop {
+        if let Some(bad) = member.fetch(1).await.unwrap_or_default().pop() {
+            break bad;
+        }
+        sleep(Duration::from_millis(50)).await;
+    };
+    member.settle(&[(bad.receipt, Outcome::Park("it is bad".into()))]).await.unwrap();
+    becomes(leading, "group_parked_events{group=jobs}", |events| events == 1.0).await;
+    becomes(leading, "group_lag_events{group=jobs}", |events| events == 2.0).await;
+    for name in ["group_lag_bytes{group=jobs}", "group_lag_seconds{group=jobs}"] {
+        becomes(leading, name, |lag| lag > 0.0).await;
+    }
 
     let follower = Scrape::of(following).await;
     assert_eq!(follower.value("leader"), Some(0.0));

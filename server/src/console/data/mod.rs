@@ -3,6 +3,7 @@
 mod aggregates;
 mod conflicts;
 mod events;
+mod groups;
 mod live;
 mod proof;
 mod regions;
@@ -16,6 +17,7 @@ use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::conflicts_client::ConflictsClient;
 use anabranch_proto::v1::events_client::EventsClient;
+use anabranch_proto::v1::groups_client::GroupsClient;
 use axum::Router;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
@@ -59,6 +61,8 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/aggregate", get(aggregates::in_each_region))
         .route("/data/conflicts", get(conflicts::list))
         .route("/data/resolve", post(conflicts::resolve))
+        .route("/data/groups", get(groups::list))
+        .route("/data/group", get(groups::one))
         .route("/data/proof", get(proof::proof))
         .with_state(Data { services, readings, overview: Arc::default() })
 }
@@ -72,6 +76,9 @@ impl Data {
     }
     fn conflicts(&self) -> ConflictsClient<Services> {
         ConflictsClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+    fn groups(&self) -> GroupsClient<Services> {
+        GroupsClient::new(self.services.clone())
     }
     fn cluster(&self) -> ClusterClient<Services> {
         ClusterClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)

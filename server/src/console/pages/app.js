@@ -4,6 +4,7 @@ import { h, show } from "./dom.js";
 import { know, region } from "./say.js";
 import * as aggregates from "./aggregates.js";
 import * as conflicts from "./conflicts.js";
+import * as groups from "./groups.js";
 import * as proof from "./proof.js";
 import * as regions from "./regions.js";
 import * as regionPage from "./region.js";
@@ -13,12 +14,13 @@ import * as streams from "./streams.js";
 const MENU = [
   ["/", "Regions"],
   ["/streams", "Streams"],
+  ["/groups", "Groups"],
   ["/aggregates", "Aggregates"],
   ["/conflicts", "Conflicts"],
   ["/proof", "Proof"],
 ];
 const PAGES = {
-  "": regions, region: regionPage, streams, aggregates, conflicts, proof, runbook,
+  "": regions, region: regionPage, streams, groups, aggregates, conflicts, proof, runbook,
 };
 
 const main = document.getElementById("page");

@@ -1,0 +1,45 @@
+//! Consumer groups, as this region knows them.
+
+use anabranch_proto::v1::{DescribeGroupRequest, GroupSummary, ListGroupsRequest};
+use axum::extract::State;
+use serde_json::{Value, json};
+
+use super::{Answer, Asked, Data, Json};
+
+/// Number of groups, or of parked events, on a page.
+const PAGE: u32 = 100;
+
+/// Returns a page of the groups.
+pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
+    let request =
+        ListGroupsRequest { after: asked.text("after"), limit: PAGE, ..Default::default() };
+    let groups = data.groups().list(request).await?.into_inner().groups;
+    let next = groups.get(PAGE as usize - 1).map(|last| last.group.clone());
+    Ok(Json(json!({ "groups": groups.into_iter().map(shown).collect::<Value>(), "next": next })))
+}
+
+/// Returns the lag of one group, and its first parked events.
+pub(super) async fn one(State(data): State<Data>, asked: Asked) -> Answer {
+    let request = DescribeGroupRequest {
+        group: asked.text("group"),
+        parked_limit: PAGE,
+        ..Default::default()
+    };
+    let answer = data.groups().describe(request).await?.into_inner();
+    let parked = answer.parked.iter().map(|one| {
+        json!({ "stream": one.stream, "type": one.r#type, "reason": one.reason, "ms": one.unix_ms })
+    });
+    Ok(Json(json!({
+        "group": answer.summary.map(shown),
+        "events": answer.lag_events,
+        "bytes": answer.lag_bytes,
+        "ms": answer.lag_ms,
+        "partial": answer.lag_is_partial,
+        "parked": parked.collect::<Value>(),
+    })))
+}
+
+fn shown(GroupSummary { group, settings, home, parked }: GroupSummary) -> Value {
+    let is_regional = settings.is_some_and(|settings| settings.regional);
+    json!({ "name": group, "home": home, "regional": is_regional, "parked": parked })
+}
