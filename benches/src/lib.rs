@@ -13,6 +13,7 @@ pub mod cpu;
 pub mod disasters;
 pub mod disk;
 pub mod floors;
+pub mod groups;
 pub mod instructions;
 pub mod lag;
 pub mod load;

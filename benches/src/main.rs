@@ -1,7 +1,7 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, aggregates, compare, disasters, floors, instructions, load, served, suite,
+    absence, aggregates, compare, disasters, floors, groups, instructions, load, served, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -31,6 +31,8 @@ enum What {
     Seal(absence::AbsenceArgs),
     /// Measures what a region that is away costs the others, as events accumulate.
     Away(absence::AbsenceArgs),
+    /// Measures consumer groups: their rate, idle groups, and the death of the leader.
+    Groups(groups::GroupsArgs),
     /// Runs all cases of RESULTS.md and writes them as a table.
     Suite(suite::SuiteArgs),
     /// Measures other stores and Anabranch in turn, in one run (`benches/peers.sh` downloads the others).
@@ -62,6 +64,7 @@ fn main() -> anyhow::Result<()> {
             What::Disasters(args) => disasters::run(&args).await,
             What::Seal(args) => absence::seal(&args).await,
             What::Away(args) => absence::away(&args).await,
+            What::Groups(args) => groups::run(&args).await,
             What::Suite(args) => suite::run(&args).await,
             What::Compare(args) => compare::run(&args).await,
         }
