@@ -9,9 +9,9 @@ import sqlite3
 import sys
 from contextlib import closing, contextmanager
 from pathlib import Path
-from subprocess import PIPE, Popen
+from subprocess import PIPE, Popen, check_output
 
-from cluster import SOON, Cluster, eventually
+from cluster import BINARY, SOON, Cluster, eventually
 
 HERE = Path(__file__).parent
 # Runs a program, and kills it just before its SQL statement number argv[1]. BEGIN and COMMIT count too.
@@ -83,6 +83,17 @@ def check_readme(cluster, program, file):
     print("ok  the code of the README runs")
 
 
+def check_groups(cluster, program, file):
+    """Runs two members in turn. The first one stops while `Late` is on its way, and must give it back."""
+    endpoint = cluster.endpoints["us"][0]
+    lines = check_output([program, HERE / file, endpoint], text=True, timeout=SOON).splitlines()
+    first = ["Slow 1", "Fails 1", "Fails 2", "Bad 1", "Output 1", "SETTLED", "left"]
+    assert lines == [*first, "EXISTS", "UNKNOWN", "Late 1", "Made"], lines
+    group = check_output([BINARY, "groups", "describe", "jobs", "--endpoint", endpoint], text=True, timeout=SOON)
+    assert all(each in group for each in ["2 parked", "lag: 0 events", "Error: no luck", "Park: no use"]), group
+    print("ok  a member of a group reports, retries, parks, appends once and leaves")
+
+
 def check_projection(cluster):
     from anabranch import Client, event
 
@@ -116,10 +127,12 @@ def main(language, port):
         if language == "python":
             check_cases(cluster, sys.executable, HERE / "steps.py")
             check_readme(cluster, sys.executable, "readme.py")
+            check_groups(cluster, sys.executable, "groups.py")
             check_projection(cluster)
         else:
             check_cases(cluster, "node", "steps.mjs")
             check_readme(cluster, "node", "readme.mjs")
+            check_groups(cluster, "node", "groups.mjs")
     finally:
         cluster.kill(list(cluster.running))
 

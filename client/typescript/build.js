@@ -11,6 +11,7 @@ cpSync("src/details.proto", "dist/details.proto");
 // These options must match those in src/nodes.ts.
 run(
   "proto-loader-gen-types --longs=Number --enums=String --defaults --oneofs --importFileExtension=.js " +
-    "--grpcLib=@grpc/grpc-js -I dist -O src/generated anabranch/v1/aggregates.proto details.proto",
+    "--grpcLib=@grpc/grpc-js -I dist -O src/generated " +
+    "anabranch/v1/aggregates.proto anabranch/v1/groups.proto details.proto",
 );
 run("tsc");

@@ -6,11 +6,12 @@ import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResp
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
-import { Aggregates, Attempts, Events, type Method, Nodes, refusalOf, unary } from "./nodes.js";
+import { type Ask, Member } from "./member.js";
+import { Aggregates, Attempts, Events, Groups, type Method, Nodes, refusalOf, unary } from "./nodes.js";
 import { Session } from "./session.js";
 import type {
-  Aggregate, Appended, AppendOptions, Batch, ClientOptions, Comparison, Event, Expected, FollowOptions, NewEvent,
-  ReadOptions, RetryKey, Selection,
+  Aggregate, Appended, AppendOptions, Batch, ClientOptions, Comparison, Delivery, Event, Expected, FollowOptions,
+  GroupOptions, NewEvent, ReadOptions, RetryKey, Selection,
 } from "./types.js";
 
 /** Client of one region. Calls may run at the same time. */
@@ -49,13 +50,14 @@ export class Client {
 
   /** Writes all events or none. Throws `Refused`, `Unknown` or `RegionsShort`. */
   async append(events: NewEvent[], options: AppendOptions = {}): Promise<Appended> {
-    const { expect = {}, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
+    const { expect = {}, done, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
     const tokens = await this.tokens();
     const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
     producer.sequence += 1;
     const request = {
       events: events.map((each) => ({ ...each, id: each.id === undefined ? undefined : uuidBytes(each.id) })),
       expectations: Object.entries(expect).map(toExpectation),
+      done: done && { group: done.group, receipts: [done.receipt] },
       producer: { ...producer },
       regions,
       regionsDeadlineMs: regions > 1 ? Math.max(1, regionsWithinMs) : 0,
@@ -112,6 +114,30 @@ export class Client {
       const events = frame.batch?.events.map(toEvent) ?? [];
       yield { events, cursor, caughtUp: frame.frame === "caughtUp", blockedBy: frame.heartbeat?.blockedBy ?? [] };
     }
+  }
+
+  /** Creates a consumer group. Repeating it has no effect. */
+  async createGroup(group: string, settings: GroupOptions = {}): Promise<void> {
+    const { answer, tokens } = await this.ask(Groups.Create, { group, settings }, { writes: true });
+    this.session.add(answer.sessionToken, tokens);
+  }
+
+  /**
+   * Calls `handler` for one event of a group at a time. Reconnects without a time limit until `stop` is aborted.
+   * If the handler returns, the event is done. `Park` parks it, and any other error retries it. After `stop`,
+   * this settles the present event and leaves the group. If no node answers then, it throws `Unavailable`.
+   */
+  async consume(group: string, handler: (delivery: Delivery) => unknown, stop: AbortSignal): Promise<void> {
+    // The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
+    const limits = { timeoutMs: 0, attemptTimeoutMs: Math.max(this.attemptTimeoutMs, 2000) };
+    const once: Client = Object.assign(Object.create(Client.prototype), this, limits);
+    const ask: Ask = async (method, request) => {
+      const { answer, tokens } = await once.ask(method, request);
+      this.session.add(answer.sessionToken, tokens);
+      return answer;
+    };
+    const member = new Member(group, ask, stop, this.timeoutMs);
+    await member.run(({ event, attempt, receipt }) => handler({ event: toEvent(event!), attempt, group, receipt }));
   }
 
   /** Declares the aggregates of a category, for all regions. Repeating it has no effect. */

@@ -31,12 +31,20 @@ export class Invalid extends Refused {}
 /** The category has no definition of aggregates. */
 export class NoDefinition extends Refused {}
 
+/** The state of a consumer group does not allow the call. */
+export class GroupRefused extends Refused {
+  /** Name from `Refusal.Group.Why` in events.proto, such as `UNKNOWN`, `EXISTS`, `SETTLED` or `NOT_OWNER`. */
+  get why() {
+    return this.refusal.group!.why;
+  }
+}
+
 /** No node accepted the call in time. The same call may succeed later. */
 export class Unavailable extends Refused {}
 
 /**
  * The events may have been written. `Client.retry(retryKey)` cannot write them twice.
- * There is no key after `Client.define`, which is safe to call again, and in `Forgotten`.
+ * There is no key after `Client.define` and `createGroup`, which are safe to call again, and in `Forgotten`.
  */
 export class Unknown extends AnabranchError {
   constructor(message: string, readonly retryKey?: RetryKey) {
@@ -52,4 +60,9 @@ export class RegionsShort extends AnabranchError {
   constructor(readonly appended: Appended) {
     super(`written, but so far only in ${appended.regions} of the requested regions`);
   }
+}
+
+/** Sign from a handler of `Client.consume` to put its event aside. The message is the reason. */
+export class Park extends Error {
+  override name = "Park";
 }

@@ -6,14 +6,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Client as Node, credentials, status as Code, type ServiceError } from "@grpc/grpc-js";
 import { loadSync, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
-import { Conflict, Forgotten, Invalid, NoDefinition, type Refusal, Refused, Unavailable, Unknown } from "./errors.js";
+import {
+  Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, type Refusal, Refused, Unavailable, Unknown,
+} from "./errors.js";
 import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.js";
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
+import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
 import type { Status__Output as Status } from "./generated/Status.js";
 import type { RetryKey, Tls } from "./types.js";
 
 // Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
-const proto = loadSync(["anabranch/v1/aggregates.proto", "details.proto"], {
+const proto = loadSync(["anabranch/v1/aggregates.proto", "anabranch/v1/groups.proto", "details.proto"], {
   includeDirs: [fileURLToPath(new URL(".", import.meta.url))],
   longs: Number,
   enums: String,
@@ -22,6 +25,7 @@ const proto = loadSync(["anabranch/v1/aggregates.proto", "details.proto"], {
 });
 export const Events = proto["anabranch.v1.Events"] as unknown as EventsDefinition;
 export const Aggregates = proto["anabranch.v1.Aggregates"] as unknown as AggregatesDefinition;
+export const Groups = proto["anabranch.v1.Groups"] as unknown as GroupsDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 
 const OPTIONS = {
@@ -110,7 +114,7 @@ export class Attempts {
       if (this.call.writes && !NEVER_SENT.test(details)) this.inDoubt = true;
     } else if (code !== Code.UNAVAILABLE && code !== Code.RESOURCE_EXHAUSTED) {
       const Other = code === Code.NOT_FOUND ? NoDefinition : Refused;
-      const Kind = refusal.wrongRevisions ? Conflict : refusal.invalid ? Invalid : Other;
+      const Kind = refusal.wrongRevisions ? Conflict : refusal.invalid ? Invalid : refusal.group ? GroupRefused : Other;
       throw this.outcome(new Kind(details, refusal));
     }
     // Waiting does not repair damaged data, so each node is asked only once.

@@ -25,6 +25,8 @@ export interface ClientOptions {
 export interface AppendOptions {
   /** Conditions on streams, which must all hold. */
   expect?: Record<string, Expected>;
+  /** Event of a group to settle in the same write. If its attempt has ended, the append throws `GroupRefused`. */
+  done?: Delivery;
   /** Number of regions that must hold the events. Default: 1. */
   regions?: number;
   /** Longest wait for the other regions. Default: 5 s. */
@@ -92,6 +94,27 @@ export interface Batch {
   caughtUp: boolean;
   /** Regions that the global order waits for. */
   blockedBy: string[];
+}
+
+export interface GroupOptions {
+  /** Default: all streams. */
+  category?: string;
+  /** True: each region hands out the events that were written there. */
+  regional?: boolean;
+  /** Time that a member has for an event. Default: 30 s. */
+  timeoutMs?: number;
+  /** Number of failures after which an event is parked. Default: 10. */
+  attempts?: number;
+}
+
+/** Event that a member of a consumer group has to handle. */
+export interface Delivery {
+  event: Event;
+  /** Number of the attempt, from 1. */
+  attempt: number;
+  group: string;
+  /** Right to settle the event. */
+  receipt: Uint8Array;
 }
 
 /** Append that was acknowledged. */

@@ -1,12 +1,15 @@
 """Client of Anabranch, an event store that several regions write at once. Start with `Client`."""
 from ._client import Client
 from ._errors import (
-    AnabranchError, Conflict, Forgotten, Invalid, NoDefinition, Refused, RegionsShort, Unavailable, Unknown,
+    AnabranchError, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused, RegionsShort, Unavailable,
+    Unknown,
 )
-from ._types import Aggregate, Appended, Batch, Comparison, Event, Expected, NewEvent, Order, RetryKey, Tls, event
+from ._types import (
+    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, NewEvent, Order, RetryKey, Tls, event,
+)
 
 __all__ = [
-    "Aggregate", "AnabranchError", "Appended", "Batch", "Client", "Comparison", "Conflict", "Event", "Expected",
-    "Forgotten", "Invalid", "NewEvent", "NoDefinition", "Order", "Refused", "RegionsShort", "RetryKey", "Tls",
-    "Unavailable", "Unknown", "event",
+    "Aggregate", "AnabranchError", "Appended", "Batch", "Client", "Comparison", "Conflict", "Delivery", "Event",
+    "Expected", "Forgotten", "GroupRefused", "Invalid", "NewEvent", "NoDefinition", "Order", "Park", "Refused",
+    "RegionsShort", "RetryKey", "Tls", "Unavailable", "Unknown", "event",
 ]

@@ -3,6 +3,7 @@ import copy
 import json
 import math
 import os
+import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from typing import Any
@@ -11,10 +12,11 @@ from uuid import UUID
 import grpc
 
 from ._errors import RegionsShort
+from ._member import Member
 from ._nodes import Attempts, Node, Nodes, refusal_of
 from ._session import Session
-from ._types import Aggregate, Appended, Batch, Comparison, Event, Expected, NewEvent, Order, RetryKey, Tls
-from .v1 import aggregates_pb2, events_pb2
+from ._types import Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, NewEvent, Order, RetryKey, Tls
+from .v1 import aggregates_pb2, events_pb2, groups_pb2
 
 Method = Callable[[Node], Any]
 
@@ -56,6 +58,7 @@ class Client:
         events: Iterable[NewEvent],
         *,
         expect: Mapping[str, Expected] | None = None,
+        done: Delivery | None = None,
         regions: int = 1,
         regions_within: float = 5,
         first_sent_ago: float = 0,
@@ -66,6 +69,8 @@ class Client:
         `expect` has conditions on streams. `regions` must hold the events, at most `regions_within` after this
         region does. Set `first_sent_ago` if events with these ids may have been sent before, for example before
         a restart; `math.inf` means that the time is unknown.
+
+        `done` settles an event of a group in the same write. If its attempt has ended, this raises `GroupRefused`.
         """
         try:
             producer = self._idle_producers.pop()
@@ -76,6 +81,7 @@ class Client:
         request = events_pb2.AppendRequest(
             events=map(_new_event, events),
             expectations=[_expectation(*each) for each in (expect or {}).items()],
+            done={"group": done.group, "receipts": [done.receipt]} if done else None,
             producer=producer,
             regions=regions,
             regions_deadline_ms=max(1, _ms(regions_within)) if regions > 1 else 0,
@@ -149,6 +155,38 @@ class Client:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
             yield Batch(events, request.cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
+
+    def create_group(
+        self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10
+    ) -> None:
+        """Creates a consumer group for a category, or else for all streams. Repeating it has no effect.
+
+        A member has `timeout` for an event. After `attempts` failures, the event is parked. With `regional`, each
+        region hands out the events that were written there.
+        """
+        settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
+        request = groups_pb2.CreateGroupRequest(group=group, settings=settings)
+        answer, tokens = self._ask(lambda node: node.groups.Create, request, writes=True)
+        self._session.add(answer.session_token, tokens)
+
+    def consume(self, group: str, handler: Callable[[Delivery], object], stop: threading.Event) -> None:
+        """Calls `handler` for one event of a group at a time. Reconnects without a time limit until `stop` is set.
+
+        If the handler returns, the event is done. `Park` parks it, and any other exception retries it. After `stop`,
+        this settles the present event and leaves the group. If no node answers then, it raises `Unavailable`.
+        """
+        # The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
+        once = copy.copy(self)
+        once._timeout = 0
+        once._attempt_timeout = max(self._attempt_timeout, 2)
+
+        def ask(method: Method, request: Any) -> Any:
+            answer, tokens = once._ask(method, request)
+            self._session.add(answer.session_token, tokens)
+            return answer
+
+        member = Member(group, ask, stop, self._timeout)
+        member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
 
     def define(self, definition: Mapping[str, Any]) -> None:
         """Declares the aggregates of a category, for all regions. Repeating it has no effect."""

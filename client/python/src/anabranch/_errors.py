@@ -34,6 +34,15 @@ class NoDefinition(Refused):
     """The category has no definition of aggregates."""
 
 
+class GroupRefused(Refused):
+    """The state of a consumer group does not allow the call."""
+
+    @property
+    def why(self) -> str:
+        """Name from `Refusal.Group.Why` in events.proto, such as `UNKNOWN`, `EXISTS`, `SETTLED` or `NOT_OWNER`."""
+        return Refusal.Group.Why.Name(self.refusal.group.why)
+
+
 class Unavailable(Refused):
     """No node accepted the call in time. The same call may succeed later."""
 
@@ -41,7 +50,7 @@ class Unavailable(Refused):
 class Unknown(AnabranchError):
     """The events may have been written. `Client.retry(retry_key)` cannot write them twice.
 
-    There is no key after `Client.define`, which is safe to call again, and in `Forgotten`.
+    There is no key after `Client.define` and `create_group`, which are safe to call again, and in `Forgotten`.
     """
 
     def __init__(self, message: str, retry_key: RetryKey | None = None) -> None:
@@ -59,3 +68,7 @@ class RegionsShort(AnabranchError):
     def __init__(self, appended: Appended) -> None:
         super().__init__(f"written, but so far only in {appended.regions} of the requested regions")
         self.appended = appended
+
+
+class Park(Exception):
+    """Sign from a handler of `Client.consume` to put its event aside. The message is the reason."""

@@ -11,11 +11,12 @@ import grpc
 from google.rpc.status_pb2 import Status
 from grpc import StatusCode as Code
 
-from ._errors import Conflict, Forgotten, Invalid, NoDefinition, Refused, Unavailable, Unknown
+from ._errors import Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown
 from ._types import RetryKey, Tls
 from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.events_pb2 import Refusal
 from .v1.events_pb2_grpc import EventsStub
+from .v1.groups_pb2_grpc import GroupsStub
 
 OPTIONS = [
     ("grpc.max_receive_message_length", 64 << 20),
@@ -52,6 +53,7 @@ class Node:
             raise ValueError(f"{endpoint} must begin with https://, or with http:// if there are no certificates")
         self.events = EventsStub(self.channel)
         self.aggregates = AggregatesStub(self.channel)
+        self.groups = GroupsStub(self.channel)
 
 
 class Nodes:
@@ -103,7 +105,7 @@ class Attempts:
             self.in_doubt |= self._writes and not message.startswith(NEVER_SENT)
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused
-            kind = {"wrong_revisions": Conflict, "invalid": Invalid}.get(reason, other)
+            kind = {"wrong_revisions": Conflict, "invalid": Invalid, "group": GroupRefused}.get(reason, other)
             raise self._outcome(kind(message, refusal)) from None
         # Waiting does not repair damaged data, so each node is asked only once.
         if error.code() == Code.DATA_LOSS and self._failures + 1 >= len(self._nodes.all):

@@ -71,6 +71,16 @@ class Batch:
 
 
 @dataclass(frozen=True)
+class Delivery:
+    """Event that a member of a consumer group has to handle."""
+
+    event: Event
+    attempt: int  # from 1
+    group: str
+    receipt: bytes  # right to settle the event
+
+
+@dataclass(frozen=True)
 class Appended:
     """Append that was acknowledged."""
 
