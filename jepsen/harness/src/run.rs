@@ -21,10 +21,6 @@ use crate::torture::{Done, torture};
 const OBSERVE_EVERY: Duration = Duration::from_millis(1_000);
 /// Number of rounds between two questions for the hash of the global order.
 const CHAINS_EVERY: u64 = 3;
-/// Time that subscribers have to finish after a region is sealed. A subscriber that has seen a lost event only gets
-/// `WriteLost`, and would use up the whole patience. The checks do not expect it to finish. The slow subscriber
-/// must finish: it may sleep for 4 s, and then has nearly all events to read.
-const FINISH_AFTER_SEAL: Duration = Duration::from_secs(12);
 
 /// Settings of a run.
 #[derive(Debug, Clone)]
@@ -128,14 +124,8 @@ async fn find_out(
     };
     let not_converged = done.problems.iter().cloned().chain(not_converged).collect();
     let mut evidence = Evidence { expectations: done.expectations.clone(), ..Evidence::default() };
-    let finish_within = if done.commands.contains_key("seal") { FINISH_AFTER_SEAL } else { within };
     for control in &controls {
-        control.finish_reading(
-            agreed_on.events,
-            agreed_on.global,
-            remaining.clone(),
-            finish_within,
-        );
+        control.finish_reading(agreed_on.events, agreed_on.global, remaining.clone(), within);
     }
     evidence.recovery = Some(Recovery { within: within * 2, served, agreed, not_converged });
     evidence.regions = harvest::read(&*sites, &remaining, seed).await?;

@@ -215,6 +215,11 @@ impl Subscriber {
                     Some(Ok(Message::Event(event))) => self.take(event, subscription),
                     Some(Ok(_)) => {}
                     Some(Err(ReadError::Unavailable { .. })) if self.alone => return Left::Moved,
+                    // Its cursor covers a lost event, so no further attempt can succeed.
+                    Some(Err(error @ ReadError::WriteLost(_))) if called => {
+                        self.deadline = Some(Instant::now());
+                        return Left::Broken(error.to_string());
+                    }
                     Some(Err(error)) => return Left::Broken(error.to_string()),
                     None => return Left::Broken("the subscription ended".into()),
                 },

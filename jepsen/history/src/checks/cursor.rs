@@ -56,7 +56,10 @@ fn check_global(verdict: &mut Verdict, case: &Case<'_>, given: &Subscribed, orde
     }
     let count = given.events.len();
     let all = wanted.len();
-    verdict.check(!given.complete || waits || count >= all, || {
+    // After a seal the order moves again. Only a subscriber that got errors may then end early.
+    let may_end_early =
+        !case.evidence.expectations.hold_back().is_empty() || (waits && !given.problems.is_empty());
+    verdict.check(!given.complete || may_end_early || count >= all, || {
         let next = &wanted[count.min(all - 1)].dot;
         let words = format!("{name} received only {count} of {all} events, the next is {next}");
         Broken::new(words).dot(next).ops(case.op_of(next))
