@@ -33,6 +33,16 @@ impl Dev {
         }
     }
 
+    /// Returns the number of direct links. Each one is counted at both ends.
+    fn direct_links(&self) -> usize {
+        let script = format!(
+            "{}for at in $(dirname $ANABRANCH_CONFIG)/*-1.toml; do anabranch regions list --config $at; done",
+            self.exports
+        );
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        text(&output.stdout).matches(" direct").count()
+    }
+
     /// Stops the regions like Ctrl-C, and returns the exit code.
     fn stop(mut self) -> Option<i32> {
         terminate(self.process.take().unwrap())
@@ -61,6 +71,8 @@ const PAGES: [(&str, usize); 6] = [
 fn follow(dev: Dev, pages: impl Iterator<Item = (&'static str, usize)>) {
     assert_eq!(run_block(&dev.suggested, &dev.exports), 4);
     for (page, commands) in pages {
+        // After `dev heal`, events may go through a third region for a moment. Homes need the direct links.
+        eventually("all links are direct", || dev.direct_links() == 6);
         assert!(run_page(page, &dev.exports) >= commands, "{page}");
     }
     assert_eq!(dev.stop(), Some(0));
