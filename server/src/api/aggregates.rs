@@ -68,7 +68,7 @@ impl Service for Api {
         if let Some(known) = known {
             if *known == definition {
                 response.repeated = true;
-                let context = shard.state().region(|region| region.frontier().clone());
+                let context = shard.state().frontier();
                 response.session_token = SessionToken { context }.encode();
                 return Ok(Response::new(response));
             }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::SessionToken;
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
-use anabranch_core::{Context, SessionToken};
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
 use anabranch_proto::v1;
@@ -57,7 +57,7 @@ impl Api {
         }
         shard.state().tally().read(receipts.len());
         // The revisions count what this region holds (ADR 0013).
-        answer.session_token = SessionToken { context: held(shard) }.encode();
+        answer.session_token = SessionToken { context: shard.state().frontier() }.encode();
         Ok(answer)
     }
 
@@ -110,7 +110,7 @@ impl Api {
             credits,
         };
         let (shard, seen) = self.enter_group(&group, session_token).await?;
-        let known = held(shard);
+        let known = shard.state().frontier();
         request.held.retain(|receipt| known.covers_dot(&receipt.dot));
         let timeout = shard
             .state()
@@ -131,7 +131,7 @@ impl Api {
             deliveries: taken.iter().map(delivery).collect(),
             timeout_ms: short_ms(timeout),
             session_token: SessionToken {
-                context: if taken.is_empty() { seen } else { held(shard) },
+                context: if taken.is_empty() { seen } else { shard.state().frontier() },
             }
             .encode(),
         })
@@ -160,10 +160,6 @@ impl Api {
             session_token: SessionToken { context }.encode(),
         })
     }
-}
-
-pub(super) fn held(shard: &Shard) -> Context {
-    shard.state().region(|region| region.frontier().clone())
 }
 
 /// Copies the payload. Otherwise each small event would keep its whole bundle in memory.

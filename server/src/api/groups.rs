@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::append::within;
 use super::classes::region as region_name;
-use super::consume::held;
 use super::page::page_size;
 use super::refusal::of_read;
 use crate::env::blocking;
@@ -181,7 +180,7 @@ impl Api {
         let state = Arc::clone(shard.state());
         match start.from {
             None => Ok(Context::new()),
-            Some(From::End(_)) => Ok(state.region(|region| region.frontier().clone())),
+            Some(From::End(_)) => Ok(state.frontier()),
             Some(From::UnixMs(unix_ms)) => blocking(move || before_time(&*state, unix_ms))
                 .await
                 .map_err(|error| of_read(error.into())),
@@ -208,7 +207,7 @@ impl Api {
         let repeated = || {
             Response::new(v1::GroupChanged {
                 repeated: true,
-                session_token: SessionToken { context: held(shard) }.encode(),
+                session_token: SessionToken { context: shard.state().frontier() }.encode(),
             })
         };
         let Some(record) = record? else { return Ok(repeated()) };

@@ -98,7 +98,7 @@ impl Gateway {
         let began = Instant::now();
         let within = deadline.saturating_duration_since(began);
         // That covers what the caller has seen.
-        append.seen = shard.state().region(|region| region.frontier().clone());
+        append.seen = shard.state().frontier();
         append.seen_within = Some(within);
         let question = CarriedAppend { hops: hops + 1, request: wire::append(append) }.encode();
         let answer = gossip.ask(&home.region, shard.id(), question, within).await;

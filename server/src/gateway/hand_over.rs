@@ -40,7 +40,7 @@ impl Gateway {
             let own = self.identity().region();
             let appends = shard.state().region(|region| gifts(region, own, to));
             if appends.is_empty() {
-                let context = shard.state().region(|region| region.frontier().clone());
+                let context = shard.state().frontier();
                 return Ok(SessionToken { context }.encode());
             }
             context = self.append_all(appends, within).await?;

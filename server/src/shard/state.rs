@@ -62,6 +62,10 @@ impl ShardState {
     pub fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
         look(&self.region.read())
     }
+    /// Returns the events that are applied on this node.
+    pub fn frontier(&self) -> Context {
+        self.region(|region| region.frontier().clone())
+    }
     /// Returns the counts of events written and read, for metrics.
     pub fn tally(&self) -> &Tally {
         &self.tally

@@ -101,7 +101,7 @@ impl Readings {
     /// Returns the age of the oldest event that has no place in the global order yet.
     fn global_order_lag(&self) -> Duration {
         let state = self.0.shard.state();
-        let held = state.region(|region| region.frontier().clone());
+        let held = state.frontier();
         let ordered = state.order().cut;
         let waiting = held.iter().filter_map(|(origin, seq)| {
             let next = ordered.seq(origin).next();
