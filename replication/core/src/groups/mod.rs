@@ -4,7 +4,7 @@
 //! region knows which events a group has settled, and which have failed. The sequencer lets each attempt
 //! be settled once. An append can carry such a record, so output and progress are one entry.
 //!
-//! Which member works on which event is not recorded. The leader of the group's home decides that in
+//! The log does not say which member has an event. The leader of the group's home decides that in
 //! memory ([`Dispatch`]), and a new leader learns it from the members.
 //!
 //! Source: docs/adr/0020-consumer-groups.md.
