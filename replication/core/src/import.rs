@@ -175,9 +175,12 @@ impl Importer {
     pub fn bytes(&self) -> usize {
         self.queues.values().map(|queue| queue.bytes).sum()
     }
-    /// Returns the size of one origin's queued bundles in bytes.
-    pub fn bytes_of(&self, origin: &Origin) -> usize {
-        self.queues.get(origin).map_or(0, |queue| queue.bytes)
+    /// Returns the size of one origin's queued bundles in bytes, unless they are about to be dropped.
+    pub fn bytes_of(&self, region: &Region, origin: &Origin) -> usize {
+        self.queues
+            .get(origin)
+            .filter(|_| !self.is_outdated(region, origin))
+            .map_or(0, |queue| queue.bytes)
     }
 
     /// Returns the origins that are held back now, with the reasons.

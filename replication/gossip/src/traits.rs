@@ -174,7 +174,7 @@ pub struct ClockAnswer {
 /// Destination of pulled events: the importer of the shard leader.
 pub trait Sink: Send + Sync + 'static {
     /// Returns the number of the first event of `origin` that the importer has neither applied nor
-    /// queued.
+    /// queued. The number falls if the importer drops queued events.
     fn next_wanted(&self, origin: &Origin) -> Seq;
 
     /// Returns true if events of `origin` may be pulled through the region `via` now.

@@ -354,3 +354,14 @@ async fn a_sink_that_stalls_stops_the_source_and_memory_stays_bounded() {
     assert_eq!(us.link("eu").sessions, 1, "no session broke on the way");
     assert!(us.log.offers.load(Ordering::Relaxed) > 10, "in many offers");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_the_sink_drops_come_again_although_their_region_writes_no_more() {
+    let all = regions(&["eu", "us"]);
+    let [eu, us] = &all[..] else { unreachable!() };
+    eu.log.append(5, 2);
+    us.lead();
+    eventually(SOON, "us holds them", || us.log.seq(&origin("eu")) == 10).await;
+    us.log.forget(&origin("eu"));
+    eventually(SOON, "us holds them again", || us.log.seq(&origin("eu")) == 10).await;
+}

@@ -341,15 +341,22 @@ impl InletSink {
     /// Waits until `origin`'s queue has room. Returns false if this node no longer leads.
     async fn room(&self, origin: &Origin) -> bool {
         let mut taken = self.inlet.taken.subscribe();
+        // A change of the members can empty the queue, too.
+        let mut applied = self.state.applied();
         loop {
-            taken.borrow_and_update();
-            match &*self.inlet.importer.lock() {
+            let queued = |region: &Region| {
+                Some(self.inlet.importer.lock().as_ref()?.bytes_of(region, origin))
+            };
+            match self.state.region(queued) {
                 None => return false,
-                Some(importer) if importer.bytes_of(origin) < QUEUE_BYTES => return true,
+                Some(bytes) if bytes < QUEUE_BYTES => return true,
                 Some(_) => {}
             }
-            if taken.changed().await.is_err() {
-                return false;
+            tokio::select! {
+                biased;
+                Ok(()) = taken.changed() => {}
+                Ok(()) = applied.changed() => {}
+                else => return false,
             }
         }
     }

@@ -31,7 +31,7 @@ fn bundles_queue_in_order_and_gaps_say_where_to_pull_from() {
     assert_eq!(offer(1), Offered::Queued);
     assert_eq!(importer.next_wanted(&region, &origin("us")), Seq(3));
     let bytes: usize = bundles[..2].iter().map(|bundle| bundle.encoded().len()).sum();
-    assert_eq!((importer.bytes(), importer.bytes_of(&origin("us"))), (bytes, bytes));
+    assert_eq!((importer.bytes(), importer.bytes_of(&region, &origin("us"))), (bytes, bytes));
     let batch = take(&mut importer, &region);
     assert_eq!(batch.bundles, bundles[..2]);
     assert_eq!(importer.bytes(), 0);

@@ -262,13 +262,14 @@ impl<'a> Session<'a> {
                 filled?;
                 self.take_frames().await?;
             }
-            _ = self.look.tick() => match self.is_doubted()? {
-                false => self.dialling = None,
-                true if self.dialling.is_none() => {
+            _ = self.look.tick() => {
+                self.want_dropped()?;
+                if !self.is_doubted()? {
+                    self.dialling = None;
+                } else if self.dialling.is_none() {
                     self.dialling = Some(self.link.dial(self.number + 1).boxed());
                 }
-                true => {}
-            },
+            }
             dialled = dialled(&mut self.dialling) => {
                 self.dialling = None;
                 // The silent node may have spoken since the last look.
@@ -323,6 +324,17 @@ impl<'a> Session<'a> {
             self.want(origin.clone())?;
         }
         Ok(())
+    }
+
+    /// Pulls again what the sink has taken and then dropped. The next bundle would show the gap too, but a quiet
+    /// region may never write one.
+    fn want_dropped(&mut self) -> Result<(), LinkError> {
+        let dropped = self
+            .puller
+            .progress()
+            .filter(|(origin, next)| self.link.sink.next_wanted(origin) < *next);
+        let dropped: Vec<Origin> = dropped.map(|(origin, _)| origin.clone()).collect();
+        dropped.into_iter().try_for_each(|origin| self.want(origin))
     }
 
     fn want(&mut self, origin: Origin) -> Result<(), LinkError> {

@@ -151,6 +151,11 @@ impl Puller {
         self.ids.keys()
     }
 
+    /// Returns the wanted origins, each with the first number that has not been offered yet.
+    pub fn progress(&self) -> impl Iterator<Item = (&Origin, Seq)> {
+        self.wants.values().map(|flow| (&flow.origin, flow.next))
+    }
+
     fn handle_elapsed(&mut self, now: Instant) -> Result<(), SessionError> {
         for flow in self.wants.values() {
             if flow.gap_since.is_some_and(|since| since + GAP_PATIENCE <= now) {

@@ -90,6 +90,11 @@ impl Log {
         self.changed.send_modify(|version| *version += 1);
     }
 
+    /// Forgets an origin, as the importer does with its queue when a region is parked.
+    pub fn forget(&self, origin: &Origin) {
+        self.held.lock().unwrap().remove(origin);
+    }
+
     pub fn bundles(&self, origin: &Origin) -> Vec<Bundle> {
         self.held.lock().unwrap().get(origin).cloned().unwrap_or_default()
     }
