@@ -1,0 +1,222 @@
+//! Payloads in JSON, with JSON Schema.
+//!
+//! In general, no one can tell quickly if one schema allows all that another one does. So the comparison knows the
+//! usual keywords, and wants all others unchanged.
+
+use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
+use serde_json::{Map, Value};
+
+use crate::Broken;
+
+/// Most parts in all types of a category, and their largest depth, once references are filled in. These limits bound
+/// the work and the stack of a check.
+const PARTS_MAX: usize = 50_000;
+const DEPTH_MAX: usize = 48;
+/// Name under which a schema is compiled.
+const NAME: &str = "urn:schema";
+/// Keywords that allow and forbid nothing.
+const NOTES: [&str; 13] = [
+    "$schema",
+    "$id",
+    "$comment",
+    "$defs",
+    "definitions",
+    "title",
+    "description",
+    "default",
+    "examples",
+    "deprecated",
+    "readOnly",
+    "writeOnly",
+    "$anchor",
+];
+/// Keywords that change the meaning of their neighbours.
+const ENTANGLED: [&str; 7] = [
+    "patternProperties",
+    "prefixItems",
+    "unevaluatedProperties",
+    "unevaluatedItems",
+    "minContains",
+    "additionalItems",
+    "if",
+];
+
+pub(crate) struct JsonSchema {
+    compiled: Schemas,
+    index: SchemaIndex,
+    /// The schema, with the target of each `$ref` in place of its address.
+    filled: Value,
+}
+
+impl JsonSchema {
+    /// Adds the parts of the schema to `parts`.
+    pub(crate) fn parse(given: Value, parts: &mut usize) -> Result<Self, Broken> {
+        let filled = fill(&given, &given, 0, parts)?;
+        let mut compiled = Schemas::new();
+        let mut compiler = Compiler::new();
+        // The default loader would read files of the node.
+        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
+        let index =
+            compiler.add_resource(NAME, given).and_then(|()| compiler.compile(NAME, &mut compiled));
+        let index = index
+            .map_err(|error| Broken::new("JSON Schema", format!("{error:#}").replace('\n', " ")))?;
+        Ok(Self { compiled, index, filled })
+    }
+
+    pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Broken> {
+        let value = serde_json::from_slice(payload).map_err(|error| Broken::new("JSON", error))?;
+        let Err(all) = self.compiled.validate(&value, self.index) else { return Ok(()) };
+        let first =
+            std::iter::successors(Some(&all), |error| error.causes.first()).last().unwrap_or(&all);
+        let rule = first.kind.keyword_path().map_or("false", |path| path.keyword);
+        Err(Broken { path: first.instance_location.to_string(), ..Broken::new(rule, &first.kind) })
+    }
+
+    pub(crate) fn reads(&self, writer: &Self) -> Result<(), Broken> {
+        allows(&self.filled, &writer.filled)
+    }
+}
+
+/// Returns a part of a schema with its references filled in.
+fn fill(root: &Value, part: &Value, depth: usize, parts: &mut usize) -> Result<Value, Broken> {
+    let text_bytes = part
+        .as_object()
+        .map_or(part.as_str().map_or(0, str::len), |all| all.keys().map(String::len).sum());
+    *parts += 1 + text_bytes / 64;
+    if depth > DEPTH_MAX || *parts > PARTS_MAX {
+        return Err(Broken::new(
+            "size",
+            format!(
+                "with its references it has more than {DEPTH_MAX} levels or {PARTS_MAX} parts; it may not refer to itself"
+            ),
+        ));
+    }
+    match part {
+        Value::Array(all) => all.iter().map(|one| fill(root, one, depth + 1, parts)).collect(),
+        Value::Object(all) => {
+            let entry = |(key, value): (&String, _)| {
+                Ok((key.clone(), fill(root, target(root, key, value, depth)?, depth + 1, parts)?))
+            };
+            all.iter().map(entry).collect()
+        }
+        plain => Ok(plain.clone()),
+    }
+}
+
+/// Returns the target of a reference, or any other value itself.
+fn target<'a>(
+    root: &'a Value,
+    key: &str,
+    value: &'a Value,
+    depth: usize,
+) -> Result<&'a Value, Broken> {
+    let Some(text) = value.as_str() else { return Ok(value) };
+    let found = match key {
+        "$ref" => text
+            .strip_prefix('#')
+            .filter(|path| !path.contains('%'))
+            .and_then(|path| root.pointer(path)),
+        // These change what a reference means.
+        "$dynamicRef" | "$recursiveRef" => None,
+        "$id" if depth > 0 => None,
+        "$schema" if text.contains("draft-04") => None,
+        _ => Some(value),
+    };
+    found.ok_or_else(|| {
+        Broken::new(
+            key,
+            format!(
+                "{text} is not supported; use draft 6 or later, and references such as #/$defs/NAME"
+            ),
+        )
+    })
+}
+
+/// Checks that `reader` allows all that `writer` does. Writers are taken to leave out properties that they do not
+/// name, so that an optional one can be added.
+fn allows(reader: &Value, writer: &Value) -> Result<(), Broken> {
+    if reader == writer || *reader == true || *writer == false {
+        return Ok(());
+    }
+    let (Value::Object(reader), Value::Object(writer)) = (reader, writer) else {
+        return Err(Broken::new("schema", "readers allow less than writers"));
+    };
+    let is_entangled =
+        ENTANGLED.iter().any(|key| reader.contains_key(*key) || writer.contains_key(*key));
+    for key in reader
+        .keys()
+        .chain(writer.keys().filter(|key| !reader.contains_key(*key)))
+        .filter(|key| !NOTES.contains(&key.as_str()))
+    {
+        let differs = || {
+            Broken::new(
+                key,
+                format!(
+                    "readers have {}, writers have {}",
+                    shown(reader.get(key)),
+                    shown(writer.get(key))
+                ),
+            )
+        };
+        match (key.as_str(), reader.get(key), writer.get(key)) {
+            (_, read, written) if read == written => {}
+            _ if is_entangled => return Err(differs()),
+            ("properties", ..) => {
+                allows_properties(reader, writer).map_err(|broken| broken.within(key))?
+            }
+            (_, None, _) => {}
+            ("items" | "additionalProperties" | "$ref", Some(read), written) => {
+                allows(read, written.unwrap_or(&Value::Bool(true)))
+                    .map_err(|broken| broken.within(key))?;
+            }
+            (_, Some(read), Some(written)) if is_wider(key, read, written) => {}
+            _ => return Err(differs()),
+        }
+    }
+    Ok(())
+}
+
+fn allows_properties(
+    reader: &Map<String, Value>,
+    writer: &Map<String, Value>,
+) -> Result<(), Broken> {
+    let named = [reader, writer].into_iter().filter_map(|side| side.get("properties")?.as_object());
+    for name in named.flat_map(Map::keys) {
+        let both = [reader, writer].map(|side| {
+            side.get("properties")
+                .and_then(|all| all.get(name))
+                .or(side.get("additionalProperties"))
+        });
+        if let [Some(read), Some(written)] = both {
+            allows(read, written).map_err(|broken| broken.within(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if a keyword is known to allow more with the value `read` than with `written`.
+fn is_wider(key: &str, read: &Value, written: &Value) -> bool {
+    let reads = |one| listed(read).contains(one);
+    match key {
+        "minimum" | "exclusiveMinimum" | "minLength" | "minItems" | "minProperties" => {
+            read.as_f64() <= written.as_f64()
+        }
+        "maximum" | "exclusiveMaximum" | "maxLength" | "maxItems" | "maxProperties" => {
+            read.as_f64() >= written.as_f64()
+        }
+        "required" => listed(read).iter().all(|one| listed(written).contains(one)),
+        "enum" => listed(written).iter().all(reads),
+        "type" => listed(written)
+            .iter()
+            .all(|one| reads(one) || (one == "integer" && listed(read).contains(&"number".into()))),
+        _ => false,
+    }
+}
+
+fn listed(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn shown(value: Option<&Value>) -> String {
+    value.map_or_else(|| "none".to_owned(), Value::to_string)
+}

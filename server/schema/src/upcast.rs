@@ -1,0 +1,81 @@
+//! Upcasters: each turns an event of an old type into one of a newer type, by a JSON Patch (RFC 6902).
+
+use std::collections::BTreeMap;
+
+use json_patch::{Patch, PatchOperation};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::Broken;
+
+/// Most upcasters in a row.
+const STEPS_MAX: usize = 8;
+/// Largest patch, in bytes. It bounds how much an event can grow while it is read.
+const PATCH_BYTES: usize = 1024;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Upcaster {
+    to: String,
+    #[serde(default)]
+    patch: Patch,
+}
+
+/// Upcasters, by the old type.
+#[derive(Default, Deserialize)]
+pub(crate) struct Upcasters(BTreeMap<String, Upcaster>);
+
+impl Upcasters {
+    pub(crate) fn check(&self) -> Result<(), Broken> {
+        for (kind, Upcaster { to, patch }) in &self.0 {
+            let bytes = to.len() + patch.to_string().len();
+            let broken = if self.steps(kind).nth(STEPS_MAX).is_some() {
+                Broken::new(
+                    "steps",
+                    format!(
+                        "more than {STEPS_MAX} upcasters follow each other, or they form a circle"
+                    ),
+                )
+            } else if bytes > PATCH_BYTES {
+                Broken::new(
+                    "size",
+                    format!("it has {bytes} bytes, at most {PATCH_BYTES} are allowed"),
+                )
+            } else if patch.iter().any(|step| matches!(step, PatchOperation::Copy(_))) {
+                Broken::new(
+                    "copy",
+                    "it is not allowed, because each one can double the size of an event",
+                )
+            } else {
+                continue;
+            };
+            return Err(broken.within(kind));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// Returns the type at the end of the upcasters for `kind`, if it has any.
+    pub(crate) fn newest(&self, kind: &str) -> Option<&str> {
+        self.steps(kind).last().map(|last| &*last.to)
+    }
+
+    pub(crate) fn apply(&self, kind: &str, payload: &[u8]) -> Option<(&str, Vec<u8>)> {
+        let newest = self.newest(kind)?;
+        let mut payload = payload.to_vec();
+        // Each step reads the text anew, and that limits the depth of the value.
+        for step in self.steps(kind).filter(|step| !step.patch.is_empty()) {
+            let mut value: Value = serde_json::from_slice(&payload).ok()?;
+            json_patch::patch(&mut value, &step.patch).ok()?;
+            payload = value.to_string().into_bytes();
+        }
+        Some((newest, payload))
+    }
+
+    fn steps(&self, kind: &str) -> impl Iterator<Item = &Upcaster> + use<'_> {
+        std::iter::successors(self.0.get(kind), |step| self.0.get(&step.to))
+    }
+}
