@@ -49,6 +49,7 @@ pub(crate) struct Plan {
     pub(crate) filter: Option<v1::Filter>,
     pub(crate) heartbeat: Duration,
     pub(crate) with_conflicts: bool,
+    pub(crate) upcast: bool,
     /// Longest time without progress, or `None` for no limit.
     pub(crate) patience: Option<Duration>,
 }
@@ -65,6 +66,7 @@ impl Plan {
             filter: None,
             heartbeat: Duration::from_secs(1),
             with_conflicts: false,
+            upcast: false,
             patience,
         }
     }
@@ -289,6 +291,7 @@ impl Feed {
             session_deadline_ms: self.client.options().session_wait.as_millis() as u32,
             heartbeat_ms: self.plan.heartbeat.as_millis() as u32,
             with_conflicts: self.plan.with_conflicts,
+            upcast: self.plan.upcast,
             runs: true,
         }
     }

@@ -32,12 +32,13 @@ const PAGE: u32 = 1_000;
 pub struct Group {
     client: Client,
     name: String,
+    upcast: bool,
 }
 
 impl Client {
     /// Returns the consumer group with this name. Sends nothing yet.
     pub fn group(&self, name: impl Into<String>) -> Group {
-        Group { client: self.clone(), name: name.into() }
+        Group { client: self.clone(), name: name.into(), upcast: false }
     }
 
     /// Returns all consumer groups, by name.
@@ -72,6 +73,11 @@ fn service(channel: Channel) -> GroupsClient<Channel> {
 }
 
 impl Group {
+    /// Lets the members of this handle get old events in their newest form, by the upcasters of their schema.
+    pub fn upcast(self, upcast: bool) -> Self {
+        Self { upcast, ..self }
+    }
+
     /// Creates the group, for all events from the first one on. Does nothing if it exists with the same settings.
     pub fn create(&self) -> CreateGroup {
         CreateGroup {
@@ -213,7 +219,7 @@ impl IntoFuture for CreateGroup {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { group: Group { client, name }, settings, from, home } = self;
+        let Self { group: Group { client, name, .. }, settings, from, home } = self;
         Box::pin(async move {
             let request = &v1::CreateGroupRequest {
                 group: name,

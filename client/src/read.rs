@@ -114,6 +114,11 @@ impl Read {
         self.plan.with_conflicts = true;
         self
     }
+    /// Returns old events in their newest form, by the upcasters of their schema. The filter sees the stored types.
+    pub fn upcast(mut self, upcast: bool) -> Self {
+        self.plan.upcast = upcast;
+        self
+    }
     /// Sets the filter.
     pub fn filter(mut self, filter: Filter) -> Self {
         self.plan.filter = Some(filter.into_wire());

@@ -65,6 +65,11 @@ impl Subscribe {
         self.plan.with_conflicts = true;
         self
     }
+    /// Returns old events in their newest form, by the upcasters of their schema. The filter sees the stored types.
+    pub fn upcast(mut self, upcast: bool) -> Self {
+        self.plan.upcast = upcast;
+        self
+    }
     /// Sets the filter.
     pub fn filter(mut self, filter: Filter) -> Self {
         self.plan.filter = Some(filter.into_wire());

@@ -91,7 +91,7 @@ impl Member {
         &self,
         settled: &[(Bytes, Outcome)],
     ) -> Result<Vec<GroupRefused>, ReadError> {
-        let Group { client, name } = &self.group;
+        let Group { client, name, .. } = &self.group;
         let ask = |channel| async {
             let settlements = settled.iter().cloned().map(settlement).collect();
             service(channel)
@@ -118,7 +118,7 @@ impl Member {
     }
 
     async fn ask(&self, credits: usize, at_once: bool) -> Result<v1::FetchResponse, ReadError> {
-        let Group { client, name } = &self.group;
+        let Group { client, name, .. } = &self.group;
         let ask = |channel| {
             let request = v1::FetchRequest {
                 group: name.clone(),
@@ -127,6 +127,7 @@ impl Member {
                 held: self.held.lock().iter().cloned().collect(),
                 credits: credits.try_into().unwrap_or(u32::MAX),
                 at_once,
+                upcast: self.group.upcast,
                 session_token: client.session().to_send(),
             };
             async { service(channel).fetch(request).await }

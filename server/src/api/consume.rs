@@ -40,6 +40,7 @@ impl Api {
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
         let (shard, _) = self.enter_group(&request.group, request.session_token.clone()).await?;
+        let upcast = request.upcast;
         let mut answer = self.claim_there(shard, request).await?;
         if answer.deliveries.is_empty() {
             return Ok(answer);
@@ -52,6 +53,10 @@ impl Api {
         let _turn = account.step().await?;
         let events = blocking(move || by_dots(&store, dots, recorded)).await;
         let mut events = events.map_err(|error| of_read(error.into()))?;
+        if upcast {
+            let (dots, stored): (Vec<_>, _) = events.into_iter().unzip();
+            events = dots.into_iter().zip(self.upcast(shard, stored).await?).collect();
+        }
         for (delivery, receipt) in answer.deliveries.iter_mut().zip(&receipts) {
             delivery.event = events.remove(&receipt.dot);
         }
@@ -95,6 +100,7 @@ impl Api {
             credits,
             at_once,
             session_token,
+            upcast: _,
         } = request;
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
         let credits = credits as usize;

@@ -15,7 +15,7 @@ use anabranch_proto::v1::read_response::{
     Batch, CaughtUp, FellBehind, Frame as WireFrame, Heartbeat,
 };
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Response, Status};
 
 use super::Api;
@@ -41,9 +41,9 @@ impl Api {
         trace: Option<TraceParent>,
         request: v1::ReadRequest,
     ) -> Result<Response<Frames>, Status> {
-        let with_conflicts = request.with_conflicts;
+        let v1::ReadRequest { with_conflicts, upcast, .. } = request;
         let mut spec = self.spec(request)?;
-        spec.runs &= !with_conflicts;
+        spec.runs &= !with_conflicts && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
@@ -56,7 +56,25 @@ impl Api {
         let view = Arc::clone(shard.state());
         let tuning = self.gateway.settings().reading.clone();
         let reader = Reader::open(view, spec, tuning).await.map_err(of_read)?;
-        Ok(Response::new(self.frames(reader.on_account(account), shard, annotating, trace)))
+        let frames = self.frames(reader.on_account(account), shard.clone(), annotating, trace);
+        if !upcast {
+            return Ok(Response::new(frames));
+        }
+        let api = self.clone();
+        Ok(Response::new(
+            frames.and_then(move |frame| api.clone().upcast_frame(shard.clone(), frame)).boxed(),
+        ))
+    }
+
+    async fn upcast_frame(
+        self,
+        shard: Shard,
+        mut response: v1::ReadResponse,
+    ) -> Result<v1::ReadResponse, Status> {
+        if let Some(WireFrame::Batch(batch)) = &mut response.frame {
+            batch.events = self.upcast(&shard, std::mem::take(&mut batch.events)).await?;
+        }
+        Ok(response)
     }
 
     /// Sends frames as fast as the caller takes them. The reader ends when the stream is dropped.

@@ -107,6 +107,7 @@ pub struct Appended {
 struct Admitted<'a> {
     began: Instant,
     deadline: Instant,
+    account: &'a Arc<Account>,
     held: Held,
     span: Option<&'a Span>,
 }
@@ -147,8 +148,13 @@ impl Gateway {
         let leader = leadership.leader.map(|(_, node)| node.api_address);
         let result = match leader {
             _ if leadership.mine => {
-                self.append_here(shard, append, call.hops, Admitted { began, deadline, held, span })
-                    .await
+                self.append_here(
+                    shard,
+                    append,
+                    call.hops,
+                    Admitted { began, deadline, account: &call.account, held, span },
+                )
+                .await
             }
             Some(leader) if !call.is_forwarded => {
                 self.append_there(shard, &leader, append, call.hops, deadline).await
@@ -172,8 +178,10 @@ impl Gateway {
         hops: u32,
         mut admitted: Admitted<'_>,
     ) -> Result<Appended, Failed> {
-        let Admitted { began, deadline, .. } = admitted;
+        let Admitted { began, deadline, account, .. } = admitted;
         self.await_seen(shard, &append, deadline).await?;
+        self.check_new_schema(shard, account, &mut append.submission).await?;
+        self.check_payloads(shard, account, &append.submission.request.events).await?;
         let mut asked = Vec::new();
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of

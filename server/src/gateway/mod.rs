@@ -11,7 +11,7 @@
 //!    validate ──► is this node the leader? ── no ──► forward: the leader's gateway
 //!                     │ yes
 //!                     ▼
-//!           wait for what the caller has seen
+//!           wait for what the caller has seen; check schemas
 //!                     │
 //!                     ▼
 //!           shard: sequencer, Raft ──► Appended
@@ -30,6 +30,7 @@ pub(crate) mod forward;
 mod groups;
 mod hand_over;
 mod rights;
+mod schemas;
 mod settings;
 mod shards;
 pub(crate) mod validate;
@@ -58,6 +59,7 @@ use crate::env::{Clock, Net};
 use crate::raft::Identity;
 use crate::shard::Shard;
 use crate::traces::Traces;
+use crate::views::schemas::Schemas;
 use carry::Tally;
 use forward::Leaders;
 
@@ -99,6 +101,7 @@ struct Inner {
     admission: Admission,
     carried: Tally,
     dispatches: parking_lot::Mutex<groups::Dispatches>,
+    schemas: Schemas,
     stopping: CancellationToken,
     /// True once the region goes on without this node.
     has_left: watch::Sender<bool>,
@@ -127,6 +130,7 @@ impl Gateway {
             admission: Admission::new(settings.held_bytes_max),
             carried: Tally::default(),
             dispatches: Default::default(),
+            schemas: Schemas::default(),
             stopping: CancellationToken::new(),
             has_left: watch::Sender::new(false),
             identity,

@@ -9,5 +9,6 @@ pub mod conflicts;
 mod follow;
 pub(crate) mod pace;
 pub mod read;
+pub mod schemas;
 mod stability;
 pub mod states;

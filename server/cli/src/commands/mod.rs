@@ -16,6 +16,7 @@ mod members;
 mod print;
 mod read;
 mod regions;
+mod schemas;
 mod serve;
 mod status;
 mod stop;
@@ -62,6 +63,8 @@ enum Command {
     Subscribe(subscribe::Args),
     #[command(subcommand)]
     Groups(groups::Command),
+    #[command(subcommand)]
+    Schemas(schemas::Command),
     Streams(streams::Args),
     #[command(subcommand)]
     Aggregate(aggregate::Command),
@@ -161,6 +164,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Read(args) => read::run(args).await,
         Command::Subscribe(args) => subscribe::run(args).await,
         Command::Groups(command) => groups::run(command).await,
+        Command::Schemas(command) => schemas::run(command).await,
         Command::Streams(args) => streams::run(args).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,

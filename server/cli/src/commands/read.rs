@@ -63,6 +63,9 @@ pub struct Choice {
     /// Only events of streams whose names begin with this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     prefix: Vec<String>,
+    /// Show old events in their newest form, by the upcasters of their schema
+    #[arg(long)]
+    pub upcast: bool,
 }
 
 impl Choice {
@@ -108,7 +111,7 @@ impl Target {
 pub async fn run(args: Args) -> Result<Exit> {
     let client = args.connect.client().await?;
     let mut read = args.target.read(&client).order(args.choice.order).limit(args.limit);
-    read = read.filter(args.choice.filter());
+    read = read.filter(args.choice.filter()).upcast(args.choice.upcast);
     if args.backwards {
         read = read.backwards();
     }

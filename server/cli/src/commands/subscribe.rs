@@ -65,7 +65,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     args.cursor_file.as_deref().map(check_writable).transpose()?;
     let client = args.connect.patient_client().await?;
     let mut subscribe = subscribe(&args.target, &client).order(args.choice.order);
-    subscribe = subscribe.filter(args.choice.filter());
+    subscribe = subscribe.filter(args.choice.filter()).upcast(args.choice.upcast);
     if args.conflicts {
         subscribe = subscribe.with_conflicts();
     }

@@ -7,7 +7,8 @@
 use anabranch_core::Context;
 use anabranch_core::region::Region;
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use bytes::Bytes;
 
 use super::filter::Selection;
 use super::view::View;
@@ -174,5 +175,19 @@ impl<V: View> Walk<V> for StreamBack {
     }
     fn behind(&self, _view: &V) -> u64 {
         0
+    }
+}
+
+/// Returns the payload of a stream's last event by stamp. That is the same event in all regions that hold the same ones.
+pub fn newest(store: &Store, stream: &str) -> Result<Option<Bytes>, StoreError> {
+    let mut newest: Option<PlacedEvent> = None;
+    let mut from = 0;
+    loop {
+        let page = store.read_stream(stream, from, Direction::Forward, 256, 1024 * 1024)?;
+        if page.is_empty() {
+            return Ok(newest.map(|one| one.event.payload));
+        }
+        from += page.len() as u64;
+        newest = page.into_iter().chain(newest).max_by_key(|one| (one.stamp(), one.dot()));
     }
 }

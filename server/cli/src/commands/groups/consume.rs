@@ -29,12 +29,15 @@ pub struct Args {
     /// Stop after this many attempts; 0 means no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     limit: u64,
+    /// Show old events in their newest form, by the upcasters of their schema
+    #[arg(long)]
+    upcast: bool,
     #[command(flatten)]
     format: Format,
 }
 
 pub async fn run(args: Args) -> Result<Exit> {
-    let group = args.group.open().await?;
+    let group = args.group.open().await?.upcast(args.upcast);
     // The loop would wait for ever at a wrong address.
     group.describe(None).await.map_err(explain)?;
     let mut signal = Stop::listen()?;

@@ -1,0 +1,78 @@
+//! `anabranch schemas`.
+
+use std::path::{Path, PathBuf};
+
+use anabranch_client::event;
+use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX};
+use anyhow::{Context as _, Result};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Map, Value};
+
+use super::Exit;
+use super::append::tell;
+use super::connect::{Connect, explain};
+use super::print::harmless;
+
+/// Check the payloads of a category, and read old events in their newest form
+///
+/// docs/schemas.md has an introduction.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Set the schema of a category; it must be compatible with the one before
+    Set {
+        /// Name of the category
+        category: String,
+        /// JSON file with the types and upcasters
+        file: PathBuf,
+        /// Protobuf messages that the types name, from `protoc --include_imports -o FILE`
+        #[arg(long, value_name = "FILE")]
+        descriptors: Option<PathBuf>,
+        #[command(flatten)]
+        connect: Connect,
+    },
+    /// Print the schema of a category as JSON
+    Show {
+        /// Name of the category
+        category: String,
+        #[command(flatten)]
+        connect: Connect,
+    },
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    match command {
+        Command::Set { category, file, descriptors, connect } => {
+            let schema = serde_json::from_slice::<Map<_, _>>(&read(&file)?);
+            let mut schema =
+                schema.with_context(|| format!("{} is not a JSON object", file.display()))?;
+            if let Some(file) = descriptors {
+                schema
+                    .insert("descriptors".to_owned(), BASE64_STANDARD.encode(read(&file)?).into());
+            }
+            let stream = format!("{STREAM_PREFIX}{category}");
+            let set = event(EVENT_TYPE).payload(Value::from(schema).to_string());
+            tell(&stream, connect.client().await?.append(&stream, set).await, false)
+        }
+        Command::Show { category, connect } => {
+            let all = connect
+                .client()
+                .await?
+                .read_stream(format!("{STREAM_PREFIX}{category}"))
+                .collect()
+                .await;
+            let newest =
+                all.map_err(explain)?.into_iter().max_by_key(|one| (one.stamp, one.dot.clone()));
+            let newest = newest.with_context(|| format!("{category} has no schema"))?;
+            println!(
+                "{}",
+                harmless(&serde_json::from_slice::<Value>(&newest.payload)?.to_string())
+            );
+            Ok(Exit::Done)
+        }
+    }
+}
+
+fn read(file: &Path) -> Result<Vec<u8>> {
+    std::fs::read(file).with_context(|| format!("read {}", file.display()))
+}

@@ -1,0 +1,57 @@
+//! Schemas of categories. Each is read from the log when it is first needed, and again when its stream has grown.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_log::store::StoreError;
+use anabranch_schema::{STREAM_PREFIX, Schema};
+use parking_lot::Mutex;
+
+use super::read::{View, newest};
+use crate::env::blocking;
+
+/// Most schemas that a node keeps in memory.
+const KEPT_MAX: usize = 1_024;
+
+/// Schema that applies to a category.
+#[derive(Clone, Default)]
+pub struct Current {
+    /// Number of events that its stream had.
+    pub events: u64,
+    /// The schema, if there is a valid one.
+    pub schema: Option<Arc<Schema>>,
+}
+
+/// Schemas that were needed so far, by their streams.
+#[derive(Default)]
+pub struct Schemas(Mutex<BTreeMap<String, Current>>);
+
+impl Schemas {
+    /// Returns the schema of a category, as this node has applied it.
+    pub async fn of<V: View>(&self, view: &V, category: &str) -> Result<Current, StoreError> {
+        let stream = [STREAM_PREFIX, category].concat();
+        let Some(head) = view.region(|region| region.stream(&stream)) else {
+            return Ok(Current::default());
+        };
+        let events = head.next_revision;
+        if let Some(known) = self.0.lock().get(&stream).filter(|known| known.events >= events) {
+            return Ok(known.clone());
+        }
+        let store = view.store().clone();
+        let name = stream.clone();
+        let parsed = blocking(move || {
+            newest(&store, &name).map(|text| Schema::parse(&text.unwrap_or_default()))
+        })
+        .await?;
+        let parsed = parsed.inspect_err(|broken| {
+            tracing::error!(category, %broken, "the schema is not valid, so appends are not checked; set a new one");
+        });
+        let current = Current { events, schema: parsed.ok().map(Arc::new) };
+        let mut kept = self.0.lock();
+        if kept.len() >= KEPT_MAX {
+            kept.pop_first();
+        }
+        kept.insert(stream, current.clone());
+        Ok(current)
+    }
+}
