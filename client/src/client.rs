@@ -175,6 +175,10 @@ impl Client {
     pub(crate) fn random(&self) -> u64 {
         self.shared.rng.lock().random()
     }
+    /// Returns an id by which the nodes recognise a request that is sent again.
+    pub(crate) fn request_id(&self) -> bytes::Bytes {
+        (0..2).flat_map(|_| self.random().to_le_bytes()).collect()
+    }
     pub(crate) fn region_named(&self, name: &str) -> Result<usize, AppendError> {
         let unknown = || {
             AppendError::invalid("retry_key.region", format!("this client knows no region {name}"))

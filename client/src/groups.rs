@@ -137,8 +137,8 @@ impl Group {
     async fn change(&self, change: Change) -> Result<(), ReadError> {
         let client = &self.client;
         // A hand-over needs no id: it does nothing if the group is there already.
-        let words = if matches!(change, Change::HandOver(_) | Change::TakeOver(_)) { 0 } else { 2 };
-        let id = (0..words).flat_map(|_| client.random().to_le_bytes()).collect();
+        let is_move = matches!(change, Change::HandOver(_) | Change::TakeOver(_));
+        let id = if is_move { Default::default() } else { client.request_id() };
         let request = &v1::ChangeGroupRequest {
             id,
             group: self.name.clone(),

@@ -60,6 +60,7 @@ mod retry;
 mod session;
 mod streams;
 mod subscribe;
+mod transactions;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{

@@ -35,6 +35,7 @@ pub mod import;
 pub mod limits;
 pub mod order;
 pub mod planted;
+pub mod prepared;
 #[cfg(test)]
 mod recorded;
 pub mod refusal;

@@ -196,6 +196,10 @@ bugs! {
     AnyRegionSettles = "any-region-settles",
     /// An event is settled again while its record is on its way (law of groups).
     SettledOnItsWayMissed = "settled-on-its-way-missed",
+    /// A region decides a transaction that another one has prepared (law of transactions).
+    AnyRegionDecides = "any-region-decides",
+    /// A name is used again while its transaction is in doubt (law of transactions).
+    PreparedOverDoubt = "prepared-over-doubt",
 }
 
 impl Bug {

@@ -13,6 +13,7 @@
 mod admit;
 mod groups;
 mod overlay;
+mod prepared;
 mod vote;
 
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 32] = [
+const METHODS: [(&str, &str); 35] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -20,6 +20,9 @@ const METHODS: [(&str, &str); 32] = [
     ("Groups", "Change"),
     ("Groups", "List"),
     ("Groups", "Describe"),
+    ("Transactions", "Prepare"),
+    ("Transactions", "Decide"),
+    ("Transactions", "InDoubt"),
     ("Aggregates", "Get"),
     ("Aggregates", "Operate"),
     ("Aggregates", "Prepare"),
@@ -96,8 +99,14 @@ impl Outcome {
 }
 
 /// Durations of all calls, by method and outcome.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Calls([[Durations; Outcome::ALL.len()]; METHODS.len()]);
+
+impl Default for Calls {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Default::default()))
+    }
+}
 
 impl Calls {
     /// Counts a call that has ended.

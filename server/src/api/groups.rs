@@ -23,7 +23,7 @@ use super::page::page_size;
 use super::refusal::of_read;
 use crate::env::blocking;
 use crate::gateway::validate::{at_most, check_group};
-use crate::gateway::{Append, AppendError, Call, Failed};
+use crate::gateway::{Append, AppendError, Call, Failed, wire};
 use crate::shard::Shard;
 use crate::views::read::groups::{Lag, before_time, by_dots};
 
@@ -71,14 +71,7 @@ impl Groups for Api {
         let call = self.call_of(&request);
         let v1::ChangeGroupRequest { group: name, change, session_token, id } =
             request.into_inner();
-        let id = (!id.is_empty())
-            .then(|| {
-                id[..]
-                    .try_into()
-                    .map(EventId)
-                    .map_err(|_| invalid("id", "must have 16 bytes", 16, id.len() as _))
-            })
-            .transpose()?;
+        let id = wire::read_id(&id).map_err(Failed::from)?;
         let (shard, _) = self.enter_group(&name, session_token).await?;
         let asked = required("change", change)?;
         let after = match &asked {
@@ -141,7 +134,7 @@ impl Groups for Api {
 }
 
 impl Api {
-    fn call_of<T>(&self, request: &Request<T>) -> Call {
+    pub(super) fn call_of<T>(&self, request: &Request<T>) -> Call {
         Call::new(self.account(request.extensions()), within(request.metadata()))
     }
 
@@ -169,8 +162,7 @@ impl Api {
             types: filter.types,
             stream_prefixes: filter.stream_prefixes,
             is_regional: wire.regional,
-            timeout: crate::gateway::wire::duration(wire.timeout_ms.into())
-                .unwrap_or(TIMEOUT_DEFAULT),
+            timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
             attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
         })
     }

@@ -32,6 +32,7 @@ mod status;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod upcast;
 
 pub use elsewhere::{Elsewhere, answer_call};

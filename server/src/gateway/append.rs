@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anabranch_core::class::is_of_classes;
 use anabranch_core::event::Event;
-use anabranch_core::groups;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, Stamp};
+use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, Stamp, groups, prepared};
 use anabranch_proto::convert::TRACEPARENT;
 use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
 use super::rights::may_ask;
+use super::transactions::is_commit;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, seen_in};
 use crate::admission::{Account, Held};
@@ -181,7 +181,10 @@ impl Gateway {
         let Admitted { began, deadline, account, .. } = admitted;
         self.await_seen(shard, &append, deadline).await?;
         self.check_new_schema(shard, account, &mut append.submission).await?;
-        self.check_payloads(shard, account, &append.submission.request.events).await?;
+        // A commit was checked when it was prepared, and must not fail now.
+        if !is_commit(&append.submission.request.events) {
+            self.check_payloads(shard, account, &append.submission.request.events).await?;
+        }
         let mut asked = Vec::new();
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
@@ -361,11 +364,13 @@ fn keep_trace(append: &mut Append, limits: &Limits) {
     }
 }
 
-/// Returns true if the append is about a group, about a category that has a home, or about its home itself.
+/// Returns true if the append is about a group or a transaction, about a category that has a home, or about its home itself.
 fn has_home(shard: &Shard, append: &Append) -> bool {
     let Submission { request, expectations, .. } = &append.submission;
-    // The record of a group is the last event.
-    if request.events.last().is_some_and(|event| groups::name_in(&event.stream).is_some()) {
+    // Their record is the last event.
+    if request.events.last().is_some_and(|event| {
+        groups::name_in(&event.stream).is_some() || event.stream.starts_with(prepared::PREFIX)
+    }) {
         return true;
     }
     shard.state().region(|region| {

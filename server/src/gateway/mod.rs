@@ -33,6 +33,7 @@ mod rights;
 mod schemas;
 mod settings;
 mod shards;
+mod transactions;
 pub(crate) mod validate;
 pub(crate) mod wire;
 
@@ -43,6 +44,7 @@ pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
+pub use transactions::{Decision, Prepare};
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

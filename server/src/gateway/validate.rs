@@ -70,7 +70,7 @@ pub(crate) fn check_name(field: &str, name: String, limits: &Limits) -> Result<S
     Ok(name)
 }
 
-/// Checks the name of a consumer group.
+/// Checks the name of a consumer group, a savepoint or a transaction.
 pub(crate) fn check_group<'a>(field: &str, name: &'a str) -> Result<&'a str, Invalid> {
     if groups::is_name(name) {
         return Ok(name);

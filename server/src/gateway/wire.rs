@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use anabranch_core::event::{Event, ProducerTag, Request};
+use anabranch_core::event::{Event, EventId, ProducerTag, Request};
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Record};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
@@ -14,8 +14,8 @@ use anabranch_core::{Refusal, SessionToken, Stamp};
 use anabranch_proto::convert::{
     LEADER, read_refusal, refusal_of, refusal_status, refused, required,
 };
-use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{self, Reason};
+use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
@@ -26,9 +26,8 @@ use crate::traces::TraceParent;
 
 /// Reads an append. Payloads are not copied.
 pub(crate) fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
-    let events = message.events.into_iter().enumerate();
-    let events = events.map(|(nth, event)| read_event(nth, event));
-    let events = events.chain(message.done.map(read_done)).collect::<Result<_, _>>()?;
+    let mut events = read_events(message.events)?;
+    events.extend(message.done.map(read_done).transpose()?);
     let expectations = message.expectations.into_iter().enumerate();
     let expectations = expectations.map(|(nth, expectation)| {
         let field = || format!("expectations[{nth}].expected");
@@ -47,6 +46,30 @@ pub(crate) fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid>
         own_rights_only: message.own_rights_only,
         trace: TraceParent::parse(&message.traceparent),
     })
+}
+
+pub(crate) fn read_events(events: Vec<v1::NewEvent>) -> Result<Vec<Event>, Invalid> {
+    events.into_iter().enumerate().map(|(nth, event)| read_event(nth, event)).collect()
+}
+
+/// Reads the id by which a request is recognised if it is sent again. No bytes mean none.
+pub(crate) fn read_id(id: &[u8]) -> Result<Option<EventId>, Invalid> {
+    let wrong = |_| Invalid::new("id", "must have 16 bytes", 16, id.len() as u64);
+    (!id.is_empty()).then(|| id.try_into().map(EventId).map_err(wrong)).transpose()
+}
+
+/// Writes the payload of a prepare. It is stored, so it has a form that the API keeps readable for good.
+pub(super) fn pack(events: Vec<Event>) -> Bytes {
+    v1::AppendRequest { events: events.into_iter().map(Into::into).collect(), ..Default::default() }
+        .encode_to_vec()
+        .into()
+}
+
+/// Reads what [`pack`] wrote.
+pub(super) fn unpack(payload: Bytes) -> Result<Vec<Event>, Invalid> {
+    let bad =
+        |error| Invalid::new("ticket", format!("names events that cannot be read: {error}"), 0, 0);
+    read_events(v1::AppendRequest::decode(payload).map_err(bad)?.events)
 }
 
 fn read_event(nth: usize, event: v1::NewEvent) -> Result<Event, Invalid> {

@@ -171,6 +171,19 @@ impl Region {
             && (self.is_own(heir) || self.inherits_from(heir))
     }
 
+    /// Returns true if this log alone writes in the name of a region, and holds all that was written in it before.
+    pub(crate) fn speaks_for(&self, region: &RegionName) -> bool {
+        if !self.is_own(region) {
+            return self.inherits_from(region);
+        }
+        // The heir of an earlier life speaks for the name until it hears of this one.
+        let had_life = self
+            .frontier
+            .iter()
+            .any(|(life, _)| life.region == *region && self.members.is_former(life));
+        !had_life || self.members.joined(region).is_none_or(|(change, _)| *change <= self.settled)
+    }
+
     /// Returns the regions from which events may still come.
     pub fn writers(&self) -> impl Iterator<Item = &RegionName> {
         let regions = self.members.statuses().map(|(region, _)| region);

@@ -221,6 +221,7 @@ impl Sequencer {
             };
         }
         self.check_record(region, submission)
+            .and_then(|()| self.check_prepared(region, submission))
             .err()
             .or_else(|| self.elsewhere(region, submission))
             .or_else(|| self.short(region, submission))

@@ -58,9 +58,19 @@ impl Sequencer {
             return Err(Refusal::too_many(format!("changes of group {name}"), RETRY_AFTER));
         }
         Check { sequencer: self, region, name, event }.record(&record)?;
+        self.check_all_here(region, submission, &event.stream)
+    }
+
+    /// Refuses streams with another home, in a submission whose `record` only this region may write.
+    pub(super) fn check_all_here(
+        &self,
+        region: &Region,
+        submission: &Submission,
+        record: &str,
+    ) -> Result<(), Refusal> {
         match self.elsewhere(region, submission) {
             Some(Refusal::NotHome { stream, home }) => {
-                let first = (event.stream.clone(), self.own.region.clone());
+                let first = (record.to_owned(), self.own.region.clone());
                 Err(Refusal::HomesDiffer { first, second: (stream, home.region) })
             }
             _ => Ok(()),

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Exit;
 use super::aggregate::DEFINE_ONE;
-use super::connect::Connect;
+use super::connect::{Connect, explain};
 use super::print::clean;
 
 /// Append one event
@@ -41,6 +41,9 @@ pub struct Args {
     /// Longest time to wait for other regions, in seconds; 0 only reports how many have it already
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     within: u64,
+    /// Only prepare the event under this name; `anabranch transactions commit` appends it
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["expect", "regions", "json"])]
+    prepare: Option<String>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -87,6 +90,11 @@ pub async fn run(args: Args) -> Result<Exit> {
         new = new.metadata(key, value);
     }
     let client = args.connect.client().await?;
+    if let Some(name) = args.prepare {
+        client.prepare(&name, [(args.stream, new)]).await.map_err(explain)?;
+        println!("{name} is prepared");
+        return Ok(Exit::Done);
+    }
     let append = client
         .append(&args.stream, new)
         .expect(args.expect.0)

@@ -22,6 +22,7 @@ mod status;
 mod stop;
 mod streams;
 mod subscribe;
+mod transactions;
 mod verify;
 
 use std::error::Error;
@@ -65,6 +66,8 @@ enum Command {
     Groups(groups::Command),
     #[command(subcommand)]
     Schemas(schemas::Command),
+    #[command(subcommand)]
+    Transactions(transactions::Command),
     Streams(streams::Args),
     #[command(subcommand)]
     Aggregate(aggregate::Command),
@@ -165,6 +168,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Subscribe(args) => subscribe::run(args).await,
         Command::Groups(command) => groups::run(command).await,
         Command::Schemas(command) => schemas::run(command).await,
+        Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,

@@ -1,0 +1,92 @@
+//! Appends in two phases: docs/transactions.md.
+
+use anabranch_proto::v1;
+use anabranch_proto::v1::transactions_client::TransactionsClient;
+use bytes::Bytes;
+
+use crate::client::Client;
+use crate::error::ReadError;
+use crate::event::NewEvent;
+
+impl Client {
+    /// Stores events durably, each with the name of its stream, without appending them yet. Returns the ticket
+    /// for [`commit`](Self::commit) and [`abort`](Self::abort).
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] while the name has a transaction in doubt. After any other error, this one may be in doubt.
+    pub async fn prepare<S: Into<String>>(
+        &self,
+        name: &str,
+        events: impl IntoIterator<Item = (S, NewEvent)>,
+    ) -> Result<Bytes, ReadError> {
+        let request = &v1::PrepareTransactionRequest {
+            name: name.to_owned(),
+            events: events
+                .into_iter()
+                .map(|(stream, event)| event.into_wire(stream.into()))
+                .collect(),
+            id: self.request_id(),
+            session_token: self.session().to_send(),
+        };
+        // Another region would not recognise a retry.
+        let prepared = self
+            .ask(self.asking(false), |channel| async {
+                TransactionsClient::new(channel).prepare(request.clone()).await
+            })
+            .await?;
+        self.session().merge_answer(&prepared.session_token)?;
+        Ok(prepared.ticket)
+    }
+
+    /// Appends the prepared events, once. Repeat it until it succeeds, at any later time and in any region.
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] if the transaction was aborted.
+    pub async fn commit(&self, ticket: &[u8]) -> Result<(), ReadError> {
+        self.decide(ticket, true).await
+    }
+
+    /// Gives the prepared events up. It may be repeated like [`commit`](Self::commit).
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] if the transaction was committed.
+    pub async fn abort(&self, ticket: &[u8]) -> Result<(), ReadError> {
+        self.decide(ticket, false).await
+    }
+
+    async fn decide(&self, ticket: &[u8], commit: bool) -> Result<(), ReadError> {
+        let request = &v1::DecideTransactionRequest {
+            ticket: Bytes::copy_from_slice(ticket),
+            commit: Some(commit),
+            session_token: self.session().to_send(),
+        };
+        let decided = self
+            .ask(self.asking(true), |channel| async {
+                TransactionsClient::new(channel).decide(request.clone()).await
+            })
+            .await?;
+        Ok(self.session().merge_answer(&decided.session_token)?)
+    }
+
+    /// Returns the transactions that are neither committed nor aborted, and whose names begin with `prefix`.
+    pub async fn in_doubt(&self, prefix: &str) -> Result<Vec<v1::Transaction>, ReadError> {
+        let mut request = v1::InDoubtRequest {
+            prefix: prefix.to_owned(),
+            after: String::new(),
+            session_token: self.session().to_send(),
+        };
+        let mut all = Vec::new();
+        loop {
+            let page = self
+                .ask(self.asking(true), |channel| async {
+                    TransactionsClient::new(channel).in_doubt(request.clone()).await
+                })
+                .await?;
+            all.extend(page.transactions);
+            if page.next.is_empty() {
+                return Ok(all);
+            }
+            request.after = page.next;
+        }
+    }
+}

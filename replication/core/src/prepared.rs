@@ -1,0 +1,44 @@
+//! Appends in two phases: events are prepared under a name, and committed or aborted later.
+//!
+//! The stream `$prepared-NAME/REGION` has a *prepare* at each even revision, and its *decision* right after it. A
+//! commit is one append with the events and the decision. Only the named region writes the stream, so its revisions
+//! are the same everywhere, and an expected revision lets just one decision in. There is no other state.
+//!
+//! Source: docs/adr/0021-two-phases.md.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::event::Event;
+use crate::id::RegionName;
+
+/// Beginning of the names of these streams.
+pub const PREFIX: &str = "$prepared-";
+/// Type of a prepare. The payload holds the events.
+pub const PREPARED: &str = "TransactionPrepared";
+/// Type of the decision that follows the events.
+pub const COMMITTED: &str = "TransactionCommitted";
+/// Type of the decision that the events are never written.
+pub const ABORTED: &str = "TransactionAborted";
+
+/// Returns the stream in which a region prepares under a name.
+pub fn stream_of(name: &str, region: &RegionName) -> String {
+    format!("{PREFIX}{name}/{region}")
+}
+
+/// Returns the name and the region of such a stream.
+pub fn parts(stream: &str) -> Option<(&str, RegionName)> {
+    let (name, region) = stream.strip_prefix(PREFIX)?.split_once('/')?;
+    Some((name, region.parse().ok()?))
+}
+
+/// Returns true if a stream with this number of events ends with a prepare.
+pub fn is_in_doubt(events: u64) -> bool {
+    events % 2 == 1
+}
+
+/// Returns an event of such a stream.
+pub fn record(stream: String, kind: &str, payload: Bytes) -> Event {
+    Event { stream, id: None, kind: kind.to_owned(), metadata: BTreeMap::new(), payload }
+}

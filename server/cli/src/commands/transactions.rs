@@ -1,0 +1,76 @@
+//! `anabranch transactions`.
+
+use anabranch_client::Client;
+use anabranch_client::wire::Transaction;
+use anyhow::{Result, bail};
+use bytes::Bytes;
+
+use super::Exit;
+use super::connect::{Connect, explain};
+use super::print::{clean, utc};
+
+/// Decide about events that were prepared, and neither committed nor aborted
+///
+/// docs/transactions.md has an introduction.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Show the transactions that are in doubt
+    List(Connect),
+    /// Append the events of a transaction
+    Commit(Named),
+    /// Give the events of a transaction up
+    Abort(Named),
+}
+
+/// Transaction, and the nodes to ask
+#[derive(Debug, clap::Args)]
+pub struct Named {
+    /// Name of the transaction; NAME/REGION if several regions have prepared one under that name
+    name: String,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Named {
+    async fn find(&self) -> Result<(Client, Bytes)> {
+        let name = &self.name;
+        let client = self.connect.client().await?;
+        let mut found = client.in_doubt(name).await.map_err(explain)?;
+        found.retain(|one| one.name == *name || full_name(one) == *name);
+        match &found[..] {
+            [] => bail!("{name} has no transaction in doubt"),
+            [one] => Ok((client, one.ticket.clone())),
+            [one, ..] => {
+                bail!("{name} is in doubt in several regions; name one, such as {}", full_name(one))
+            }
+        }
+    }
+}
+
+fn full_name(one: &Transaction) -> String {
+    format!("{}/{}", one.name, one.region)
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    match command {
+        Command::List(connect) => {
+            let all = connect.client().await?.in_doubt("").await.map_err(explain)?;
+            println!("transactions in doubt: {}", all.len());
+            all.iter().for_each(|one| {
+                println!("{}  prepared at {}", clean(&full_name(one)), utc(one.unix_ms))
+            });
+        }
+        Command::Commit(named) => {
+            let (client, ticket) = named.find().await?;
+            client.commit(&ticket).await.map_err(explain)?;
+            println!("{} is committed", named.name);
+        }
+        Command::Abort(named) => {
+            let (client, ticket) = named.find().await?;
+            client.abort(&ticket).await.map_err(explain)?;
+            println!("{} is aborted", named.name);
+        }
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,108 @@
+//! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
+
+use anabranch_core::{Context, Dot, SessionToken, prepared};
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
+use anabranch_proto::convert::{invalid, required};
+use anabranch_proto::v1::transactions_server::Transactions;
+use anabranch_proto::{Message, v1};
+use bytes::Bytes;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::refusal::of_read;
+use crate::gateway::{Decision, Failed, Prepare, wire};
+use crate::shard::Shard;
+
+/// Number of names that are looked at for one page.
+const PAGE: usize = 1_000;
+
+#[tonic::async_trait]
+impl Transactions for Api {
+    async fn prepare(
+        &self,
+        request: Request<v1::PrepareTransactionRequest>,
+    ) -> Result<Response<v1::PrepareTransactionResponse>, Status> {
+        let call = self.call_of(&request);
+        let v1::PrepareTransactionRequest { name, events, id, session_token } =
+            request.into_inner();
+        let events = wire::read_events(events).map_err(Failed::from)?;
+        let id = wire::read_id(&id).map_err(Failed::from)?;
+        let (shard, seen) = self.enter_transactions(session_token).await?;
+        let appended =
+            self.gateway.prepare(shard, call, Prepare { name, events, id, seen }).await?;
+        Ok(Response::new(v1::PrepareTransactionResponse {
+            ticket: ticket_of(&appended.first),
+            session_token: appended.token.encode(),
+        }))
+    }
+
+    async fn decide(
+        &self,
+        request: Request<v1::DecideTransactionRequest>,
+    ) -> Result<Response<v1::DecideTransactionResponse>, Status> {
+        let call = self.call_of(&request);
+        let v1::DecideTransactionRequest { ticket, commit, session_token } = request.into_inner();
+        let decision = if required("commit", commit)? { Decision::Commit } else { Decision::Abort };
+        let ticket = v1::Dot::decode(ticket)
+            .ok()
+            .and_then(|dot| Dot::try_from(dot).ok())
+            .filter(|dot| dot.seq.0 > 0);
+        let ticket =
+            ticket.ok_or_else(|| invalid("ticket", "is not the ticket of a transaction", 0, 0))?;
+        let mut seen = wire::read_token(session_token).map_err(Failed::from)?;
+        seen.context.advance(&ticket.origin, ticket.seq);
+        let (shard, _) = self.enter_transactions(seen.encode()).await?;
+        let context = self.gateway.decide(shard, call, ticket, decision).await?;
+        Ok(Response::new(v1::DecideTransactionResponse {
+            session_token: SessionToken { context }.encode(),
+        }))
+    }
+
+    async fn in_doubt(
+        &self,
+        request: Request<v1::InDoubtRequest>,
+    ) -> Result<Response<v1::InDoubtResponse>, Status> {
+        let account = self.account(request.extensions());
+        let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
+        let shard = self.enter_transactions(session_token).await?.0.clone();
+        let page = account.long_work(move |_| in_doubt(&shard, &prefix, &after)).await;
+        page.map(Response::new).map_err(|error| of_read(error.into()))
+    }
+}
+
+impl Api {
+    async fn enter_transactions(&self, token: Bytes) -> Result<(&Shard, Context), Status> {
+        let shard = self.gateway.shards().only("transaction", "one transaction")?;
+        Ok((shard, self.await_session(shard, token, 0).await?))
+    }
+}
+
+fn ticket_of(prepare: &Dot) -> Bytes {
+    v1::Dot::from(prepare).encode_to_vec().into()
+}
+
+fn in_doubt(shard: &Shard, prefix: &str, after: &str) -> Result<v1::InDoubtResponse, StoreError> {
+    let state = shard.state();
+    let page = state.region(|region| region.listing()).streams(
+        &[prepared::PREFIX, prefix].concat(),
+        after,
+        PAGE,
+    );
+    let mut transactions = Vec::new();
+    for stream in page.listed.iter().filter(|stream| prepared::is_in_doubt(stream.events)) {
+        let Some((name, region)) = prepared::parts(&stream.name) else { continue };
+        let last = state
+            .store()
+            .read_stream(&stream.name, stream.events - 1, Direction::Forward, 1, 1)?
+            .pop();
+        transactions.extend(last.map(|prepare| v1::Transaction {
+            name: name.to_owned(),
+            ticket: ticket_of(&prepare.dot()),
+            region: region.to_string(),
+            unix_ms: prepare.stamp().unix_ms(),
+        }));
+    }
+    let next = page.listed.last().filter(|_| page.more).map(|last| last.name.clone());
+    Ok(v1::InDoubtResponse { transactions, next: next.unwrap_or_default() })
+}

@@ -1,0 +1,162 @@
+//! Appends in two phases, as every protocol shares them. [`anabranch_core::prepared`] has the idea.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED, record};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use bytes::Bytes;
+
+use super::validate::{at_most, check, check_group};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, wire};
+use crate::shard::Shard;
+use crate::views::read::groups::by_dots;
+
+/// Time after which this node is likely to hold a decision that was just made.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// Events to prepare.
+pub struct Prepare {
+    /// Name of the transaction.
+    pub name: String,
+    /// The events.
+    pub events: Vec<Event>,
+    /// Id by which a retry is recognised.
+    pub id: Option<EventId>,
+    /// Events that the caller has seen. This node must hold them.
+    pub seen: Context,
+}
+
+/// End of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// Its events are appended.
+    Commit,
+    /// They never are.
+    Abort,
+}
+
+impl Gateway {
+    /// Checks events as their commit would, and stores them. The dot of the result names the transaction.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append).
+    pub async fn prepare(
+        &self,
+        shard: &Shard,
+        call: Call,
+        Prepare { name, events, id, seen }: Prepare,
+    ) -> Result<Appended, Failed> {
+        if let Some(nth) =
+            events.iter().position(|event| event.id.is_some() || event.is_of_the_store())
+        {
+            let problem = "may have no id, and no stream or type that begins with '$': its commit could be refused";
+            return Err(Invalid::new(format!("events[{nth}]"), problem, 0, 0).into());
+        }
+        let home = shard.state().region(|region| {
+            events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
+        });
+        let stream = prepared::stream_of(
+            check_group("name", &name)?,
+            home.as_ref().unwrap_or(self.identity().region()),
+        );
+        let limits = &self.settings().limits;
+        check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits, 1)?;
+        self.check_payloads(shard, &call.account, &events).await?;
+        // With these, the sequencer checks that its region may write all the streams.
+        let streams: BTreeSet<_> = events.iter().map(|event| event.stream.clone()).collect();
+        let expectations = streams
+            .into_iter()
+            .map(|stream| Expectation { stream, expected: Expected::Any })
+            .collect();
+        let payload = wire::pack(events);
+        at_most("events", "bytes", limits.payload_bytes, payload.len())?;
+        let submission =
+            Submission { expectations, ..Event { id, ..record(stream, PREPARED, payload) }.into() };
+        self.append(call, Append { seen, ..submission.into() }).await
+    }
+
+    /// Ends a transaction whose prepare this node holds. Returns events that include the decision.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
+    pub async fn decide(
+        &self,
+        shard: &Shard,
+        call: Call,
+        ticket: Dot,
+        decision: Decision,
+    ) -> Result<Context, Failed> {
+        let store = shard.state().store().clone();
+        let found = call.account.long_work(move |_| find(&store, ticket)).await;
+        let found = found.map_err(|error| {
+            Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
+        })?;
+        let (prepare, before) =
+            found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
+        let stream = prepare.event.stream.to_string();
+        let (kind, events, opposite) = match decision {
+            Decision::Commit => (COMMITTED, wire::unpack(prepare.event.payload)?, "aborted"),
+            Decision::Abort => (ABORTED, Vec::new(), "committed"),
+        };
+        let seen = shard.state().frontier();
+        if let Some(before) = before {
+            let refusal = || {
+                Refusal::NotNow(Invalid::new(
+                    "ticket",
+                    format!("this transaction of {stream} is {opposite}"),
+                    0,
+                    0,
+                ))
+            };
+            return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
+        }
+        match self
+            .append(call, Append { seen, ..decided(stream, prepare.revision, kind, events).into() })
+            .await
+        {
+            Ok(appended) => Ok(appended.token.context),
+            Err(failed)
+                if matches!(*failed.error, AppendError::Refused(Refusal::WrongRevision { .. })) =>
+            {
+                Err(Refusal::too_many("decisions of this transaction at once", RETRY_AFTER).into())
+            }
+            Err(failed) => Err(failed),
+        }
+    }
+}
+
+/// Returns the append that decides the prepare at `revision`.
+fn decided(stream: String, revision: u64, kind: &str, mut events: Vec<Event>) -> Submission {
+    events.push(record(stream.clone(), kind, Bytes::new()));
+    let expectations = vec![Expectation { stream, expected: Expected::Revision(revision) }];
+    Submission { request: Request { producer: None, events }, expectations, first_sent: None }
+}
+
+/// Returns true if the events end with the record of a commit.
+pub(super) fn is_commit(events: &[Event]) -> bool {
+    events
+        .last()
+        .is_some_and(|last| last.kind == COMMITTED && last.stream.starts_with(prepared::PREFIX))
+}
+
+/// Returns a prepare, with its decision if there is one.
+fn find(
+    store: &Store,
+    ticket: Dot,
+) -> Result<Option<(PlacedEvent, Option<PlacedEvent>)>, StoreError> {
+    let found = by_dots(store, vec![ticket], |one| one)?.into_values().next();
+    let Some(prepare) = found.filter(|one| {
+        *one.event.kind == *PREPARED && one.event.stream.starts_with(prepared::PREFIX)
+    }) else {
+        return Ok(None);
+    };
+    let decision = store
+        .read_stream(&prepare.event.stream, prepare.revision + 1, Direction::Forward, 1, 1)?
+        .pop();
+    Ok(Some((prepare, decision)))
+}
