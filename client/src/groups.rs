@@ -7,11 +7,12 @@ mod member;
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use anabranch_core::Dot;
+use anabranch_core::{Cursor, Dot};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change, Delete, Parked};
 use anabranch_proto::v1::group_start;
 use anabranch_proto::v1::groups_client::GroupsClient;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
 
@@ -39,6 +40,31 @@ impl Client {
     /// Returns the consumer group with this name. Sends nothing yet.
     pub fn group(&self, name: impl Into<String>) -> Group {
         Group { client: self.clone(), name: name.into(), upcast: false }
+    }
+
+    /// Saves a cursor under a name, for all regions. It replaces an earlier one of that name.
+    pub async fn save(&self, name: &str, cursor: &Cursor) -> Result<(), ReadError> {
+        self.ask_savepoint(name, cursor.encode()).await.map(drop)
+    }
+
+    /// Returns the cursor that was saved under a name. Reads, subscriptions and groups can begin there.
+    pub async fn savepoint(&self, name: &str) -> Result<Cursor, ReadError> {
+        self.ask_savepoint(name, Bytes::new()).await
+    }
+
+    async fn ask_savepoint(&self, name: &str, cursor: Bytes) -> Result<Cursor, ReadError> {
+        let request = &v1::SavepointRequest {
+            name: name.to_owned(),
+            cursor,
+            session_token: self.session().to_send(),
+        };
+        let answer = self
+            .ask(self.asking(true), |channel| async {
+                service(channel).savepoint(request.clone()).await
+            })
+            .await?;
+        self.session().merge_answer(&answer.session_token)?;
+        Ok(Cursor::decode(answer.cursor)?)
     }
 
     /// Returns all consumer groups, by name.

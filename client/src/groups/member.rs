@@ -45,6 +45,27 @@ pub struct Member {
 }
 
 impl Group {
+    /// Parks the next event of a stream, so that the stream goes on. Returns the event.
+    ///
+    /// # Errors
+    /// [`ReadError::Group`] if the event was settled in the meantime.
+    pub async fn park(&self, stream: &str, reason: &str) -> Result<Event, ReadError> {
+        if stream.is_empty() {
+            return Err(ReadError::Invalid {
+                field: "stream".to_owned(),
+                problem: "is empty".to_owned(),
+            });
+        }
+        let member = self.member();
+        let mut answer =
+            member.ask(v1::FetchRequest { seize: stream.to_owned(), ..Default::default() }).await?;
+        let v1::Delivery { event, receipt, .. } = required("deliveries", answer.deliveries.pop())?;
+        match member.settle(&[(receipt, Outcome::Park(reason.to_owned()))]).await?.pop() {
+            Some(refused) => Err(refused.into()),
+            None => Ok(required("event", event)?.try_into()?),
+        }
+    }
+
     /// Returns a new member. Sends nothing yet.
     pub fn member(&self) -> Member {
         Member {
@@ -66,7 +87,8 @@ impl Member {
     ///
     /// Make one such call at a time. It may be cancelled: the next one frees the events of the lost answer.
     pub async fn fetch(&self, credits: usize) -> Result<Vec<Delivery>, ReadError> {
-        let answer = self.ask(credits, false).await?;
+        let credits = credits.try_into().unwrap_or(u32::MAX);
+        let answer = self.ask(v1::FetchRequest { credits, ..Default::default() }).await?;
         let timeout = Duration::from_millis(answer.timeout_ms.into());
         let group = Arc::from(&*self.group.name);
         let deliveries =
@@ -114,10 +136,10 @@ impl Member {
     /// Gives back the events that are not settled. Other members get them at once, and no attempt is counted.
     pub async fn leave(&self) -> Result<(), ReadError> {
         self.held.lock().clear();
-        self.ask(0, true).await.map(drop)
+        self.ask(v1::FetchRequest { at_once: true, ..Default::default() }).await.map(drop)
     }
 
-    async fn ask(&self, credits: usize, at_once: bool) -> Result<v1::FetchResponse, ReadError> {
+    async fn ask(&self, wanted: v1::FetchRequest) -> Result<v1::FetchResponse, ReadError> {
         let Group { client, name, .. } = &self.group;
         let ask = |channel| {
             let request = v1::FetchRequest {
@@ -125,10 +147,9 @@ impl Member {
                 member: self.id,
                 number: self.requests.fetch_add(1, Ordering::Relaxed),
                 held: self.held.lock().iter().cloned().collect(),
-                credits: credits.try_into().unwrap_or(u32::MAX),
-                at_once,
                 upcast: self.group.upcast,
                 session_token: client.session().to_send(),
+                ..wanted.clone()
             };
             async { service(channel).fetch(request).await }
         };

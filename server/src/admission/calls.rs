@@ -8,7 +8,7 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 35] = [
+const METHODS: [(&str, &str); 36] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -20,6 +20,7 @@ const METHODS: [(&str, &str); 35] = [
     ("Groups", "Change"),
     ("Groups", "List"),
     ("Groups", "Describe"),
+    ("Groups", "Savepoint"),
     ("Transactions", "Prepare"),
     ("Transactions", "Decide"),
     ("Transactions", "InDoubt"),

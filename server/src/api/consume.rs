@@ -100,6 +100,7 @@ impl Api {
             credits,
             at_once,
             session_token,
+            seize,
             upcast: _,
         } = request;
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
@@ -121,13 +122,15 @@ impl Api {
         let timeout = shard
             .state()
             .region(|region| named(region, &group).map(|group| group.settings().timeout))?;
-        let taken =
-            self.gateway.claim(shard, &group, &request, until).await.map_err(
-                |error| match error {
-                    ClaimError::Refused(refusal) => refusal_status(refusal),
-                    ClaimError::Store(error) => of_read(error.into()),
-                },
-            )?;
+        let taken = if seize.is_empty() {
+            self.gateway.claim(shard, &group, &request, until).await
+        } else {
+            self.gateway.seize(shard, &group, &request, &seize).await.map(|one| vec![one])
+        };
+        let taken = taken.map_err(|error| match error {
+            ClaimError::Refused(refusal) => refusal_status(refusal),
+            ClaimError::Store(error) => of_read(error.into()),
+        })?;
         let delivery = |receipt: &Receipt| v1::Delivery {
             event: None,
             receipt: receipt.encode(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::groups::{Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
+use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, SessionToken};
@@ -31,6 +31,8 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const ATTEMPTS_DEFAULT: u32 = 10;
 /// Bytes of all names in the filter of a group. Every node keeps them in memory.
 const FILTER_BYTES: usize = 4 * 1024;
+/// Most failing events in a description.
+const FAILING_SHOWN: usize = 100;
 /// Steps through the log in which a lag is counted: about 100,000 events.
 const LAG_STEPS: usize = 50;
 
@@ -107,6 +109,13 @@ impl Groups for Api {
             self.enter_group(&message.group, message.session_token.clone()).await?.0.clone();
         let unix_ms = self.gateway.clock().unix_ms();
         account.long_work(move |_| describe(&shard, message, unix_ms)).await.map(Response::new)
+    }
+
+    async fn savepoint(
+        &self,
+        request: Request<v1::SavepointRequest>,
+    ) -> Result<Response<v1::SavepointResponse>, Status> {
+        self.handle_savepoint(self.call_of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn fetch(
@@ -294,12 +303,13 @@ fn describe(
     let after = asked.parked_after.map(Dot::try_from).transpose()?;
     let parked = group.parked().filter(|(dot, _)| Some(*dot) > after.as_ref());
     let parked: Vec<_> = parked.take(page_size(asked.parked_limit)?).collect();
-    let dots = parked.iter().map(|(dot, _)| (*dot).clone()).collect();
+    let failing: Vec<_> = group.failing().take(FAILING_SHOWN).collect();
+    let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone()).collect();
     let names = by_dots(state.store(), dots, |one| {
         (one.event.stream.to_string(), one.event.kind.to_string())
     });
     let mut names = names.map_err(|error| of_read(error.into()))?;
-    let parked = parked.into_iter().map(|(dot, failed)| {
+    let mut shown = |(dot, failed): (&Dot, &groups::Failed)| {
         let (stream, r#type) = names.remove(dot).unwrap_or_default();
         v1::ParkedEvent {
             dot: Some(dot.into()),
@@ -309,7 +319,7 @@ fn describe(
             attempts: failed.attempts,
             unix_ms: failed.stamp.unix_ms(),
         }
-    });
+    };
     let lag = Lag::of(state, &group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
     Ok(v1::DescribeGroupResponse {
         summary: Some(summary(&asked.group, &group)),
@@ -319,6 +329,7 @@ fn describe(
         lag_is_partial: lag.is_partial,
         cursor: Cursor { order: ReadOrder::Regional, context: group.skip(&Context::new()) }
             .encode(),
-        parked: parked.collect(),
+        parked: parked.into_iter().map(&mut shown).collect(),
+        failing: failing.into_iter().map(shown).collect(),
     })
 }

@@ -27,6 +27,7 @@ mod operator;
 mod page;
 mod read;
 mod refusal;
+mod savepoints;
 mod serve;
 mod status;
 mod streams;

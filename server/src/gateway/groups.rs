@@ -9,6 +9,7 @@ use std::time::Duration;
 use anabranch_core::groups::{
     Dispatch, Found, Group, GroupRefused, Outcome, Receipt, Record, Request, Why,
 };
+use anabranch_core::refusal::Invalid;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Refusal, RegionName};
@@ -87,14 +88,7 @@ impl Gateway {
         request: &Request,
         until: Instant,
     ) -> Result<Vec<Receipt>, ClaimError> {
-        let claim = Claim { shard, name, running: self.dispatch_for(shard, name)? };
-        if !claim.with(|dispatch, now, group| dispatch.hear(now, group, request))? {
-            return Err(Refusal::too_many(
-                format!("members of group {name}"),
-                Duration::from_secs(1),
-            )
-            .into());
-        }
+        let claim = self.hear(shard, name, request)?;
         let mut applied = shard.state().applied();
         let mut leadership = shard.raft().leadership();
         loop {
@@ -119,6 +113,50 @@ impl Gateway {
                 }
             }
         }
+    }
+
+    /// Does as [`claim`](Self::claim), but returns the next event of one stream, even if it pauses or is out.
+    ///
+    /// # Errors
+    /// [`ClaimError`].
+    pub async fn seize(
+        &self,
+        shard: &Shard,
+        name: &str,
+        request: &Request,
+        stream: &str,
+    ) -> Result<Receipt, ClaimError> {
+        let claim = self.hear(shard, name, request)?;
+        let mut is_end = false;
+        loop {
+            if let Some(receipt) = claim
+                .with(|dispatch, now, group| dispatch.seize(now, group, request.member, stream))?
+            {
+                return Ok(receipt);
+            }
+            if is_end {
+                let problem = format!("none of the next events of group {name} is of {stream:.80}");
+                return Err(Refusal::NotNow(Invalid::new("stream", problem, 0, 0)).into());
+            }
+            is_end = claim.read(usize::MAX).await?;
+        }
+    }
+
+    fn hear<'a>(
+        &self,
+        shard: &'a Shard,
+        name: &'a str,
+        request: &Request,
+    ) -> Result<Claim<'a>, ClaimError> {
+        let claim = Claim { shard, name, running: self.dispatch_for(shard, name)? };
+        if !claim.with(|dispatch, now, group| dispatch.hear(now, group, request))? {
+            return Err(Refusal::too_many(
+                format!("members of group {name}"),
+                Duration::from_secs(1),
+            )
+            .into());
+        }
+        Ok(claim)
     }
 
     fn dispatch_for(&self, shard: &Shard, name: &str) -> Result<Arc<Running>, Refusal> {

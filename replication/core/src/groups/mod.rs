@@ -31,6 +31,8 @@ use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 use dots::Dots;
 
+/// Beginning of the name of the stream that holds a savepoint. Its events are cursors.
+pub const SAVEPOINT_PREFIX: &str = "$savepoint-";
 /// Largest number of groups.
 pub const GROUPS_MAX: usize = 16_384;
 /// Number of parked events at which a group hands out no new events.
@@ -174,6 +176,10 @@ impl Group {
     /// Returns the parked events.
     pub fn parked(&self) -> impl Iterator<Item = (&Dot, &Failed)> {
         self.failed.iter().filter(|(_, failed)| failed.is_parked)
+    }
+    /// Returns the events that have failed, and will come again.
+    pub fn failing(&self) -> impl Iterator<Item = (&Dot, &Failed)> {
+        self.failed.iter().filter(|(_, failed)| !failed.is_parked && failed.attempts > 0)
     }
     /// Returns true if no new events are handed out, because too many are parked.
     pub fn is_full(&self) -> bool {

@@ -3,10 +3,9 @@
 mod consume;
 mod show;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use anabranch_client::{Dot, Filter, From, Group};
+use anabranch_client::{Client, Cursor, Dot, Filter, From, Group};
 use anyhow::{Context as _, Result};
 
 use super::Exit;
@@ -28,13 +27,23 @@ pub enum Command {
         #[command(flatten)]
         connect: Connect,
     },
-    /// Show the lag of a group, and its parked events
+    /// Show the lag of a group, and its parked and failing events
     Describe {
         #[command(flatten)]
         group: Named,
         /// Print JSON
         #[arg(long)]
         json: bool,
+    },
+    /// Put the next event of a stream aside, so that the stream goes on
+    Park {
+        #[command(flatten)]
+        group: Named,
+        /// Stream of the event
+        stream: String,
+        /// Reason that `describe` shows
+        #[arg(long, value_name = "TEXT", default_value = "by an operator")]
+        why: String,
     },
     /// Hand parked events out again
     Replay(Parked),
@@ -44,16 +53,16 @@ pub enum Command {
     Reset {
         #[command(flatten)]
         group: Named,
-        /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:FILE
+        /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:NAME
         #[arg(value_name = "WHERE", value_parser = place)]
-        to: From,
+        to: Place,
     },
-    /// Save the place of a group in a file, for `reset` and `create`
+    /// Save the place of a group under a name, for `reset` and `create`
     Savepoint {
         #[command(flatten)]
         group: Named,
-        /// File to write
-        file: PathBuf,
+        /// Name of the savepoint; an earlier one of that name is replaced
+        savepoint: String,
     },
     /// Make another region the home of a group
     HandOver {
@@ -98,9 +107,9 @@ pub struct Create {
     /// Only streams whose names begin with this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     prefix: Vec<String>,
-    /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:FILE
+    /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:NAME
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = place)]
-    from: From,
+    from: Place,
     /// Region that hands the events out; without it, the region that you ask
     #[arg(long, value_name = "REGION")]
     home: Option<String>,
@@ -143,14 +152,31 @@ impl Parked {
     }
 }
 
-fn place(text: &str) -> Result<From, String> {
-    if let Some(file) = text.strip_prefix("savepoint:") {
-        let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-        return From::saved(&bytes).map_err(|error| format!("{file} is not a savepoint: {error}"));
+/// Place where a group begins.
+#[derive(Debug, Clone)]
+pub enum Place {
+    At(From),
+    Savepoint(String),
+}
+
+impl Place {
+    async fn find(self, client: &Client) -> Result<From> {
+        match self {
+            Self::At(from) => Ok(from),
+            Self::Savepoint(name) => {
+                client.savepoint(&name).await.map(From::Cursor).map_err(explain)
+            }
+        }
+    }
+}
+
+fn place(text: &str) -> Result<Place, String> {
+    if let Some(name) = text.strip_prefix("savepoint:") {
+        return Ok(Place::Savepoint(name.to_owned()));
     }
     match super::read::from(text) {
-        Ok(from @ (From::Start | From::End | From::Time(_))) => Ok(from),
-        _ => Err("write start, end, time:MS or savepoint:FILE".to_owned()),
+        Ok(from @ (From::Start | From::End | From::Time(_))) => Ok(Place::At(from)),
+        _ => Err("write start, end, time:MS or savepoint:NAME".to_owned()),
     }
 }
 
@@ -165,6 +191,10 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Describe { group, json } => {
             show::one(show::described(&group.open().await?).await?, json)?
         }
+        Command::Park { group, stream, why } => {
+            let event = group.open().await?.park(&stream, &why).await.map_err(explain)?;
+            format!("{} is parked", event.dot)
+        }
         Command::Replay(parked) => {
             let (group, events, count) = parked.find().await?;
             group.replay(&events).await?;
@@ -176,13 +206,15 @@ pub async fn run(command: Command) -> Result<Exit> {
             format!("parked events that are forgotten: {count}")
         }
         Command::Reset { group, to } => {
-            group.open().await?.reset(to).await.map_err(explain)?;
+            let client = group.connect.client().await?;
+            client.group(&group.name).reset(to.find(&client).await?).await.map_err(explain)?;
             format!("{} begins anew", group.name)
         }
-        Command::Savepoint { group, file } => {
-            let cursor = group.open().await?.describe(None).await.map_err(explain)?.cursor;
-            std::fs::write(&file, cursor).with_context(|| format!("write {}", file.display()))?;
-            format!("the place of {} is in {}", group.name, file.display())
+        Command::Savepoint { group, savepoint } => {
+            let client = group.connect.client().await?;
+            let cursor = client.group(&group.name).describe(None).await.map_err(explain)?.cursor;
+            client.save(&savepoint, &Cursor::decode(cursor)?).await.map_err(explain)?;
+            format!("the place of {} is saved as {savepoint}", group.name)
         }
         Command::HandOver { group: named, to, force } => {
             let group = named.open().await?;
@@ -200,14 +232,13 @@ pub async fn run(command: Command) -> Result<Exit> {
 }
 
 async fn create(args: Create) -> Result<String> {
-    let create = args
-        .group
-        .open()
-        .await?
+    let client = args.group.connect.client().await?;
+    let create = client
+        .group(&args.group.name)
         .create()
         .category(args.category.unwrap_or_default())
         .filter(Filter::new().types(args.types).stream_prefixes(args.prefix))
-        .from(args.from)
+        .from(args.from.find(&client).await?)
         .home(args.home.unwrap_or_default())
         .regional(args.regional)
         .timeout(Duration::from_secs(args.settle_within.into()))

@@ -43,6 +43,7 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
         lag_ms,
         lag_is_partial,
         parked,
+        failing,
         ..
     } = group;
     let summary = required("summary", summary)?;
@@ -50,6 +51,7 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
         let mut json = as_json(&summary);
         json["lag"] = json!({ "events": lag_events, "bytes": lag_bytes, "ms": lag_ms, "partial": lag_is_partial });
         json["parked_events"] = parked.iter().map(parked_as_json).collect::<Result<_>>()?;
+        json["failing_events"] = failing.iter().map(parked_as_json).collect::<Result<_>>()?;
         return Ok(harmless(&json.to_string()));
     }
     let at_least = if lag_is_partial { "at least " } else { "" };
@@ -58,10 +60,12 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
         "{}\nlag: {at_least}{lag_events} events, {lag_bytes} bytes, {seconds} s",
         headline(&summary)
     );
-    for one in &parked {
+    for (state, one) in
+        parked.iter().map(|one| ("parked", one)).chain(failing.iter().map(|one| ("put off", one)))
+    {
         let ParkedEvent { stream, r#type: kind, reason, attempts, .. } = one;
         let line = format!(
-            "{}  {stream}  {kind}  parked at {} after attempt {attempts}: {reason}",
+            "{}  {stream}  {kind}  {state} at {} after attempt {attempts}: {reason}",
             dot_of(one)?,
             utc(one.unix_ms)
         );

@@ -16,7 +16,9 @@ use anabranch_client::{Classes, Client, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Operations};
 use anabranch_core::atlas::members;
 use anabranch_core::class::{Change, Homes, is_of_classes};
-use anabranch_core::{Dot, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, rights};
+use anabranch_core::{
+    Dot, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared, rights,
+};
 use anyhow::Result;
 
 use crate::commands::connect::explain;
@@ -32,9 +34,13 @@ pub struct Own {
     deletions: u64,
 }
 
-/// Returns true for votes of regions and records of consumer groups. They name events of the old installation.
+/// Returns true for records that name regions or events of the old installation. Schemas stay behind too: they
+/// could refuse events that another region wrote at the same time.
 pub fn stays_behind(entry: &Entry) -> bool {
-    entry.stream == members::STREAM || groups::name_in(&entry.stream).is_some()
+    let prefixes = [prepared::PREFIX, groups::SAVEPOINT_PREFIX, anabranch_schema::STREAM_PREFIX];
+    entry.stream == members::STREAM
+        || prefixes.iter().any(|prefix| entry.stream.starts_with(prefix))
+        || groups::name_in(&entry.stream).is_some()
 }
 
 impl Own {

@@ -1,0 +1,51 @@
+//! Savepoints: cursors with a name. Each is the newest event of a stream.
+
+use anabranch_core::groups::SAVEPOINT_PREFIX;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Cursor, Event, SessionToken};
+use anabranch_proto::convert::invalid;
+use anabranch_proto::v1::{SavepointRequest, SavepointResponse};
+use tonic::Status;
+
+use super::Api;
+use super::refusal::of_read;
+use crate::gateway::validate::check_group;
+use crate::gateway::{Append, Call, Failed};
+use crate::views::read::newest;
+
+impl Api {
+    pub(super) async fn handle_savepoint(
+        &self,
+        call: Call,
+        SavepointRequest { name, cursor, session_token }: SavepointRequest,
+    ) -> Result<SavepointResponse, Status> {
+        let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
+        let (shard, seen) = self.enter_group(&name, session_token).await?;
+        if cursor.is_empty() {
+            let store = shard.state().store().clone();
+            let saved = call
+                .account
+                .long_work(move |_| newest(&store, &stream))
+                .await
+                .map_err(|error| of_read(error.into()))?;
+            let cursor = saved
+                .ok_or_else(|| invalid("name", &format!("there is no savepoint {name}"), 0, 0))?;
+            return Ok(SavepointResponse {
+                cursor,
+                session_token: SessionToken { context: shard.state().frontier() }.encode(),
+            });
+        }
+        Cursor::decode(cursor.clone())
+            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        let saved = Event {
+            stream,
+            id: None,
+            kind: "CursorSaved".to_owned(),
+            metadata: Default::default(),
+            payload: cursor.clone(),
+        };
+        let appended =
+            self.gateway.append(call, Append { seen, ..Submission::from(saved).into() }).await?;
+        Ok(SavepointResponse { cursor, session_token: appended.token.encode() })
+    }
+}
