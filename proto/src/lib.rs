@@ -14,6 +14,12 @@ pub mod v1 {
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/anabranch.v1.bin"));
 }
 
+/// Service that KEDA asks for the lag of a consumer group.
+#[allow(missing_docs)]
+pub mod keda {
+    tonic::include_proto!("externalscaler");
+}
+
 /// Messages between the nodes of one region, and between regions.
 pub mod internal {
     pub use v1::*;

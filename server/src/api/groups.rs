@@ -34,7 +34,7 @@ const FILTER_BYTES: usize = 4 * 1024;
 /// Most failing events in a description.
 const FAILING_SHOWN: usize = 100;
 /// Steps through the log in which a lag is counted: about 100,000 events.
-const LAG_STEPS: usize = 50;
+pub(super) const LAG_STEPS: usize = 50;
 
 #[tonic::async_trait]
 impl Groups for Api {

@@ -20,6 +20,7 @@ mod declare;
 mod elsewhere;
 mod events;
 mod groups;
+mod keda;
 mod malformed;
 mod measured;
 mod metered;

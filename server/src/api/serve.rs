@@ -4,6 +4,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
 use anabranch_proto::v1::DESCRIPTORS;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
 use anabranch_proto::v1::classes_server::ClassesServer;
@@ -124,6 +125,7 @@ pub async fn serve(
         .add_service(of_members.layer(classes))
         .add_service(of_members.layer(GroupsServer::new(api.clone())))
         .add_service(of_members.layer(TransactionsServer::new(api.clone())))
+        .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
         .add_service(cluster)
         .add_service(health_service)
         .add_service(reflection().build_v1()?)

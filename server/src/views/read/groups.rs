@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Context, Dot, Stamp};
+use anabranch_core::{Context, Dot, RegionName, Stamp};
 use anabranch_log::store::{PlacedEvent, Store, StoreError};
 
 use super::filter::{Filter, Selection};
@@ -101,11 +101,29 @@ pub struct Lag {
 impl Lag {
     /// Counts the lag of a group, in at most `steps` steps.
     pub fn of(view: &impl View, group: &Group, steps: usize) -> Result<Self, StoreError> {
-        let mut lag = Self { events: group.replayed().count() as u64, ..Self::default() };
-        let mut read = Context::new();
+        Self::of_writers(view, group, steps, |_| true)
+    }
+
+    /// Counts only the events that some regions wrote.
+    pub fn of_writers(
+        view: &impl View,
+        group: &Group,
+        steps: usize,
+        counts: impl Fn(&RegionName) -> bool,
+    ) -> Result<Self, StoreError> {
+        let replayed = group.replayed().filter(|(dot, _)| counts(&dot.origin.region));
+        let mut lag = Self { events: replayed.count() as u64, ..Self::default() };
+        let mut read: Context = view.region(|region| {
+            let others = region.frontier().iter().filter(|(origin, _)| !counts(&origin.region));
+            others.map(|(origin, seq)| (origin.clone(), seq)).collect()
+        });
         for _ in 0..steps {
             let step = scan(view, group.settings(), group.skip(&read))?;
-            for event in step.events.iter().filter(|event| !group.has_passed(&event.dot())) {
+            for event in step
+                .events
+                .iter()
+                .filter(|event| counts(&event.origin().region) && !group.has_passed(&event.dot()))
+            {
                 lag.events += 1;
                 lag.bytes += event.event.encoded.len() as u64;
                 lag.oldest = lag.oldest.into_iter().chain([event.stamp()]).min();

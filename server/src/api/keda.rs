@@ -1,0 +1,112 @@
+//! KEDA's external scaler: the number of workers follows the lag of their consumer group.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_proto::convert::{invalid, required};
+use anabranch_proto::keda::external_scaler_server::ExternalScaler;
+use anabranch_proto::keda::{
+    GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec,
+    MetricValue, ScaledObjectRef,
+};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, unfold};
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::groups::{LAG_STEPS, named};
+use super::refusal::of_read;
+use crate::admission::Account;
+use crate::views::read::groups::Lag;
+
+/// Events of lag for each worker, unless the trigger says otherwise.
+const THRESHOLD_DEFAULT: &str = "100";
+/// Time between two answers of a stream.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+#[tonic::async_trait]
+impl ExternalScaler for Api {
+    type StreamIsActiveStream = BoxStream<'static, Result<IsActiveResponse, Status>>;
+
+    async fn is_active(
+        &self,
+        request: Request<ScaledObjectRef>,
+    ) -> Result<Response<IsActiveResponse>, Status> {
+        self.lag_here(&self.account(request.extensions()), request.get_ref())
+            .await
+            .map(activity)
+            .map(Response::new)
+    }
+
+    async fn stream_is_active(
+        &self,
+        request: Request<ScaledObjectRef>,
+    ) -> Result<Response<Self::StreamIsActiveStream>, Status> {
+        let asked = (self.clone(), self.account(request.extensions()), request.into_inner());
+        let answers = unfold((asked, Duration::ZERO), async |(asked, pause)| {
+            tokio::time::sleep(pause).await;
+            let (api, account, object) = &asked;
+            Some((api.lag_here(account, object).await.map(activity), (asked, LOOK_EVERY)))
+        });
+        Ok(Response::new(answers.take_until(self.clone().over()).boxed()))
+    }
+
+    async fn get_metric_spec(
+        &self,
+        request: Request<ScaledObjectRef>,
+    ) -> Result<Response<GetMetricSpecResponse>, Status> {
+        let threshold = request
+            .get_ref()
+            .scaler_metadata
+            .get("lagThreshold")
+            .map_or(THRESHOLD_DEFAULT, String::as_str);
+        let threshold = threshold
+            .parse()
+            .map(NonZeroU32::get)
+            .map_err(|_| invalid("lagThreshold", "must be a whole number above 0", 0, 0))?;
+        let spec = MetricSpec {
+            metric_name: "anabranch-lag".to_owned(),
+            target_size: threshold.into(),
+            target_size_float: threshold.into(),
+        };
+        Ok(Response::new(GetMetricSpecResponse { metric_specs: vec![spec] }))
+    }
+
+    async fn get_metrics(
+        &self,
+        request: Request<GetMetricsRequest>,
+    ) -> Result<Response<GetMetricsResponse>, Status> {
+        let account = self.account(request.extensions());
+        let GetMetricsRequest { scaled_object_ref, metric_name } = request.into_inner();
+        let lag = self.lag_here(&account, &required("scaledObjectRef", scaled_object_ref)?).await?;
+        let value =
+            MetricValue { metric_name, metric_value: lag as i64, metric_value_float: lag as f64 };
+        Ok(Response::new(GetMetricsResponse { metric_values: vec![value] }))
+    }
+}
+
+fn activity(lag: u64) -> IsActiveResponse {
+    IsActiveResponse { result: lag > 0 }
+}
+
+impl Api {
+    /// Returns the number of events that wait for members in this region.
+    async fn lag_here(&self, account: &Account, object: &ScaledObjectRef) -> Result<u64, Status> {
+        let name = required("group", object.scaler_metadata.get("group"))?;
+        let state = Arc::clone(self.enter_group(name, Bytes::new()).await?.0.state());
+        let (group, members) = state.region(|region| {
+            named(region, name).map(|group| (group.clone(), region.membership().clone()))
+        })?;
+        let here = self.gateway.dispatcher_of(&group);
+        let lag = account.long_work(move |_| {
+            Lag::of_writers(&*state, &group, LAG_STEPS, |writer| {
+                *group.decider(writer, &members) == here
+            })
+        });
+        let lag = lag.await.map_err(|error| of_read(error.into()))?;
+        // Without a member, the group never moves past events that are not for it.
+        Ok(lag.events.max(lag.is_partial.into()))
+    }
+}
