@@ -35,7 +35,7 @@ mod streams;
 
 pub use checkpoint::Snapshot;
 pub use fingerprint::{BUCKETS, Fingerprint, bucket_of};
-pub use requests::{Known, REMEMBERED_BYTES, Receipt, RequestKey};
+pub use requests::{Known, REMEMBERED_BYTES, Receipt, Remembered, RequestKey};
 pub(crate) use streams::LastRevisions;
 pub use streams::{Head, Listed, ListedPage, Listing};
 
@@ -644,6 +644,10 @@ impl Region {
     /// Looks up a request: it is new, done before, or forgotten.
     pub fn known(&self, key: &RequestKey<'_>) -> Known {
         self.requests.known(key, &self.streams)
+    }
+    /// Returns how far back retries are recognised.
+    pub fn remembered(&self) -> Remembered {
+        self.requests.remembered()
     }
     /// Limits the memory for requests to `bytes`, instead of [`REMEMBERED_BYTES`]. Only simulations
     /// use this. Every node of a region must set the same limit before it applies any command.

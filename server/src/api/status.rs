@@ -80,6 +80,10 @@ impl Api {
             status.stamp = region.last_stamp().0;
             status.frontier = Some(region.frontier().into());
             status.streams = region.stream_count();
+            let remembered = region.remembered();
+            status.remembered_bytes = remembered.bytes as u64;
+            status.remembered_bytes_max = remembered.bytes_max as u64;
+            status.remembered_after_unix_ms = remembered.after.map_or(0, |stamp| stamp.unix_ms());
             status.region_changes = region.membership().change();
         });
         status.blocked_by = waited_for(state).iter().map(ToString::to_string).collect();

@@ -102,6 +102,17 @@ pub enum Known {
     },
 }
 
+/// Extent of the memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Remembered {
+    /// Bytes in use.
+    pub bytes: usize,
+    /// Bytes at which requests are forgotten.
+    pub bytes_max: usize,
+    /// Stamp after which no request is forgotten. `None` if none ever was.
+    pub after: Option<Stamp>,
+}
+
 /// Producer with at least one remembered request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Producer {
@@ -270,6 +281,16 @@ impl PartialEq for Requests {
 impl Eq for Requests {}
 
 impl Requests {
+    pub(super) fn remembered(&self) -> Remembered {
+        let after = self
+            .shares
+            .iter()
+            .map(|share| share.forgotten)
+            .max()
+            .filter(|stamp| *stamp > Stamp::ZERO);
+        Remembered { bytes: self.bytes, bytes_max: self.bytes_max, after }
+    }
+
     pub(super) fn remember_at_most(&mut self, bytes: usize) {
         self.bytes_max = bytes;
     }

@@ -97,6 +97,7 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         HumanCount(status.applied_index),
         HumanCount(status.last_index),
     );
+    text += &remembered(status);
     let waits = match status.blocked_by.as_slice() {
         [] => String::new(),
         regions => format!(", waits for {}", regions.join(", ")),
@@ -123,6 +124,17 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         text += &format!("  {hint}\n");
     }
     text
+}
+
+/// Returns the line that says how far back retries are recognised. Nodes of older versions do not tell.
+fn remembered(status: &StatusResponse) -> String {
+    let since = match status.remembered_after_unix_ms {
+        _ if status.remembered_bytes_max == 0 => return String::new(),
+        0 => "the first append".to_owned(),
+        unix_ms => utc(unix_ms),
+    };
+    let [used, most] = [status.remembered_bytes, status.remembered_bytes_max].map(HumanBytes);
+    format!("  event ids and retries are remembered since {since} ({used} of {most})\n")
 }
 
 /// Returns a hint about the details that only the leader knows.
@@ -247,6 +259,9 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "streams": status.streams,
         "log_bytes": status.log_bytes,
         "log_syncs": status.log_syncs,
+        "remembered_bytes": status.remembered_bytes,
+        "remembered_bytes_max": status.remembered_bytes_max,
+        "remembered_after_unix_ms": status.remembered_after_unix_ms,
         "blocked_by": status.blocked_by,
         "frontier": frontier(status.frontier.as_ref()),
         "nodes": Value::from_iter(status.nodes.iter().map(node_json)),
