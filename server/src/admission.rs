@@ -5,6 +5,7 @@
 //! expensive work, so that no caller has to wait behind another.
 
 mod calls;
+mod window;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::env::{Awaited, blocking_while_awaited};
 pub use calls::{Calls, Method, Outcome};
+use window::{Entry, Window};
 
 /// Divisor for the share of one caller: each may hold this part of the total limit.
 const SHARES: usize = 4;
@@ -68,6 +70,7 @@ struct Ledger {
     /// Number of requests and connections that were refused since the start.
     refused: AtomicU64,
     calls: Calls,
+    window: Mutex<Window>,
 }
 
 impl Ledger {
@@ -79,8 +82,8 @@ impl Ledger {
 impl Admission {
     /// Sets the limit for all callers together to `bytes_max`, and for each to a quarter of it.
     pub fn new(bytes_max: usize) -> Self {
-        let (held, freed, accounts, refused, calls) = Default::default();
-        Self(Arc::new(Ledger { bytes_max, held, freed, accounts, refused, calls }))
+        let (held, freed, accounts, refused, calls, window) = Default::default();
+        Self(Arc::new(Ledger { bytes_max, held, freed, accounts, refused, calls, window }))
     }
 
     /// Returns the account of a caller. It stays the same as long as the caller holds bytes or has work
@@ -161,6 +164,13 @@ impl Account {
     pub fn take(self: &Arc<Self>, bytes: usize) -> Result<Held, Full> {
         self.check().map_err(|full| self.refuse(full))?;
         Ok(self.count(bytes))
+    }
+
+    /// Admits an append to the leader's queue, unless that is too long. Keep the result until the append is committed.
+    pub fn try_queue(&self, bytes: usize) -> Option<Queued<'_>> {
+        let entry = self.ledger.window.lock().try_enter(Instant::now(), &self.caller, bytes);
+        self.ledger.refused.fetch_add(entry.is_none().into(), Ordering::Relaxed);
+        entry.map(|entry| Queued { account: self, entry })
     }
 
     fn refuse(&self, full: Full) -> Full {
@@ -262,6 +272,19 @@ impl Drop for Account {
     }
 }
 
+/// Place of an append in the leader's queue.
+#[derive(Debug)]
+pub struct Queued<'a> {
+    account: &'a Account,
+    entry: Entry,
+}
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.account.ledger.window.lock().leave(Instant::now(), &self.account.caller, self.entry);
+    }
+}
+
 /// Permission for a read to do its next step.
 #[derive(Debug)]
 pub struct Turn {
@@ -284,6 +307,11 @@ pub struct Held {
 }
 
 impl Held {
+    /// Returns the number of held bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Changes the number of held bytes to `bytes`.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);

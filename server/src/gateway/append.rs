@@ -26,6 +26,9 @@ use crate::traces::{Span, TraceParent};
 /// Bytes that an append counts as while it waits for other regions.
 const WAITING_BYTES: usize = 4 * 1024;
 
+/// Time to wait before the next attempt while the leader is busy.
+const BUSY_RETRY: Duration = Duration::from_millis(100);
+
 /// An append, as every protocol asks for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Append {
@@ -250,8 +253,11 @@ impl Gateway {
         append: Append,
         admitted: &mut Admitted<'_>,
     ) -> Result<Appended, AppendError> {
-        let Admitted { began, deadline, span, .. } = *admitted;
+        let Admitted { began, deadline, account, span, .. } = *admitted;
         let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
+        let place = account.try_queue(admitted.held.bytes());
+        let place =
+            place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
         let left = deadline.saturating_duration_since(queued);
@@ -272,6 +278,7 @@ impl Gateway {
         let appending = async {
             let appended = shard.append_here(Some(deadline), submission).await?;
             // The log has it: an append that waits for other regions takes no room from new ones.
+            drop(place);
             admitted.held.set(WAITING_BYTES);
             if let Some(span) = span {
                 span.step("admission", began..queued);
