@@ -268,8 +268,8 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, and park
-    /// silent regions.
+    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, and react to
+    /// regions that are silent or behind.
     fn watch_over(&self) {
         for shard in self.inner.shards.values() {
             let born = record_birth(
@@ -279,6 +279,11 @@ impl Node {
             );
             let fatal = report_fatal(shard.clone(), self.inner.failed.clone());
             let ended = self.inner.ended.clone();
+            if let Some(after) = self.inner.config.throttle_after {
+                let throttling =
+                    regions::throttle_after(after, shard.clone(), self.inner.gossip.clone());
+                tokio::spawn(ended.clone().run_until_cancelled_owned(throttling));
+            }
             if let Some(after) = self.inner.config.park_after {
                 let parking = regions::park_after(after, shard.clone(), self.inner.gossip.clone());
                 tokio::spawn(ended.clone().run_until_cancelled_owned(parking));

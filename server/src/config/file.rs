@@ -28,6 +28,9 @@ pub struct Config {
     /// Time after which a silent region is parked without an operator. Without it, none is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub park_after: Option<Span>,
+    /// Lag of another region at which appends are slowed down. Without it, they never are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub throttle_after: Option<Span>,
     /// True if every client of the API may change the members of the region.
     pub membership_on_api: bool,
     /// Ids of the first members of the region; all of `nodes` if empty.
@@ -215,6 +218,7 @@ impl Config {
         join: false,
         guest: false,
         park_after: None,
+        throttle_after: None,
         membership_on_api: false,
         bootstrap: Vec::new(),
         log_level: String::new(),

@@ -258,6 +258,10 @@ impl Gateway {
         let place = account.try_queue(admitted.held.bytes());
         let place =
             place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
+        // Operators and consumers must still get their records written.
+        if submission.request.events.iter().any(|event| !event.stream.starts_with('$')) {
+            shard.throttle().take(submission.request.events.len())?;
+        }
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
         let left = deadline.saturating_duration_since(queued);

@@ -6,6 +6,7 @@
 
 mod error;
 mod join;
+mod lag;
 mod park;
 mod renew;
 mod seal;
@@ -22,6 +23,7 @@ use anabranch_gossip::{Gossip, LinkState, LinkStatus};
 use tokio::time::{Instant, sleep};
 
 pub use error::ChangeError;
+pub(crate) use lag::throttle_after;
 pub(crate) use unattended::park_after;
 
 use crate::shard::Shard;

@@ -25,6 +25,7 @@ mod outlet;
 mod room;
 pub mod state;
 mod tally;
+mod throttle;
 mod wishes;
 
 pub use append::{AppendError, Appended};
@@ -34,6 +35,7 @@ pub(crate) use founders::{ask_founders, founders_as_answer};
 pub use open::{OpenError, ShardConfig, ShardParts};
 pub use state::{Applied, ShardState};
 pub use tally::{Tally, Written};
+pub use throttle::Throttle;
 pub use wishes::Ballot;
 
 use std::sync::Arc;
@@ -72,6 +74,7 @@ struct Inner {
     jobs: mpsc::Sender<Job>,
     /// Room for the bytes of the appends that wait in `jobs`.
     room: Arc<Semaphore>,
+    throttle: Throttle,
     stop: watch::Sender<bool>,
     tasks: Mutex<JoinSet<()>>,
     aggregates: Aggregates<ShardState>,
@@ -94,6 +97,10 @@ impl Shard {
     /// Returns the conflicts between concurrent events of the shard's streams.
     pub fn conflicts(&self) -> &Conflicts<ShardState> {
         &self.inner.conflicts
+    }
+    /// Returns the throttle for the appends of clients.
+    pub fn throttle(&self) -> &Throttle {
+        &self.inner.throttle
     }
     /// Returns the shard's Raft group.
     pub fn raft(&self) -> &RaftGroup {

@@ -260,6 +260,7 @@ impl Shard {
             clock: parts.clock,
             jobs,
             room: jobs_room,
+            throttle: Default::default(),
             stop,
             tasks,
             aggregates,
