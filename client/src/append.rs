@@ -12,7 +12,9 @@ use anabranch_proto::convert::{ConvertError, Expectation, Expected, LEADER, requ
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Request, Status};
 
@@ -125,6 +127,7 @@ pub struct Append {
     first_sent: Option<Duration>,
     retry_elsewhere: bool,
     own_rights_only: bool,
+    fail_fast: bool,
     done: Option<v1::append_request::Done>,
 }
 
@@ -145,6 +148,7 @@ impl Append {
             first_sent: None,
             retry_elsewhere: false,
             own_rights_only: false,
+            fail_fast: false,
             done: None,
         }
     }
@@ -228,6 +232,14 @@ impl Append {
         self
     }
 
+    /// Returns [`Refusal::Overloaded`] at once, instead of waiting for room until the time-out. Off by default.
+    ///
+    /// That happens if the leader is busy, or if this producer has 256 appends in progress. It also happens after five
+    /// such appends in a row found the store busy or away. The client then sends only ten a second, until one is answered.
+    pub fn fail_fast(self, fail_fast: bool) -> Self {
+        Self { fail_fast, ..self }
+    }
+
     /// Settles an event of a consumer group as done, in the same entry of the log. So the append is written once,
     /// however often the event is delivered. If the event is no longer this member's, the append is refused.
     ///
@@ -244,8 +256,18 @@ impl Append {
             return Err(AppendError::invalid("events", "is empty"));
         }
         let deadline = Instant::now() + self.timeout + self.within;
-        let slot = self.slot(deadline).await?;
-        Sending::new(self, slot, deadline)?.run().await
+        // An append that may have been written before must not be called refused.
+        if !self.fail_fast || self.retry_of.is_some() {
+            let slot = self.slot(deadline).await?;
+            return Sending::new(self, slot, deadline)?.run().await;
+        }
+        let client = self.client.clone();
+        let breaker = &client.base().breaker;
+        breaker.lock().admit(Instant::now())?;
+        let slot = unconstrained(self.slot(deadline)).now_or_never().ok_or_else(no_slot)??;
+        let result = Sending::new(self, slot, deadline)?.run().await;
+        breaker.lock().handle(Instant::now(), result.as_ref().err());
+        result
     }
 
     /// Returns a new producer sequence, or `None` if this append repeats one that has a sequence.
@@ -257,13 +279,14 @@ impl Append {
             Some(line) => line,
             None => self.client.line(self.regions),
         };
-        let full = |_| {
-            let what = "appends of this producer in flight".to_owned();
-            let why = format!("too many {what}");
-            AppendError::Refused(Refusal::Overloaded { what, retry_after: Duration::ZERO, why })
-        };
-        timeout_at(deadline, line.take()).await.map(Some).map_err(full)
+        timeout_at(deadline, line.take()).await.map(Some).map_err(|_| no_slot())
     }
+}
+
+fn no_slot() -> AppendError {
+    let what = "appends of this producer in flight".to_owned();
+    let why = format!("too many {what}");
+    AppendError::Refused(Refusal::Overloaded { what, retry_after: Duration::ZERO, why })
 }
 
 impl IntoFuture for Append {
@@ -304,6 +327,7 @@ impl Sending {
             region_patience: client.options().region_patience,
             may_move: client.regions().len() > 1 && !expects,
             move_in_doubt: append.retry_elsewhere,
+            waits_for_room: !append.fail_fast,
         };
         let (region, tag, doubt) = match (&append.retry_of, &slot) {
             (Some(retry_key), _) => {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use crate::breaker::Breaker;
 use crate::client::Client;
 
 /// Time between two checks of the own region, and so the longest time that it may be behind.
@@ -20,11 +21,17 @@ pub(crate) struct Base {
     present: Mutex<usize>,
     /// One permit, which a running check holds.
     check: Arc<Semaphore>,
+    pub(crate) breaker: Mutex<Breaker>,
 }
 
 impl Base {
     pub(crate) fn new(home: usize) -> Self {
-        Self { home, present: Mutex::new(home), check: Arc::new(Semaphore::new(1)) }
+        Self {
+            home,
+            present: Mutex::new(home),
+            check: Arc::new(Semaphore::new(1)),
+            breaker: Mutex::default(),
+        }
     }
     pub(crate) fn home(&self) -> usize {
         self.home

@@ -87,6 +87,7 @@ fn policy(client: &Client, now: Instant, patience: Option<Duration>, portable: b
         region_patience: client.options().region_patience,
         may_move: portable && client.regions().len() > 1,
         move_in_doubt: true,
+        waits_for_room: true,
     }
 }
 

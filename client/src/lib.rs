@@ -31,7 +31,8 @@
 //! - **Conflicts** ([`Conflicts`], [`Policy`]): events that regions wrote at the same time, and which of them
 //!   counts.
 //! - **Homes** ([`Classes`]): categories that only one region writes, so that conditions hold everywhere.
-//! - **Back-pressure**: all queues are bounded. If too many appends are in progress, the next `await` waits.
+//! - **Back-pressure**: all queues are bounded. If too many appends are in progress, the next `await` waits,
+//!   or is refused ([`Append::fail_fast`]).
 //!
 //! Start with the programs in `examples/`.
 #![deny(missing_docs)]
@@ -39,6 +40,7 @@
 mod aggregates;
 mod append;
 mod base;
+mod breaker;
 mod builder;
 mod call;
 mod classes;

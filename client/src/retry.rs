@@ -80,6 +80,8 @@ pub(crate) struct Policy {
     pub(crate) may_move: bool,
     /// True if another region may be tried even after an unanswered attempt.
     pub(crate) move_in_doubt: bool,
+    /// True if a node that is busy is asked again.
+    pub(crate) waits_for_room: bool,
 }
 
 /// Progress of the attempts through nodes and regions. Both deciders use it.
@@ -228,6 +230,11 @@ impl AppendRetry {
         }
         let (whom, after) = match failure {
             Failure::Final(error) => return Step::Stop(self.believe(now, error)),
+            Failure::Later { error, after }
+                if !(self.tour.policy.waits_for_room || in_doubt || after.is_zero()) =>
+            {
+                return Step::Stop(error);
+            }
             Failure::Later { error, after } => {
                 self.last = Some(error);
                 let backoff = self.tour.backoff.next(jitter);
