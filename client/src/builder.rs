@@ -172,6 +172,12 @@ impl Builder {
         self.options.session_wait = wait;
         self
     }
+    /// Also asks a second node of the region if a read of events has no first answer after this time. The quicker
+    /// node serves the read. Off by default.
+    pub fn hedge_after(mut self, after: Duration) -> Self {
+        self.options.hedge_after = Some(after);
+        self
+    }
     /// Continues this session. All clones of the session share its state.
     pub fn session(mut self, session: Session) -> Self {
         self.session = session;

@@ -45,6 +45,32 @@ impl Route {
     pub(crate) fn node(&self, client: &Client) -> Arc<Node> {
         client.regions()[self.region].node(self.at)
     }
+    /// Asks the node, and also the next one if there is no answer `after` this time. Continues at the node that
+    /// answers first. A failure of the second node does not count.
+    pub(crate) async fn hedge<T, F>(
+        &mut self,
+        client: &Client,
+        after: Duration,
+        ask: impl Fn(Arc<Node>) -> F,
+    ) -> Result<T, ReadFailure>
+    where
+        F: Future<Output = Result<T, ReadFailure>>,
+    {
+        let region = &client.regions()[self.region];
+        let next = self.at + 1;
+        let second = async {
+            sleep(after).await;
+            ask(region.node(next)).await
+        };
+        tokio::select! {
+            biased;
+            first = ask(self.node(client)) => first,
+            Ok(answer) = second, if region.size() > 1 => {
+                self.at = next;
+                Ok(answer)
+            }
+        }
+    }
     /// Returns the name of the region that is asked.
     pub(crate) fn region<'a>(&self, client: &'a Client) -> &'a str {
         &client.regions()[self.region].name

@@ -30,6 +30,7 @@ pub(crate) struct Options {
     pub(crate) attempt_timeout: Duration,
     pub(crate) region_patience: Duration,
     pub(crate) session_wait: Duration,
+    pub(crate) hedge_after: Option<Duration>,
 }
 
 impl Options {
@@ -38,6 +39,7 @@ impl Options {
         attempt_timeout: Duration::from_secs(3),
         region_patience: Duration::from_secs(3),
         session_wait: Duration::from_secs(2),
+        hedge_after: None,
     };
 }
 

@@ -5,6 +5,8 @@
 //! event.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::{Cursor, ReadOrder};
@@ -14,8 +16,8 @@ use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target};
 use anabranch_proto::v1::read_response::{Batch, Frame as WireFrame};
-use futures_util::StreamExt;
-use futures_util::stream::{BoxStream, unfold};
+use futures_util::stream::{BoxStream, Peekable, unfold};
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Status, Streaming};
 
@@ -24,6 +26,7 @@ use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
 use crate::event::{Event, of_run};
 use crate::failure::ReadFailure;
+use crate::nodes::Node;
 use crate::progress::{self, Mark};
 use crate::read::From;
 
@@ -142,8 +145,40 @@ enum Place {
 
 /// Connection in use.
 struct Open {
-    stream: Streaming<v1::ReadResponse>,
+    stream: Peekable<Streaming<v1::ReadResponse>>,
     since: Instant,
+}
+
+impl Open {
+    /// Sends the request to a node.
+    async fn at(
+        client: &Client,
+        node: Arc<Node>,
+        request: v1::ReadRequest,
+        silence: Duration,
+    ) -> Result<Self, ReadFailure> {
+        let mut request = Request::new(request);
+        if let Some(Ok(parent)) = client.traceparent().map(str::parse) {
+            request.metadata_mut().insert(TRACEPARENT, parent);
+        }
+        let mut events = EventsClient::new(node.channel())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let opening = async {
+            let mut stream =
+                events.read(request).await.map_err(ReadFailure::of)?.into_inner().peekable();
+            // A node with a slow disk accepts the call at once.
+            if client.options().hedge_after.is_some() {
+                Pin::new(&mut stream).peek().await;
+            }
+            Ok(Self { stream, since: Instant::now() })
+        };
+        timeout(silence, opening).await.unwrap_or_else(|_| {
+            node.renew(client.dialer());
+            let silent = format!("{} did not answer within {silence:?}", node.address);
+            Err(ReadFailure::Broken(Status::deadline_exceeded(silent)))
+        })
+    }
 }
 
 /// One read, over as many connections as necessary.
@@ -232,7 +267,7 @@ impl Feed {
             let text = format!("the node sent nothing for {silence:?}");
             ReadFailure::Broken(Status::deadline_exceeded(text))
         };
-        let next = timeout(silence, open.stream.message()).await;
+        let next = timeout(silence, open.stream.try_next()).await;
         next.map_err(|_| silent())?.map_err(ReadFailure::of)
     }
 
@@ -250,25 +285,14 @@ impl Feed {
 
     async fn connect(&mut self, silence: Duration) -> Result<Open, ReadFailure> {
         let portable = self.portable();
-        let mut request = Request::new(self.request());
-        if let Some(Ok(parent)) = self.client.traceparent().map(str::parse) {
-            request.metadata_mut().insert(TRACEPARENT, parent);
-        }
+        let request = self.request();
         let client = &self.client;
         let patience = self.plan.patience;
         let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));
-        let node = route.node(client);
-        let mut events = EventsClient::new(node.channel())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        match timeout(silence, events.read(request)).await {
-            Ok(Ok(response)) => Ok(Open { stream: response.into_inner(), since: Instant::now() }),
-            Ok(Err(status)) => Err(ReadFailure::of(status)),
-            Err(_) => {
-                node.renew(client.dialer());
-                let silent = format!("{} did not answer within {silence:?}", node.address);
-                Err(ReadFailure::Broken(Status::deadline_exceeded(silent)))
-            }
+        let open = |node| Open::at(client, node, request.clone(), silence);
+        match client.options().hedge_after {
+            Some(after) => route.hedge(client, after, open).await,
+            None => open(route.node(client)).await,
         }
     }
 
