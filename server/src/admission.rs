@@ -134,8 +134,8 @@ pub struct Account {
 }
 
 impl Account {
-    /// Fails if the caller has used up its share, or if all callers together have reached the limit. The last
-    /// request may exceed the share. So a caller that holds little can make even the largest allowed request.
+    /// Fails if the caller has used up its share, or holds more than is left for all. So callers that stall leave
+    /// room for those that hold less. The last request may exceed both limits, so even the largest one can be made.
     ///
     /// # Errors
     /// [`Full`].
@@ -150,8 +150,8 @@ impl Account {
                 allowed: share,
             });
         }
-        if held_by_all >= self.ledger.bytes_max {
-            let allowed = self.ledger.bytes_max;
+        if held_by_all + held >= self.ledger.bytes_max {
+            let allowed = self.ledger.bytes_max - held;
             return Err(Full { whose: "all callers", held: held_by_all, allowed });
         }
         Ok(())
@@ -316,7 +316,11 @@ impl Held {
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let ledger = &self.account.ledger;
-        let counts = [(&self.account.held, ledger.share()), (&ledger.held, ledger.bytes_max)];
+        // Below these, every caller has room.
+        let counts = [
+            (&self.account.held, ledger.share()),
+            (&ledger.held, ledger.bytes_max - ledger.share()),
+        ];
         let mut was_full = false;
         for (held, most) in counts {
             held.fetch_add(bytes, Ordering::SeqCst);
@@ -408,6 +412,18 @@ mod tests {
         held.pop();
         assert!(room.now_or_never().is_some());
         assert!(late.take(1).is_ok());
+    }
+
+    #[test]
+    fn many_callers_that_stall_leave_room_for_one_that_holds_little() {
+        let admission = Admission::new(4_000);
+        let stalled =
+            (0..4_000).filter_map(|nth| admission.account(caller((nth % 20) as u8)).take(1).ok());
+        let stalled: Vec<_> = stalled.collect();
+        assert!(stalled.len() > 3_500);
+        let other = admission.account(caller(99));
+        let _some = other.take(50).unwrap();
+        other.take(50).unwrap();
     }
 
     #[test]
