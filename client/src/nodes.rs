@@ -14,6 +14,11 @@ use crate::lane::Lane;
 /// forgotten first.
 const LEARNED_MAX: usize = 16;
 
+/// Bytes that a call receives ahead of its reader.
+const CALL_WINDOW_BYTES: u32 = 2_000 * 1024;
+/// Room for all calls that a node allows on one connection. So readers that stall never hold up the other calls.
+const CONNECTION_WINDOW_BYTES: u32 = 1024 * CALL_WINDOW_BYTES;
+
 /// Factory for channels to nodes.
 pub(crate) struct Dialer {
     pub(crate) connector: Connector,
@@ -28,7 +33,8 @@ impl Dialer {
             .http2_keep_alive_interval(self.keep_alive)
             .keep_alive_timeout(self.keep_alive)
             .keep_alive_while_idle(false)
-            .http2_adaptive_window(true);
+            .initial_stream_window_size(CALL_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         if let Some(tls) = &self.tls {
             endpoint = endpoint.tls_config(tls.clone())?;
         }
