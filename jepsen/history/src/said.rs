@@ -9,6 +9,7 @@ use anabranch_core::atlas::members;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::category;
 use anabranch_core::groups::{Outcome, Record};
+use anabranch_core::prepared::{ABORTED, COMMITTED, PREPARED};
 use anabranch_core::{RegionName, rights};
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,11 @@ pub const CONSUMED: &str = "set";
 pub const HANDLED: &str = "Handled";
 /// Type under which all records of a group are kept. The payload lists the dots that the record settles for good.
 pub const OF_GROUP: &str = "Group";
+/// Type of the one event of a sink's transaction.
+pub const SUNK: &str = "Sunk";
+/// Type of a sink's report of a decision. The payload has the region and the time of the prepare, and the decision.
+pub const TOLD: &str = "Told";
+const OF_SINKS: [&str; 5] = [SUNK, TOLD, PREPARED, COMMITTED, ABORTED];
 
 /// Types of the events by which regions decide which of them are members.
 const VOTES: [&str; 5] =
@@ -57,6 +63,7 @@ impl Said {
         // Regions write votes by themselves. They also write the events that pass rights and homes on.
         let read = match Class::of(Name::of(id).writer) {
             _ if [rights::EVENT_TYPE, class::RELEASED, HANDLED].contains(&kind)
+                || OF_SINKS.contains(&kind)
                 || VOTES.contains(&kind) =>
             {
                 true
@@ -95,10 +102,11 @@ impl Said {
         Self { kind: rights::EVENT_TYPE.to_owned(), payload }
     }
 
-    /// Returns true if a region may have written the event by itself, or for a consumer. The ledger has neither.
+    /// Returns true if a region may have written the event by itself, or for a consumer or a sink. The ledger has none of them.
     pub fn is_of_the_store(&self) -> bool {
         VOTES.contains(&&*self.kind)
             || [class::RELEASED, OF_GROUP, HANDLED].contains(&&*self.kind)
+            || OF_SINKS.contains(&&*self.kind)
             || self.passes_on()
     }
     /// Returns true if the event only moves rights between regions.

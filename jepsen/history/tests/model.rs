@@ -61,7 +61,8 @@ fn runs_that_lose_a_region_break_no_law() {
 }
 
 /// Laws about single workloads that the model does not run.
-const OTHERS: [&str; 10] = [
+const OTHERS: [&str; 11] = [
+    "transactions",
     "groups",
     "aggregates",
     "conflicts",

@@ -5,7 +5,7 @@
 //!  Plan::draw(seed) ─► Workload::start(.., home) ─► registers, transactors, collectors, hoppers,
 //!  Sites (whose sockets?) ─┘    one a region        producers, tellers, probers, definers,
 //!                                                   residents, spenders, changers,
-//!                                                   consumers, subscribers, surge
+//!                                                   consumers, sinks, subscribers, surge
 //!                                                              │
 //!                                              ledger ◄────────┘      harvest: converge, read, prints
 //! ```
@@ -30,6 +30,7 @@ mod register;
 mod resident;
 mod revisions;
 mod scribe;
+mod sink;
 mod sites;
 mod spender;
 mod subscriber;
@@ -211,6 +212,7 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     }
     for nth in 0..mix.consumers {
         writers.spawn(consumer::run(home.clone(), nth));
+        writers.spawn(sink::run(home.clone(), nth));
     }
     writers.spawn(surge::run(home.clone(), surging));
     writers

@@ -34,7 +34,7 @@ pub struct Mix {
     pub spenders: u32,
     /// Clients that change aggregates by operations.
     pub changers: u32,
-    /// Members of a consumer group. They have their own pace, and do not count as writers.
+    /// Members of a consumer group, and as many sinks. They have their own pace, and do not count as writers.
     pub consumers: u32,
 }
 

@@ -30,6 +30,7 @@ pub mod sessions;
 pub mod stamps;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod transactions;
 pub mod walks;
 
 use crate::case::Case;
@@ -40,7 +41,7 @@ pub use crate::verdict::{Broken, Verdict};
 pub type Check = fn(&Case<'_>) -> Verdict;
 
 /// Checkers of all laws.
-pub const ALL: [Check; 26] = [
+pub const ALL: [Check; 27] = [
     processes::check,
     recovery::check,
     durable::check,
@@ -62,6 +63,7 @@ pub const ALL: [Check; 26] = [
     bounded::check,
     operations::check,
     groups::check,
+    transactions::check,
     atomic::check,
     fencing::check,
     walks::check,
