@@ -13,6 +13,7 @@ mod append;
 mod case;
 mod catch_up;
 mod etcd;
+pub(crate) mod groups;
 mod grpc;
 mod history;
 mod lag;

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use anabranch_client::{Client, From, Message, Order, Subscription, event};
+use anabranch_client::{Client, Event, From, Message, NewEvent, Order, Subscription, event};
 use anyhow::Context as _;
+use bytes::Buf as _;
 use hdrhistogram::Histogram;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -46,11 +47,22 @@ pub async fn measure(target: &Target, within: Duration) -> anyhow::Result<Lag> {
     let mut pace = tokio::time::interval(PACE);
     for _ in 0..count {
         pace.tick().await;
-        let sent_us = started.elapsed().as_micros() as u64;
-        let payload = sent_us.to_le_bytes().to_vec();
-        writer.append("lag-1", event("Sent").payload(payload)).await?;
+        writer.append("lag-1", timed(started, 0)).await?;
     }
     Ok(Lag { regional: regional.await??, global: global.await?? })
+}
+
+/// Returns an event whose payload begins with the time since `started`, and is padded to `bytes`.
+pub(crate) fn timed(started: Instant, bytes: usize) -> NewEvent {
+    let mut payload = (started.elapsed().as_micros() as u64).to_le_bytes().to_vec();
+    payload.resize(bytes.max(payload.len()), 0);
+    event("Sent").payload(payload)
+}
+
+/// Returns the time since [`timed`] made the event.
+pub(crate) fn age_us(mut event: Event, started: Instant) -> anyhow::Result<u64> {
+    let sent_us = event.payload.try_get_u64_le().context("read the time in the payload")?;
+    Ok((started.elapsed().as_micros() as u64).saturating_sub(sent_us))
 }
 
 type Arrivals = JoinHandle<anyhow::Result<Histogram<u64>>>;
@@ -80,11 +92,7 @@ async fn arrivals(
         let next = tokio::time::timeout(ARRIVES_WITHIN, subscription.next()).await;
         let missing = || format!("event {} of {count} did not arrive", lag.len() + 1);
         match next.with_context(missing)?.with_context(missing)?? {
-            Message::Event(event) => {
-                let sent = event.payload[..].try_into().context("read the time in the payload")?;
-                let now_us = started.elapsed().as_micros() as u64;
-                lag.saturating_record(now_us.saturating_sub(u64::from_le_bytes(sent)));
-            }
+            Message::Event(event) => lag.saturating_record(age_us(event, started)?),
             Message::CaughtUp => drop(there.take().map(|there| there.send(()))),
             Message::FellBehind | Message::Heartbeat { .. } => {}
         }

@@ -1,7 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, aggregates, compare, disasters, floors, groups, instructions, load, served, suite,
+    absence, aggregates, compare, disasters, floors, groups, instructions, load, overload, served,
+    subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -31,8 +32,12 @@ enum What {
     Seal(absence::AbsenceArgs),
     /// Measures what a region that is away costs the others, as events accumulate.
     Away(absence::AbsenceArgs),
-    /// Measures consumer groups: their rate, idle groups, and the death of the leader.
+    /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
     Groups(groups::GroupsArgs),
+    /// Measures very many subscriptions, of which half stop reading.
+    Subscribers(subscribers::SubscribersArgs),
+    /// Offers ten times the sustainable rate, and measures what another caller notices.
+    Overload(overload::OverloadArgs),
     /// Runs all cases of RESULTS.md and writes them as a table.
     Suite(suite::SuiteArgs),
     /// Measures other stores and Anabranch in turn, in one run (`benches/peers.sh` downloads the others).
@@ -65,6 +70,8 @@ fn main() -> anyhow::Result<()> {
             What::Seal(args) => absence::seal(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Groups(args) => groups::run(&args).await,
+            What::Subscribers(args) => subscribers::run(&args).await,
+            What::Overload(args) => overload::run(args).await,
             What::Suite(args) => suite::run(&args).await,
             What::Compare(args) => compare::run(&args).await,
         }

@@ -1,6 +1,7 @@
 //! Regions under load. Their nodes are separate processes, run in this process like those of the demo, or
 //! were already running.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use anabranch_cli::demo::wan::{DEFAULT_REGIONS, Map};
 use anabranch_client::Client;
 use anabranch_core::RegionName;
 use anyhow::{Context as _, bail, ensure};
+use tokio::net::TcpSocket;
 use tokio::time::Instant;
+use tonic::transport::Uri;
 
 use crate::cpu;
 use crate::processes::{self, Place, Processes};
@@ -209,6 +212,22 @@ impl Target {
     /// The address is not valid.
     pub fn client(&self, region: usize) -> anyhow::Result<Client> {
         self.endpoints[region].client()
+    }
+
+    /// Returns a client of the first region that connects from 127.0.0.`host`. Nodes count each address as
+    /// one caller. The nodes must be on this machine.
+    ///
+    /// # Errors
+    /// The address of a node is not valid.
+    pub fn client_from(&self, host: u8) -> anyhow::Result<Client> {
+        let dial = move |node: Uri| async move {
+            let socket = TcpSocket::new_v4()?;
+            socket.set_nodelay(true)?;
+            socket.bind(([127, 0, 0, host], 0).into())?;
+            socket.connect((Ipv4Addr::LOCALHOST, node.port_u16().unwrap_or(80)).into()).await
+        };
+        let Endpoints { region, nodes } = &self.endpoints[0];
+        Ok(Client::builder().region(region.as_str(), nodes).connector(dial).build()?)
     }
 
     /// Returns a client that asks only this node, with its own connection.

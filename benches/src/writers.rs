@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anabranch_client::{Client, event};
+use anabranch_client::{Append, Client, event};
 use async_trait::async_trait;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
@@ -57,6 +57,14 @@ pub trait Writer: Send {
     /// # Errors
     /// The events are not acknowledged.
     async fn append(&mut self, stream: &str, payloads: Vec<Bytes>) -> anyhow::Result<()>;
+    /// Appends one event for each of `streams`, in one batch. A store whose consumer groups ignore streams
+    /// puts all events into the first stream.
+    ///
+    /// # Errors
+    /// The events are not acknowledged.
+    async fn spread(&mut self, streams: &[String], payload: Bytes) -> anyhow::Result<()> {
+        self.append(&streams[0], vec![payload; streams.len()]).await
+    }
 }
 
 #[async_trait]
@@ -66,6 +74,18 @@ impl Writer for Client {
         Client::append(self, stream, events.collect::<Vec<_>>()).await?;
         Ok(())
     }
+    async fn spread(&mut self, streams: &[String], payload: Bytes) -> anyhow::Result<()> {
+        append_to_each(self, streams, &payload).await?;
+        Ok(())
+    }
+}
+
+/// Prepares an append with one event for each of `streams`, which must not be empty.
+pub fn append_to_each(client: &Client, streams: &[String], payload: &Bytes) -> Append {
+    let one = || event(KIND).payload(payload.clone());
+    streams[1..]
+        .iter()
+        .fold(client.append(&streams[0], one()), |all, stream| all.and(stream, one()))
 }
 
 /// Writes to all regions at the same time.
@@ -141,6 +161,12 @@ pub async fn write_by(
 /// Returns an empty histogram for microseconds up to a minute, with three digits.
 pub fn empty() -> Histogram<u64> {
     Histogram::new_with_max(60_000_000, 3).expect("the bounds are valid")
+}
+
+/// Formats a quantile of microseconds for a table. The text is empty if nothing was recorded.
+pub fn quantile(us: &Histogram<u64>, quantile: f64) -> String {
+    let ms = us.value_at_quantile(quantile) as f64 / 1e3;
+    if us.is_empty() { String::new() } else { format!("{ms:.1} ms") }
 }
 
 /// Takes one of the remaining appends, which all writers share. Returns false if none is left.

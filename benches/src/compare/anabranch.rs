@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use anabranch_client::{Client, From, Message, Order, Subscription};
-use anyhow::Context as _;
+use anabranch_client::{Client, From, Message, Order, Outcome, Subscription};
+use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::peer::{LAG_STREAM, Pair, Peer, Running, Subscriber};
+use super::peer::{JOBS, LAG_STREAM, Member, Pair, Peer, Running, Subscriber};
 use crate::catch_up::{Regions, Sites};
 use crate::replay;
 use crate::target::Target;
@@ -67,6 +67,13 @@ impl Running for Region {
     async fn replay(&self) -> anyhow::Result<u64> {
         replay::read(&self.0, Order::Regional).await
     }
+    async fn create_group(&self, name: &str) -> anyhow::Result<()> {
+        self.0.client(0)?.group(name).create().category(JOBS).await?;
+        Ok(())
+    }
+    async fn member(&self, group: &str) -> anyhow::Result<Box<dyn Member>> {
+        Ok(Box::new(self.0.client(0)?.group(group).member()))
+    }
     async fn subscriber(&self) -> anyhow::Result<Box<dyn Subscriber>> {
         let client: Client = self.0.client(0)?;
         let category = LAG_STREAM.split('-').next().unwrap_or_default();
@@ -83,6 +90,19 @@ impl Running for Region {
         let status = self.0.client(0)?.status().await?;
         let leader = usize::try_from(status.leader)?;
         leader.checked_sub(1).context("no node is the leader")
+    }
+}
+
+#[async_trait]
+impl Member for anabranch_client::Member {
+    async fn fetch(&mut self, most: usize) -> anyhow::Result<Vec<Bytes>> {
+        Ok(Self::fetch(self, most).await?.into_iter().map(|one| one.receipt).collect())
+    }
+    async fn settle(&mut self, receipts: Vec<Bytes>) -> anyhow::Result<()> {
+        let done: Vec<_> = receipts.into_iter().map(|receipt| (receipt, Outcome::Done)).collect();
+        let refused = Self::settle(self, &done).await?;
+        ensure!(refused.is_empty(), "{refused:?}");
+        Ok(())
     }
 }
 

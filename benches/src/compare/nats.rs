@@ -8,6 +8,9 @@
 //! may be stored.
 //!
 //! Replay and subscription pull without acknowledgements. The two sites are a stream and its mirror.
+//!
+//! A consumer group is a durable pull consumer with as many copies as the stream. A member acknowledges every
+//! message, and waits only for the confirmation of the last one in a batch.
 
 mod mirror;
 mod wire;
@@ -24,7 +27,7 @@ use tokio::time::timeout;
 
 use self::mirror::Mirror;
 use self::wire::{Connection, Message};
-use super::peer::{LAG_STREAM, Pair, Peer, Running, Subscriber, fetched};
+use super::peer::{LAG_STREAM, Member, Pair, Peer, Running, Subscriber, fetched};
 use super::servers::Servers;
 use crate::writers::Writer;
 
@@ -171,16 +174,23 @@ impl Started {
         from["mem_storage"] = true.into();
         from["num_replicas"] = 1.into();
         from["inactive_threshold"] = 60_000_000_000_u64.into();
-        let asks = json!({ "stream_name": STREAM, "config": from });
-        let (connection, made) = self.ask(&format!("CONSUMER.CREATE.{STREAM}"), asks).await?;
+        let (connection, name) = self.create_consumer(from).await?;
+        Ok(Reader { connection, subject: pull_subject(&name), asked: 0 })
+    }
+
+    /// Creates a consumer, and waits until it is served. Returns a new connection and the consumer's name.
+    async fn create_consumer(&self, config: Value) -> anyhow::Result<(Connection, String)> {
+        let durable = config["durable_name"].as_str().map(|name| format!(".{name}"));
+        let create = format!("CONSUMER.CREATE.{STREAM}{}", durable.unwrap_or_default());
+        let asks = json!({ "stream_name": STREAM, "config": config });
+        let (connection, made) = self.ask(&create, asks).await?;
         let name = made["name"].as_str().context("a consumer without a name")?;
         if self.copies > 1 {
             // A consumer exists before its node can serve it.
             let asks = format!("CONSUMER.INFO.{STREAM}.{name}");
             while !self.ask(&asks, Value::Null).await?.1["cluster"]["leader"].is_string() {}
         }
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{name}");
-        Ok(Reader { connection, subject, asked: 0 })
+        Ok((connection, name.to_owned()))
     }
 
     /// Reads the messages from number `read` + 1 to number `held`, or until no more arrive. Returns the
@@ -196,6 +206,10 @@ impl Started {
         }
         Ok(held)
     }
+}
+
+fn pull_subject(consumer: &str) -> String {
+    format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{consumer}")
 }
 
 /// Reader of a consumer. It asks for more messages when half of the last request has arrived.
@@ -262,6 +276,17 @@ impl Running for Started {
             }
         }
         bail!("only {read} of {held} events arrived in {TRIES_MAX} attempts")
+    }
+    async fn create_group(&self, name: &str) -> anyhow::Result<()> {
+        // The default limit of 1,000 pending messages would leave most of 64 members idle.
+        let config = json!({
+            "durable_name": name, "deliver_policy": "new", "ack_policy": "explicit",
+            "max_ack_pending": -1,
+        });
+        self.create_consumer(config).await.map(drop)
+    }
+    async fn member(&self, group: &str) -> anyhow::Result<Box<dyn Member>> {
+        Ok(Box::new(Puller { connection: self.connect().await?, subject: pull_subject(group) }))
     }
     async fn subscriber(&self) -> anyhow::Result<Box<dyn Subscriber>> {
         let filter = format!("e.{LAG_STREAM}.>");
@@ -338,6 +363,38 @@ impl Writer for Publisher {
         for part in payloads.chunks(BATCH_MAX) {
             self.atomic(&subject, part).await?;
         }
+        Ok(())
+    }
+}
+
+struct Puller {
+    connection: Connection,
+    subject: String,
+}
+
+#[async_trait]
+impl Member for Puller {
+    async fn fetch(&mut self, most: usize) -> anyhow::Result<Vec<Bytes>> {
+        let asks = json!({ "batch": most, "no_wait": true }).to_string();
+        self.connection.publish(&self.subject, Some("read"), None, asks.as_bytes()).await?;
+        self.connection.flush().await?;
+        let mut receipts = Vec::new();
+        // A status message ends a short batch. It has no subject for an answer.
+        while receipts.len() < most
+            && let Some(reply) = self.connection.next().await?.reply
+        {
+            receipts.push(reply.into());
+        }
+        Ok(receipts)
+    }
+    async fn settle(&mut self, receipts: Vec<Bytes>) -> anyhow::Result<()> {
+        for (nth, receipt) in (1..).zip(&receipts) {
+            let reply = (nth == receipts.len()).then_some("done");
+            self.connection.publish(str::from_utf8(receipt)?, reply, None, b"+ACK").await?;
+        }
+        self.connection.flush().await?;
+        let answer = self.connection.next().await?;
+        ensure!(answer.reply.is_none() && answer.headers.is_empty(), "not confirmed: {answer:?}");
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
@@ -89,6 +89,38 @@ pub trait Running: Send + Sync {
     async fn leader(&self) -> anyhow::Result<usize> {
         Ok(0)
     }
+    /// Creates a durable consumer group. It receives the events of [`JOBS`] that are appended later.
+    ///
+    /// # Errors
+    /// The store refuses, or has no consumer groups.
+    async fn create_group(&self, name: &str) -> anyhow::Result<()> {
+        bail!("cannot create {name}: the store has no consumer groups")
+    }
+    /// Returns a new member of a group, with its own connection.
+    ///
+    /// # Errors
+    /// No node answers, or the store has no consumer groups.
+    async fn member(&self, group: &str) -> anyhow::Result<Box<dyn Member>> {
+        bail!("cannot join {group}: the store has no consumer groups")
+    }
+}
+
+/// Category whose events [`Member`]s receive.
+pub const JOBS: &str = "job";
+
+/// Member of a consumer group.
+#[async_trait]
+pub trait Member: Send {
+    /// Fetches up to `most` events, and returns their receipts. There may be none.
+    ///
+    /// # Errors
+    /// The connection ends, or the store refuses.
+    async fn fetch(&mut self, most: usize) -> anyhow::Result<Vec<Bytes>>;
+    /// Marks at least one event as done, and waits until the store confirms it.
+    ///
+    /// # Errors
+    /// As [`Member::fetch`].
+    async fn settle(&mut self, receipts: Vec<Bytes>) -> anyhow::Result<()>;
 }
 
 /// Stream whose events [`Subscriber`]s receive.

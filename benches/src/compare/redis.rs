@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use self::resp::{Connection, Value};
-use super::peer::{LAG_STREAM, Peer, Running, Subscriber, fetched};
+use super::peer::{LAG_STREAM, Member, Peer, Running, Subscriber, fetched};
 use super::servers::Servers;
 use crate::writers::Writer;
 
@@ -91,6 +91,15 @@ impl Running for Started {
             read += entries.len() as u64;
         }
     }
+    async fn create_group(&self, name: &str) -> anyhow::Result<()> {
+        let mut connection = Connection::open(PORT).await?;
+        connection.call(&[b"XGROUP", b"CREATE", KEY, name.as_bytes(), b"$"]).await.map(drop)
+    }
+    async fn member(&self, group: &str) -> anyhow::Result<Box<dyn Member>> {
+        let connection = Connection::open(PORT).await?;
+        let name = rand::random::<u32>().to_string();
+        Ok(Box::new(Consumer { connection, group: group.to_owned(), name }))
+    }
     async fn subscriber(&self) -> anyhow::Result<Box<dyn Subscriber>> {
         let mut connection = Connection::open(PORT).await?;
         let last = connection.call(&[b"XREVRANGE", KEY, b"+", b"-", b"COUNT", b"1"]).await?;
@@ -157,6 +166,28 @@ impl Writer for Adder {
             ids.len(),
             payloads.len()
         );
+        Ok(())
+    }
+}
+
+struct Consumer {
+    connection: Connection,
+    group: String,
+    name: String,
+}
+
+#[async_trait]
+impl Member for Consumer {
+    async fn fetch(&mut self, most: usize) -> anyhow::Result<Vec<Bytes>> {
+        let read = format!("XREADGROUP GROUP {} {} COUNT {most} STREAMS", self.group, self.name);
+        let words: Vec<_> = read.split(' ').map(str::as_bytes).chain([KEY, b">"]).collect();
+        Ok(entries(self.connection.call(&words).await?)?.into_iter().map(|(id, _)| id).collect())
+    }
+    async fn settle(&mut self, receipts: Vec<Bytes>) -> anyhow::Result<()> {
+        let mut words = vec![b"XACK", KEY, self.group.as_bytes()];
+        words.extend(receipts.iter().map(|id| &id[..]));
+        let done = self.connection.call(&words).await?;
+        ensure!(done == Value::Number(receipts.len() as i64), "XACK was answered by {done:?}");
         Ok(())
     }
 }
