@@ -183,6 +183,12 @@ impl Importer {
             .map_or(0, |queue| queue.bytes)
     }
 
+    /// Returns true if the next bundle of an origin waits for events of other origins.
+    pub fn awaits_others(&self, region: &Region, origin: &Origin) -> bool {
+        let next = self.queues.get(origin).and_then(|queue| queue.bundles.front());
+        next.is_some_and(|next| !region.frontier().covers(&next.header().context))
+    }
+
     /// Returns the origins that are held back now, with the reasons.
     pub fn held(&self) -> impl Iterator<Item = (&Origin, &Held)> {
         self.queues.iter().filter_map(|(o, queue)| Some((o, queue.held.as_ref()?)))

@@ -11,6 +11,7 @@ use anabranch_core::{Bundle, Context, Digest, Origin, RegionName, Seq};
 use anabranch_gossip::{BoxFuture, ClockAnswer, ClockTrust, OfferError, Sink};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
 
 use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
@@ -19,6 +20,8 @@ use crate::env::Clock;
 
 /// Bytes of one origin's bundles that may wait for import.
 const QUEUE_BYTES: usize = 16 * 1024 * 1024;
+/// Time for which a full queue may hold up its session while it waits for other origins.
+const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 
 /// Importer of the current leadership, if this node leads.
 pub(super) struct Inlet {
@@ -338,27 +341,28 @@ impl InletSink {
         }
     }
 
-    /// Waits until `origin`'s queue has room. Returns false if this node no longer leads.
-    async fn room(&self, origin: &Origin) -> bool {
+    /// Waits until `origin`'s queue has room. Gives up if the queue waits for other origins: their events may be
+    /// next on the very session that waits here.
+    async fn room(&self, origin: &Origin) -> Result<(), OfferError> {
         let mut taken = self.inlet.taken.subscribe();
-        // A change of the members can empty the queue, too.
-        let mut applied = self.state.applied();
-        loop {
-            let queued = |region: &Region| {
-                Some(self.inlet.importer.lock().as_ref()?.bytes_of(region, origin))
-            };
-            match self.state.region(queued) {
-                None => return false,
-                Some(bytes) if bytes < QUEUE_BYTES => return true,
-                Some(_) => {}
+        let until = Instant::now() + OTHERS_WITHIN;
+        while self.ask(|importer, region| importer.bytes_of(region, origin))? >= QUEUE_BYTES {
+            if Instant::now() >= until
+                && self.ask(|importer, region| importer.awaits_others(region, origin))?
+            {
+                let reason = "they follow events of other regions that are not here yet".to_owned();
+                return Err(OfferError::Held { origin: origin.clone(), reason });
             }
-            tokio::select! {
-                biased;
-                Ok(()) = taken.changed() => {}
-                Ok(()) = applied.changed() => {}
-                else => return false,
-            }
+            // A change of the members can empty the queue, too.
+            let _ = timeout(OTHERS_WITHIN, taken.changed()).await;
         }
+        Ok(())
+    }
+
+    fn ask<T>(&self, look: impl FnOnce(&Importer, &Region) -> T) -> Result<T, OfferError> {
+        self.state
+            .region(|region| Some(look(self.inlet.importer.lock().as_ref()?, region)))
+            .ok_or(OfferError::NotLeader)
     }
 }
 
@@ -371,10 +375,7 @@ impl Sink for InletSink {
     }
 
     fn may_take(&self, origin: &Origin, via: &RegionName) -> bool {
-        self.state.region(|region| match &*self.inlet.importer.lock() {
-            Some(importer) => importer.may_take(region, origin, via),
-            None => false,
-        })
+        self.ask(|importer, region| importer.may_take(region, origin, via)).unwrap_or(false)
     }
 
     fn offer(
@@ -385,9 +386,7 @@ impl Sink for InletSink {
         let via = via.clone();
         Box::pin(async move {
             for bundle in bundles {
-                if !self.room(bundle.origin()).await {
-                    return Err(OfferError::NotLeader);
-                }
+                self.room(bundle.origin()).await?;
                 self.offer_one(&via, bundle)?;
                 self.inlet.offered.notify_one();
             }

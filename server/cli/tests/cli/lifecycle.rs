@@ -31,7 +31,7 @@ fn follow_page(page: &str, first: &str, at: &Region, exports: &str) {
 }
 
 /// Runs a command at a region. Returns what it printed.
-fn try_at(region: &Region, command: &str) -> Result<String, String> {
+pub fn try_at(region: &Region, command: &str) -> Result<String, String> {
     let mut command = anabranch(command.split(' '));
     command.env("ANABRANCH_CONFIG", region.config()).env("ANABRANCH_ENDPOINT", &region.endpoint);
     let output = command.output().unwrap();
@@ -39,17 +39,17 @@ fn try_at(region: &Region, command: &str) -> Result<String, String> {
 }
 
 #[track_caller]
-fn at(region: &Region, command: &str) -> String {
+pub fn at(region: &Region, command: &str) -> String {
     try_at(region, command).unwrap()
 }
 
 #[track_caller]
-fn refused(region: &Region, command: &str, words: &str) {
+pub fn refused(region: &Region, command: &str, words: &str) {
     let said = try_at(region, command).unwrap_err();
     assert!(said.contains(words), "{said}");
 }
 
-fn agree(region: &Region) {
+pub fn agree(region: &Region) {
     // The command fails at once while a link is not up yet.
     eventually("all regions hold the same events", || {
         run(["verify", "--wait", "10", "--endpoint", &region.endpoint])
@@ -262,4 +262,20 @@ fn the_standby_of_two_regions_takes_over_alone() {
     eu.start();
     eventually("eu returns", || try_at(&us, "regions return eu").is_ok());
     agree(&us);
+}
+
+#[tokio::test]
+async fn a_region_catches_up_through_one_neighbour_on_more_than_its_queue_holds() {
+    let (_dir, [mut asia, mut eu, us]) = three_regions();
+    agree(&us);
+    asia.kill();
+    at(&eu, "append cart-1 Added --regions 2");
+    eu.kill();
+    let in_us = crate::groups::client("us", &us);
+    for _ in 0..20 {
+        in_us.append("film-1", event("Shot").payload(vec![1; 1 << 20])).await.unwrap();
+    }
+    at(&us, "append cart-1 Paid");
+    asia.start();
+    eventually("asia holds all", || at(&asia, "read --stream cart-1").contains("Paid"));
 }
