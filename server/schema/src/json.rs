@@ -12,6 +12,11 @@ use crate::Broken;
 /// the work and the stack of a check.
 const PARTS_MAX: usize = 50_000;
 const DEPTH_MAX: usize = 48;
+/// Number of parts that a pattern counts as, and its largest size in bytes.
+const PATTERN_PARTS: usize = 250;
+const PATTERN_BYTES: usize = 512;
+/// Most parts of a type times values of a payload. boon may keep an error for each such pair.
+const WORK_MAX: usize = 4_000_000;
 /// Name under which a schema is compiled.
 const NAME: &str = "urn:schema";
 /// Keywords that allow and forbid nothing.
@@ -46,6 +51,8 @@ pub(crate) struct JsonSchema {
     index: SchemaIndex,
     /// The schema, with the target of each `$ref` in place of its address.
     filled: Value,
+    /// Most values in a payload.
+    values_max: usize,
 }
 
 impl JsonSchema {
@@ -56,15 +63,21 @@ impl JsonSchema {
         let mut compiler = Compiler::new();
         // The default loader would read files of the node.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        let index =
-            compiler.add_resource(NAME, given).and_then(|()| compiler.compile(NAME, &mut compiled));
-        let index = index
-            .map_err(|error| Broken::new("JSON Schema", format!("{error:#}").replace('\n', " ")))?;
-        Ok(Self { compiled, index, filled })
+        let wrong = |error| Broken::new("JSON Schema", format!("{error:#}").replace('\n', " "));
+        compiler.add_resource(NAME, given).map_err(wrong)?;
+        let index = compiler.compile(NAME, &mut compiled).map_err(wrong)?;
+        Ok(Self { compiled, index, values_max: WORK_MAX / values(&filled), filled })
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Broken> {
         let value = serde_json::from_slice(payload).map_err(|error| Broken::new("JSON", error))?;
+        let found = values(&value);
+        if found > self.values_max {
+            return Err(Broken::new(
+                "size",
+                format!("it has {found} values, this type can check at most {}", self.values_max),
+            ));
+        }
         let Err(all) = self.compiled.validate(&value, self.index) else { return Ok(()) };
         let first =
             std::iter::successors(Some(&all), |error| error.causes.first()).last().unwrap_or(&all);
@@ -73,7 +86,21 @@ impl JsonSchema {
     }
 
     pub(crate) fn reads(&self, writer: &Self) -> Result<(), Broken> {
+        if self.filled.get("$schema") != writer.filled.get("$schema") {
+            return Err(Broken::new(
+                "$schema",
+                "the draft changes, and with it the meaning of keywords",
+            ));
+        }
         allows(&self.filled, &writer.filled)
+    }
+}
+
+fn values(whole: &Value) -> usize {
+    1 + match whole {
+        Value::Array(all) => all.iter().map(values).sum(),
+        Value::Object(all) => all.values().map(values).sum(),
+        _ => 0,
     }
 }
 
@@ -83,6 +110,17 @@ fn fill(root: &Value, part: &Value, depth: usize, parts: &mut usize) -> Result<V
         .as_object()
         .map_or(part.as_str().map_or(0, str::len), |all| all.keys().map(String::len).sum());
     *parts += 1 + text_bytes / 64;
+    let of_names =
+        part["patternProperties"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
+    for pattern in of_names.chain(part["pattern"].as_str()) {
+        *parts += PATTERN_PARTS;
+        if pattern.len() > PATTERN_BYTES {
+            return Err(Broken::new(
+                "size",
+                format!("a pattern has more than {PATTERN_BYTES} bytes"),
+            ));
+        }
+    }
     if depth > DEPTH_MAX || *parts > PARTS_MAX {
         return Err(Broken::new(
             "size",
@@ -182,12 +220,18 @@ fn allows_properties(
 ) -> Result<(), Broken> {
     let named = [reader, writer].into_iter().filter_map(|side| side.get("properties")?.as_object());
     for name in named.flat_map(Map::keys) {
-        let both = [reader, writer].map(|side| {
+        let [read, written] = [reader, writer].map(|side| {
             side.get("properties")
                 .and_then(|all| all.get(name))
                 .or(side.get("additionalProperties"))
         });
-        if let [Some(read), Some(written)] = both {
+        let may_name_it = ["$ref", "allOf", "anyOf", "oneOf"]
+            .iter()
+            .any(|key| writer.contains_key(*key))
+            || writer.get("required").is_some_and(|all| listed(all).iter().any(|one| one == name));
+        if let (Some(read), Some(written)) =
+            (read, written.or(may_name_it.then_some(&Value::Bool(true))))
+        {
             allows(read, written).map_err(|broken| broken.within(name))?;
         }
     }

@@ -7,6 +7,7 @@
 //! Source: docs/schemas.md; docs/adr/0022-schemas.md.
 #![deny(missing_docs)]
 
+mod descriptors;
 mod json;
 mod protobuf;
 #[cfg(test)]
@@ -122,7 +123,8 @@ impl Schema {
         let Document { compatibility, types, descriptors, upcasters } =
             serde_json::from_slice(text).map_err(|error| Broken::new("syntax", error))?;
         upcasters.check().map_err(|broken| broken.within("upcasters"))?;
-        let pool = protobuf::pool(&descriptors).map_err(|broken| broken.within("descriptors"))?;
+        let pool =
+            descriptors::pool(&descriptors).map_err(|broken| broken.within("descriptors"))?;
         let mut parts = 0;
         let parse = |(kind, given)| {
             let shape = Shape::parse(given, &pool, &mut parts);

@@ -2,19 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::{
-    Cardinality, DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor,
+    Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor,
     ReflectMessage, Value,
 };
 
 use crate::Broken;
-
-/// Reads a `FileDescriptorSet` in base64.
-pub(crate) fn pool(text: &str) -> Result<DescriptorPool, Broken> {
-    let bytes = BASE64_STANDARD.decode(text).map_err(|error| Broken::new("base64", error))?;
-    DescriptorPool::decode(&*bytes).map_err(|error| Broken::new("descriptors", error))
-}
 
 pub(crate) fn check(message: &MessageDescriptor, payload: &[u8]) -> Result<(), Broken> {
     let decoded = DynamicMessage::decode(message.clone(), payload);
@@ -80,6 +73,24 @@ fn reads_field(
     let Some(written) = written else { return Ok(None) };
     if (field.is_list(), field.is_map()) != (written.is_list(), written.is_map()) {
         return Err(Broken::new("repeated", "the field changes between one value and many"));
+    }
+    let rivals = |field: &FieldDescriptor| {
+        Vec::from_iter(
+            field
+                .containing_oneof()
+                .iter()
+                .flat_map(OneofDescriptor::fields)
+                .map(|one| one.number()),
+        )
+    };
+    let excluded = BTreeSet::from_iter(rivals(&written));
+    if rivals(field).iter().any(|&rival| {
+        rival != field.number() && writer.get_field(rival).is_some() && !excluded.contains(&rival)
+    }) {
+        return Err(Broken::new(
+            "oneof",
+            "writers may set it together with another field of its oneof",
+        ));
     }
     match (field.kind(), written.kind()) {
         (Kind::Message(reader), Kind::Message(writer)) => Ok(Some((reader, writer))),

@@ -53,6 +53,7 @@ fn a_refused_payload_is_told_the_rule_and_the_path() {
         ("A", r#"{"lines":[1]}"#, ""),
         ("A", r#"{"lines":[1,0]}"#, "minimum /lines/1"),
         ("A", "{}", "required "),
+        ("A", &format!("[{}1]", "1,".repeat(500_000)), "size "),
         ("A", "{", "JSON "),
         ("B", "{}", "types "),
     ] {
@@ -80,6 +81,10 @@ fn a_schema_reads_no_files_and_has_a_bounded_cost() {
         (json!({ "types": { "A": { "$defs": doubling } } }), "size /types/A"),
         (json!({ "types": { "A": { "type": "text" } } }), "JSON Schema /types/A"),
         (json!({ "types": { "A": "shop.A" } }), "descriptors /types/A"),
+        (json!({ "types": { "A": { "pattern": "a".repeat(513) } } }), "size /types/A"),
+        // A file that imports itself publicly, and the entry of a map without fields.
+        (json!({ "descriptors": "CggKAWEaAWFQAA==" }), "imports /descriptors/a"),
+        (json!({ "descriptors": "CgwKAWEiBwoBQToCOAE=" }), "map /descriptors/A"),
         (json!({ "typos": {} }), "syntax "),
         (json!({ "upcasters": { "A": { "to": "A" } } }), "steps /upcasters/A"),
         (json!({ "upcasters": { "A": { "to": "B", "patch": copy } } }), "copy /upcasters/A"),
@@ -102,6 +107,11 @@ fn a_wider_type_is_backward_compatible_and_a_narrower_one_forward() {
             json!({ "items": { "minimum": 1 } }),
             json!({ "items": { "minimum": 0 } }),
             "minimum /types/A/items",
+        ),
+        (
+            json!({ "allOf": [true], "properties": { "a": false } }),
+            json!({ "allOf": [true] }),
+            "schema /types/A/properties/a",
         ),
         (by_reference(1), by_reference(2), "maximum /types/A/$ref"),
         (closed(json!({})), closed(json!({ "a": true })), "schema /types/A/properties/a"),
