@@ -130,6 +130,7 @@ async function tour(regions, browser) {
   }
   const open = (path) => page.goto(`http://127.0.0.1:${regions.console}${path}`, { waitUntil: "domcontentloaded" });
   const sees = (text) => page.getByText(text).first().waitFor({ timeout: SOON });
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
   const heading = (text) => page.locator("h1", { hasText: text }).waitFor({ timeout: SOON });
 
   // The same page by day and by night, on a desk and on a phone.
@@ -193,12 +194,28 @@ async function tour(regions, browser) {
   await heading("cart-2");
 
   await page.getByRole("link", { name: "Groups" }).click();
-  await run("groups", "create", "tickets", "--category", "seat", "--attempts", "1", "--endpoint", regions.at("eu"));
+  await run("groups", "create", "tickets", "--category", "seat", "--endpoint", regions.at("eu"));
   await page.getByRole("link", { name: "tickets" }).click();
   await heading("tickets is 2 events behind");
   await run("groups", "consume", "tickets", "--limit", "1", "--run", "exit 3", "--endpoint", regions.at("eu"));
   await sees("exit status: 3");
+  await page.getByLabel("Name of a savepoint").fill("before");
+  await press("Reset to savepoint");
+  await press("Yes, reset");
+  await page.getByRole("alert").getByText("before").waitFor({ timeout: SOON });
+  assert.match(complaints.pop(), /status of 40/);
+  await press("Save");
+  await press("Park");
+  await heading("tickets is 1 event behind");
   await picture("groups");
+  await press("Replay");
+  await heading("tickets is 2 events behind");
+  await press("Reset to end");
+  await press("Yes, reset");
+  await heading("tickets has caught up");
+  await press("Reset to savepoint");
+  await press("Yes, reset");
+  await heading("tickets is 2 events behind");
 
   await page.getByRole("link", { name: "Aggregates" }).click();
   await page.getByRole("link", { name: "stock-1" }).click();

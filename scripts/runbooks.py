@@ -38,7 +38,7 @@ def main() -> None:
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
             answers.of("anabranch groups create billing --attempts 1; anabranch groups consume billing --limit 1 --run false")
-            answers.check("groups", "lag: … events", "parked at … after attempt …")
+            answers.check("groups", "lag: … events", "parked at … in attempt …")
 
             answers.of("cp certs/us.pem certs/eu.pem; cp certs/us-key.pem certs/eu-key.pem")
             answers.check("certificates", "the certificate names region us, but this node belongs to region eu")

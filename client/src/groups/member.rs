@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anabranch_core::Dot;
 use anabranch_core::groups::{GroupRefused, Outcome};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
@@ -45,25 +46,15 @@ pub struct Member {
 }
 
 impl Group {
-    /// Parks the next event of a stream, so that the stream goes on. Returns the event.
-    ///
-    /// # Errors
-    /// [`ReadError::Group`] if the event was settled in the meantime.
-    pub async fn park(&self, stream: &str, reason: &str) -> Result<Event, ReadError> {
-        if stream.is_empty() {
-            return Err(ReadError::Invalid {
-                field: "stream".to_owned(),
-                problem: "is empty".to_owned(),
-            });
-        }
+    /// Parks one of the failing events that [`describe`](Self::describe) shows, so that its stream goes on.
+    pub async fn park(&self, event: &Dot, reason: &str) -> Result<(), ReadError> {
         let member = self.member();
-        let mut answer =
-            member.ask(v1::FetchRequest { seize: stream.to_owned(), ..Default::default() }).await?;
-        let v1::Delivery { event, receipt, .. } = required("deliveries", answer.deliveries.pop())?;
-        match member.settle(&[(receipt, Outcome::Park(reason.to_owned()))]).await?.pop() {
-            Some(refused) => Err(refused.into()),
-            None => Ok(required("event", event)?.try_into()?),
-        }
+        let mut answer = member
+            .ask(v1::FetchRequest { seize: Some(event.into()), ..Default::default() })
+            .await?;
+        let receipt = required("deliveries", answer.deliveries.pop())?.receipt;
+        let refused = member.settle(&[(receipt, Outcome::Park(reason.to_owned()))]).await?.pop();
+        refused.map_or(Ok(()), |refused| Err(refused.into()))
     }
 
     /// Returns a new member. Sends nothing yet.

@@ -122,10 +122,13 @@ impl Api {
         let timeout = shard
             .state()
             .region(|region| named(region, &group).map(|group| group.settings().timeout))?;
-        let taken = if seize.is_empty() {
-            self.gateway.claim(shard, &group, &request, until).await
-        } else {
-            self.gateway.seize(shard, &group, &request, &seize).await.map(|one| vec![one])
+        let taken = match seize {
+            None => self.gateway.claim(shard, &group, &request, until).await,
+            Some(dot) => self
+                .gateway
+                .seize(shard, &group, &request, &dot.try_into()?)
+                .await
+                .map(|one| vec![one]),
         };
         let taken = taken.map_err(|error| match error {
             ClaimError::Refused(refusal) => refusal_status(refusal),

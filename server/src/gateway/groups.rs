@@ -12,7 +12,7 @@ use anabranch_core::groups::{
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Refusal, RegionName};
+use anabranch_core::{Context, Dot, Refusal, RegionName};
 use anabranch_log::store::StoreError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -115,7 +115,7 @@ impl Gateway {
         }
     }
 
-    /// Does as [`claim`](Self::claim), but returns the next event of one stream, even if it pauses or is out.
+    /// Does as [`claim`](Self::claim), but returns one event that has failed, even if it pauses or is out.
     ///
     /// # Errors
     /// [`ClaimError`].
@@ -124,19 +124,21 @@ impl Gateway {
         shard: &Shard,
         name: &str,
         request: &Request,
-        stream: &str,
+        dot: &Dot,
     ) -> Result<Receipt, ClaimError> {
         let claim = self.hear(shard, name, request)?;
         let mut is_end = false;
         loop {
             if let Some(receipt) = claim
-                .with(|dispatch, now, group| dispatch.seize(now, group, request.member, stream))?
+                .with(|dispatch, now, group| dispatch.seize(now, group, request.member, dot))?
             {
                 return Ok(receipt);
             }
             if is_end {
-                let problem = format!("none of the next events of group {name} is of {stream:.80}");
-                return Err(Refusal::NotNow(Invalid::new("stream", problem, 0, 0)).into());
+                let problem = format!(
+                    "{dot} is not a failing event that this region hands out for group {name}"
+                );
+                return Err(Refusal::NotNow(Invalid::new("event", problem, 0, 0)).into());
             }
             is_end = claim.read(usize::MAX).await?;
         }

@@ -46,12 +46,8 @@ pub struct Found {
 impl Found {
     /// Describes an event of this size. Two streams with the same hash only wait for each other.
     pub fn new(dot: Dot, stream: &str, bytes: usize) -> Self {
-        Self { dot, lane: lane_of(stream), bytes }
+        Self { dot, lane: xxhash_rust::xxh3::xxh3_64(stream.as_bytes()), bytes }
     }
-}
-
-fn lane_of(stream: &str) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(stream.as_bytes())
 }
 
 /// Request of a member for events.
@@ -237,32 +233,32 @@ impl Dispatch {
         taken
     }
 
-    /// Returns the receipt for the next event of a stream, even if that event pauses or is out. If it is not out, it
-    /// goes to `member`.
+    /// Returns the receipt for an event that has failed, even if it pauses or is out. If it is not out, it goes to
+    /// `member`.
     pub fn seize(
         &mut self,
         now: Duration,
         group: &Group,
         member: u64,
-        stream: &str,
+        dot: &Dot,
     ) -> Option<Receipt> {
         self.follow(now, group);
-        let lane = lane_of(stream);
-        if !self.out.contains_key(&lane) {
-            let receipt =
-                self.lanes.get(&lane)?.iter().find_map(|Waiting { event, from, .. }| {
-                    Some(Receipt {
-                        dot: event.dot.clone(),
-                        attempt: group.attempt(&event.dot)?,
-                        from: *from,
-                        lane,
-                        start: group.start,
-                    })
-                })?;
-            self.paused.retain(|(_, paused)| *paused != lane);
-            self.out.insert(lane, Lease { receipt, member, since: now });
-        }
-        self.out.get(&lane).map(|lease| lease.receipt.clone())
+        let lane = group.failed.get(dot)?.lane;
+        let from = self.lanes.get(&lane)?.iter().find(|one| one.event.dot == *dot)?.from;
+        let receipt = Receipt {
+            dot: dot.clone(),
+            attempt: group.attempt(dot)?,
+            from,
+            lane,
+            start: group.start,
+        };
+        self.paused.retain(|(_, paused)| *paused != lane);
+        self.out.entry(lane).or_insert_with(|| Lease {
+            receipt: receipt.clone(),
+            member,
+            since: now,
+        });
+        Some(receipt)
     }
 
     /// Returns what the leader should settle itself: events whose time is up or whose member is gone, and long

@@ -35,7 +35,7 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Put the next event of a stream aside, so that the stream goes on
+    /// Put the failing event of a stream aside, so that the stream goes on
     Park {
         #[command(flatten)]
         group: Named,
@@ -192,8 +192,14 @@ pub async fn run(command: Command) -> Result<Exit> {
             show::one(show::described(&group.open().await?).await?, json)?
         }
         Command::Park { group, stream, why } => {
-            let event = group.open().await?.park(&stream, &why).await.map_err(explain)?;
-            format!("{} is parked", event.dot)
+            let group = group.open().await?;
+            let failing = group.describe(None).await.map_err(explain)?.failing;
+            let found = failing.iter().find(|one| one.stream == stream);
+            let event = show::dot_of(
+                found.with_context(|| format!("`describe` shows no failing event of {stream}"))?,
+            )?;
+            group.park(&event, &why).await.map_err(explain)?;
+            format!("{event} is parked")
         }
         Command::Replay(parked) => {
             let (group, events, count) = parked.find().await?;

@@ -12,12 +12,12 @@ use crate::{run, text};
 
 const SOON: Duration = Duration::from_secs(90);
 
-fn client(name: &str, region: &Region) -> Client {
+pub fn client(name: &str, region: &Region) -> Client {
     Client::builder().region(name, [&region.endpoint]).build().unwrap()
 }
 
 /// Waits until the region knows the group, and its lag is at most `events`.
-async fn lag_falls_to(group: &Group, events: u64) {
+pub async fn lag_falls_to(group: &Group, events: u64) {
     let polled = async {
         while !group.describe(None).await.is_ok_and(|group| group.lag_events <= events) {
             sleep(Duration::from_millis(5)).await;
@@ -27,7 +27,7 @@ async fn lag_falls_to(group: &Group, events: u64) {
 }
 
 /// Waits for the next answer with events. It must have only one.
-async fn only(member: &Member) -> Delivery {
+pub async fn only(member: &Member) -> Delivery {
     let polled = async {
         loop {
             if let [first, others @ ..] = &member.fetch(10).await.unwrap()[..] {
@@ -149,4 +149,20 @@ async fn a_reset_that_is_sent_again_is_made_once() {
         client.append("order-1", event("Placed")).await.unwrap();
     }
     assert_eq!(client.group("mail").describe(None).await.unwrap().lag_events, 2);
+}
+
+#[tokio::test]
+async fn an_operator_parks_a_failing_event_even_while_a_member_holds_it() {
+    let (_dir, eu) = one_region();
+    let client = client("eu", &eu);
+    client.append("order-1", ["Placed", "Paid"].map(event)).await.unwrap();
+    let group = client.group("mail");
+    group.create().category("order").await.unwrap();
+    let member = group.member();
+    member.settle(&[(only(&member).await.receipt, Outcome::Retry("bad".into()))]).await.unwrap();
+    let held = only(&member).await;
+    group.park(&held.event.dot, "stuck").await.unwrap();
+    assert!(client.append("mail-1", event("Mailed")).done(&held).await.is_err());
+    assert!(group.park(&held.event.dot, "again").await.is_err());
+    assert_eq!(only(&member).await.event.kind, "Paid");
 }

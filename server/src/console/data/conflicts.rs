@@ -3,8 +3,7 @@
 use anabranch_core::Stamp;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::{
-    Conflict, Direction, Dot, EventRun, ListConflictsRequest, Origin, ReadRequest, RecordedEvent,
-    ResolveRequest,
+    Conflict, Direction, EventRun, ListConflictsRequest, ReadRequest, RecordedEvent, ResolveRequest,
 };
 use axum::body::Bytes;
 use axum::extract::State;
@@ -13,8 +12,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::events::{dot, event, run, standing};
-use super::{Answer, Asked, Data, Failure, Json};
-use crate::hex::{from_hex, to_hex};
+use super::sent::{self, SentDot};
+use super::{Answer, Asked, Data, Json};
+use crate::hex::to_hex;
 
 /// Number of conflicts on a page.
 const PAGE: u32 = 20;
@@ -78,38 +78,20 @@ fn belongs(event: &RecordedEvent, run: &EventRun) -> bool {
 #[serde(deny_unknown_fields)]
 struct Decision {
     stream: String,
-    winner: Winner,
+    winner: SentDot,
     /// Everything that the person had seen, from the list of conflicts.
-    observed: String,
+    #[serde(deserialize_with = "sent::hex")]
+    observed: Bytes,
     /// Random id, so that a repeated request decides only once.
-    id: String,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Winner {
-    region: String,
-    incarnation: String,
-    shard: u32,
-    seq: u64,
+    #[serde(deserialize_with = "sent::hex")]
+    id: Bytes,
 }
 
 /// Records which event counts, for all regions.
 pub(super) async fn resolve(State(data): State<Data>, body: Bytes) -> Answer {
-    let decision: Decision = serde_json::from_slice(&body)
-        .map_err(|error| Failure::bad(format!("the request cannot be read: {error}")))?;
-    let bytes = |field: &str, text: &str| {
-        from_hex(text).ok_or_else(|| Failure::bad(format!("{field}: is not hexadecimal")))
-    };
-    let Winner { region, incarnation, shard, seq } = decision.winner;
-    let incarnation = bytes("winner.incarnation", &incarnation)?;
-    let request = ResolveRequest {
-        stream: decision.stream,
-        winner: Some(Dot { origin: Some(Origin { region, incarnation, shard }), seq }),
-        observed: bytes("observed", &decision.observed)?,
-        id: bytes("id", &decision.id)?,
-        ..Default::default()
-    };
+    let Decision { stream, winner, observed, id } = sent::read(&body)?;
+    let request =
+        ResolveRequest { stream, winner: Some(winner.into()), observed, id, ..Default::default() };
     let answer = data.conflicts().resolve(request).await?.into_inner();
     Ok(Json(json!({ "resolved_by": answer.first.as_ref().map(dot) })))
 }

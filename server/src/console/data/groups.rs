@@ -1,9 +1,10 @@
 //! Consumer groups, as this region knows them.
 
-use anabranch_proto::v1::{DescribeGroupRequest, GroupSummary, ListGroupsRequest};
+use anabranch_proto::v1::{DescribeGroupRequest, GroupSummary, ListGroupsRequest, ParkedEvent};
 use axum::extract::State;
 use serde_json::{Value, json};
 
+use super::events::dot;
 use super::{Answer, Asked, Data, Json};
 
 /// Number of groups, or of parked events, on a page.
@@ -18,7 +19,7 @@ pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
     Ok(Json(json!({ "groups": groups.into_iter().map(shown).collect::<Value>(), "next": next })))
 }
 
-/// Returns the lag of one group, and its first parked events.
+/// Returns the lag of one group, and its first parked and failing events.
 pub(super) async fn one(State(data): State<Data>, asked: Asked) -> Answer {
     let request = DescribeGroupRequest {
         group: asked.text("group"),
@@ -26,17 +27,26 @@ pub(super) async fn one(State(data): State<Data>, asked: Asked) -> Answer {
         ..Default::default()
     };
     let answer = data.groups().describe(request).await?.into_inner();
-    let parked = answer.parked.iter().map(|one| {
-        json!({ "stream": one.stream, "type": one.r#type, "reason": one.reason, "ms": one.unix_ms })
-    });
     Ok(Json(json!({
         "group": answer.summary.map(shown),
         "events": answer.lag_events,
         "bytes": answer.lag_bytes,
         "ms": answer.lag_ms,
         "partial": answer.lag_is_partial,
-        "parked": parked.collect::<Value>(),
+        "parked": answer.parked.iter().map(failed).collect::<Value>(),
+        "failing": answer.failing.iter().map(failed).collect::<Value>(),
     })))
+}
+
+fn failed(event: &ParkedEvent) -> Value {
+    json!({
+        "dot": event.dot.as_ref().map(dot),
+        "stream": event.stream,
+        "type": event.r#type,
+        "reason": event.reason,
+        "attempts": event.attempts,
+        "ms": event.unix_ms,
+    })
 }
 
 fn shown(GroupSummary { group, settings, home, parked }: GroupSummary) -> Value {

@@ -3,10 +3,12 @@
 mod aggregates;
 mod conflicts;
 mod events;
+mod group_actions;
 mod groups;
 mod live;
 mod proof;
 mod regions;
+mod sent;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +64,7 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/conflicts", get(conflicts::list))
         .route("/data/resolve", post(conflicts::resolve))
         .route("/data/groups", get(groups::list))
-        .route("/data/group", get(groups::one))
+        .route("/data/group", get(groups::one).post(group_actions::act))
         .route("/data/proof", get(proof::proof))
         .with_state(Data { services, readings, overview: Arc::default() })
 }

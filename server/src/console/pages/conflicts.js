@@ -62,8 +62,7 @@ export function page({ draw, asked }) {
     state.isSending = true;
     redraw();
     try {
-      const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-      await send("resolve", { stream: conflict.stream, winner: event.dot, observed: state.found.observed, id });
+      await send("resolve", { stream: conflict.stream, winner: event.dot, observed: state.found.observed });
       state.chosen = null;
       await load();
     } catch (error) {

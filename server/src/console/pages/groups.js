@@ -1,22 +1,42 @@
-// Consumer groups: all of them, or the lag and the parked events of one.
+// Consumer groups: all of them, or one with its lag and the actions of an operator.
 
 import { h } from "./dom.js";
-import { address, ask, bytes, command, count, empty, failed, head, number, region, span } from "./say.js";
+import { address, ask, bytes, command, count, empty, failed, head, number, problem, region, send, span } from "./say.js";
 
 export const title = "Groups";
 
-export function page({ draw, asked }) {
+export function page({ draw, asked, overview }) {
+  const state = { found: null, error: null, chosen: null, isSending: false, outcome: null, savepoint: "" };
   let isAsking = false;
+
+  const change = (changes) => {
+    const { found, error } = Object.assign(state, changes);
+    const controls = { button, change, savepoint: state.savepoint, here: overview()?.here.region };
+    draw(error ? failed(error, load) : asked.group ? one(found, controls) : all(found), notice(state, { change, act }));
+  };
   const load = async () => {
     if (isAsking) return;
     isAsking = true;
     try {
-      draw(asked.group ? one(await ask("group", asked)) : all(await ask("groups", asked)));
+      change({ found: await ask(asked.group ? "group" : "groups", asked), error: null });
     } catch (error) {
-      draw(failed(error, load));
+      change({ error });
     }
     isAsking = false;
   };
+  const act = async ({ action, done }) => {
+    change({ isSending: true, outcome: null });
+    const outcome = await send("group", { group: asked.group, action }).then(() => ({ done }), (error) => ({ error }));
+    change({ isSending: false, chosen: null, outcome });
+    load();
+  };
+  const choose = (chosen) => {
+    change({ chosen, outcome: null });
+    document.getElementById("cancel").focus();
+  };
+  // An order with a question waits for confirmation.
+  const button = (text, order) =>
+    h("button", { type: "button", disabled: state.isSending || order.disabled, onclick: () => (order.question ? choose : act)(order) }, text);
   load();
   return load;
 }
@@ -37,22 +57,74 @@ const all = ({ groups, next }) => [
   next && h("p", {}, h("a", { href: address("/groups", { after: next }) }, "More groups")),
 ];
 
-function one({ group, parked, ...lag }) {
+function one({ group, parked, failing, ...lag }, controls) {
+  const { button, here } = controls;
   const behind = `is ${lag.partial ? "at least " : ""}${count(lag.events, "event")} behind`;
   return [
     headline(`${group.name} ${lag.events || lag.partial ? behind : "has caught up"}`,
       lag.bytes > 0 && `That is ${bytes(lag.bytes)}. The oldest event has waited ${span(lag.ms)}. `,
       "Events are handed out by ", dispatcher(group), "."),
-    parked.length > 0 && h("section", {},
+    failing.length > 0 && h("section", { "data-key": "failing" },
+      h("h2", {}, "Failing events"),
+      h("p", { class: "quiet" }, "They will come again, and their streams wait. Park an event to let its stream go on."),
+      table(failing, ({ stream, dot, reason }) => group.regional && dot.region !== here
+        ? ["Park it in ", region(dot.region)]
+        : button("Park", { action: { park: { stream, dot, reason: `by an operator: ${reason}` } }, done: `Parked the event of ${stream}.` }))),
+    parked.length > 0 && h("section", { "data-key": "parked" },
       h("h2", {}, count(group.parked, "parked event")),
-      h("table", { class: "rows" },
-        head(["Stream"], ["Type", "wide"], ["Reason"], ["Parked for", "number"]),
-        h("tbody", {}, parked.map((event) => h("tr", {},
-          h("td", {}, h("a", { href: address("/streams", { stream: event.stream }) }, event.stream)),
-          h("td", { class: "wide" }, event.type),
-          h("td", {}, event.reason),
-          h("td", { class: "number" }, span(Math.max(0, Date.now() - event.ms))))))),
-      h("p", { class: "quiet" }, "When the cause is mended, hand them out again:"),
-      command(`anabranch groups replay ${group.name} --all`)),
+      table(parked, ({ stream, dot }) => [
+        button("Replay", replay([dot], `the event of ${stream}`)),
+        button("Drop", drop([dot], `the event of ${stream}`)),
+      ]),
+      h("p", { class: "actions" },
+        button("Replay all", replay([], "all parked events")),
+        button("Drop all", drop([], "all parked events")))),
+    place(group, controls),
   ];
+}
+
+const replay = (dots, named) => ({ action: { replay: dots }, done: `Replayed ${named}.` });
+const drop = (dots, named) =>
+  ({ action: { drop: dots }, question: `Drop ${named}? A dropped event cannot be replayed.`, yes: "Yes, drop", done: `Dropped ${named}.` });
+
+const table = (events, buttons) =>
+  h("table", { class: "rows failures" },
+    head(["Stream"], ["Type", "wide"], ["Reason"], ["Attempts", "number wide"], ["Last failure", "number wide"], ["Actions", "number"]),
+    h("tbody", {}, events.map((event) => h("tr", { "data-key": JSON.stringify(event.dot) },
+      h("td", {}, h("a", { href: address("/streams", { stream: event.stream }) }, event.stream)),
+      h("td", { class: "wide" }, event.type),
+      h("td", {}, event.reason),
+      h("td", { class: "number wide" }, number(event.attempts)),
+      h("td", { class: "number wide" }, `${span(Math.max(0, Date.now() - event.ms))} ago`),
+      h("td", {}, h("p", { class: "actions" }, buttons(event)))))));
+
+function place({ name }, { button, change, savepoint }) {
+  const reset = (to, named, effect) => ({
+    action: { reset: to },
+    question: `Reset ${name} to ${named}? ${effect} Parked events are forgotten.`,
+    yes: "Yes, reset",
+    done: `Reset ${name} to ${named}.`,
+  });
+  const disabled = !savepoint;
+  return h("section", { "data-key": "place" },
+    h("h2", {}, "Save and reset"),
+    h("p", { class: "quiet" }, "A savepoint keeps the place of the group. It replaces an earlier one of the same name."),
+    h("p", { class: "actions" },
+      h("input", { value: savepoint, placeholder: "Name of a savepoint", "aria-label": "Name of a savepoint", oninput: ({ target }) => change({ savepoint: target.value }) }),
+      button("Save", { action: { save: savepoint }, done: `Saved the place of ${name} as ${savepoint}.`, disabled }),
+      button("Reset to savepoint", { ...reset({ savepoint }, `savepoint ${savepoint}`, "All events after it are handed out."), disabled })),
+    h("p", { class: "actions" },
+      button("Reset to start", reset("start", "the start", "All events are handed out again.")),
+      button("Reset to end", reset("end", "the end", "All waiting events are skipped."))));
+}
+
+// Returns the open question, or the outcome of the last action.
+function notice({ chosen, outcome, isSending }, { change, act }) {
+  const box = (role, ...children) => h("p", { "data-key": role, class: "notice confirm", role }, children);
+  if (chosen) {
+    return box("alertdialog", chosen.question,
+      h("button", { type: "button", class: "strong", disabled: isSending, onclick: () => act(chosen) }, chosen.yes),
+      h("button", { type: "button", id: "cancel", disabled: isSending, onclick: () => change({ chosen: null }) }, "Cancel"));
+  }
+  return outcome && (outcome.error ? box("alert", problem(outcome.error.message)) : box("status", outcome.done));
 }

@@ -67,9 +67,11 @@ export async function ask(path, parameters = {}) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value != null && value !== ""));
   return answer(fetch(`/data/${path}?${query}`));
 }
+// Sends a change, with a random id.
 export async function send(path, body) {
+  const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
   const headers = { "content-type": "application/json" };
-  return answer(fetch(`/data/${path}`, { method: "POST", headers, body: JSON.stringify(body) }));
+  return answer(fetch(`/data/${path}`, { method: "POST", headers, body: JSON.stringify({ ...body, id }) }));
 }
 async function answer(request) {
   const response = await request.catch(() => {

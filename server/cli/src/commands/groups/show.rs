@@ -61,11 +61,11 @@ pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
         headline(&summary)
     );
     for (state, one) in
-        parked.iter().map(|one| ("parked", one)).chain(failing.iter().map(|one| ("put off", one)))
+        parked.iter().map(|one| ("parked", one)).chain(failing.iter().map(|one| ("failed", one)))
     {
         let ParkedEvent { stream, r#type: kind, reason, attempts, .. } = one;
         let line = format!(
-            "{}  {stream}  {kind}  {state} at {} after attempt {attempts}: {reason}",
+            "{}  {stream}  {kind}  {state} at {} in attempt {attempts}: {reason}",
             dot_of(one)?,
             utc(one.unix_ms)
         );
