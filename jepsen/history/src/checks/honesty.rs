@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 
 use anabranch_client::EventId;
+use anabranch_core::prepared::PREPARED;
 
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
 use crate::content::Mark;
 use crate::evidence::Seen;
 use crate::op::{Op, Outcome};
-use crate::said::Said;
 
 /// Finds events that were refused, invented or altered, in every log.
 pub fn check(case: &Case<'_>) -> Verdict {
@@ -66,9 +66,10 @@ fn as_written(verdict: &mut Verdict, case: &Case<'_>, log: &Log<'_>, seen: &Seen
         Broken::new(words).dot(&seen.dot).ops(case.op_of(&seen.dot))
     };
     let asked = case.asked(seen.id);
-    // Events that the store writes have no client's id.
-    let of_the_store = seen.id == EventId::of_dot(&seen.dot)
-        && seen.says.as_ref().is_some_and(Said::is_of_the_store);
+    // Events that the store writes have no client's id. A prepare has the id of its request.
+    let of_the_store = seen.says.as_ref().is_some_and(|said| {
+        said.is_of_the_store() && (seen.id == EventId::of_dot(&seen.dot) || said.kind == PREPARED)
+    });
     verdict.check(asked.is_some() || of_the_store, || broken("but no client wrote it"));
     let Some((at, nth)) = asked else { return };
     let op = case.op(at);

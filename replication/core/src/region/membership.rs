@@ -173,15 +173,15 @@ impl Region {
 
     /// Returns true if this log alone writes in the name of a region, and holds all that was written in it before.
     pub(crate) fn speaks_for(&self, region: &RegionName) -> bool {
-        if !self.is_own(region) {
-            return self.inherits_from(region);
-        }
-        // The heir of an earlier life speaks for the name until it hears of this one.
+        let Some(own) = self.origin().map(|own| &own.region) else { return false };
+        // The heir of an earlier life speaks for it until it hears of this one.
         let had_life = self
             .frontier
             .iter()
-            .any(|(life, _)| life.region == *region && self.members.is_former(life));
-        !had_life || self.members.joined(region).is_none_or(|(change, _)| *change <= self.settled)
+            .any(|(life, _)| life.region == *own && self.members.is_former(life));
+        let is_alone =
+            !had_life || self.members.joined(own).is_none_or(|(change, _)| *change <= self.settled);
+        is_alone && (self.is_own(region) || self.inherits_from(region))
     }
 
     /// Returns the regions from which events may still come.

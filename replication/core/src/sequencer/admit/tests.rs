@@ -404,3 +404,32 @@ fn versions_of_declarations_go_up_by_one_so_that_there_is_always_a_next() {
     let restored = Region::decode_checkpoint(eu.region.encode_checkpoint()).unwrap();
     assert!(restored == eu.region);
 }
+
+#[test]
+fn each_prepare_gets_one_decision_in_its_own_region() {
+    use crate::prepared::{ABORTED, COMMITTED, PREPARED, record};
+
+    let mut lone = Lone::new();
+    for (stream, kind, revision, wanted) in [
+        ("$prepared-a/us", PREPARED, None, "NotHome"),
+        ("$prepared-a", PREPARED, None, "Invalid"),
+        ("$prepared-a/eu", PREPARED, None, "Sequenced"),
+        ("$prepared-a/eu", PREPARED, None, "NotNow"),
+        ("$prepared-a/eu", COMMITTED, None, "Invalid"),
+        ("$prepared-a/eu", COMMITTED, Some(0), "Sequenced"),
+        ("$prepared-a/eu", ABORTED, Some(1), "Invalid"),
+        ("$prepared-a/eu", PREPARED, None, "Sequenced"),
+        ("$prepared-a/eu", ABORTED, Some(0), "WrongRevision"),
+    ] {
+        let expected = revision.map_or(Expected::Any, Expected::Revision);
+        let expectations = vec![Expectation { stream: stream.into(), expected }];
+        let verdict = lone.ask(Submission {
+            expectations,
+            ..record(stream.into(), kind, Default::default()).into()
+        });
+        assert!(
+            format!("{verdict:?}").trim_start_matches("Refused(").starts_with(wanted),
+            "{kind} {revision:?}: {verdict:?}"
+        );
+    }
+}
