@@ -365,7 +365,8 @@ impl Store {
         from: Seq,
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
-        let places = self.look_up(|index| index.bundles_of(origin, from, PAGE))?;
+        let places =
+            self.look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
         let mut bytes = 0;
         let fits = places.iter().take_while(|place| {
             let first = bytes == 0;
