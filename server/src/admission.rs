@@ -100,6 +100,7 @@ impl Admission {
             connections: Arc::new(Semaphore::new(CONNECTIONS)),
             steps: Arc::new(Semaphore::new(STEPS)),
             long: Arc::new(Semaphore::new(1)),
+            appends: Arc::new(Semaphore::new(STEPS)),
         });
         accounts.insert(caller, Arc::downgrade(&account));
         account
@@ -111,7 +112,7 @@ impl Admission {
     }
 
     /// Returns the number of requests and connections that were refused since the start, because their
-    /// callers held too much.
+    /// callers held or queued too much.
     pub fn refused(&self) -> u64 {
         self.0.refused.load(Ordering::Relaxed)
     }
@@ -131,6 +132,7 @@ pub struct Account {
     connections: Arc<Semaphore>,
     steps: Arc<Semaphore>,
     long: Arc<Semaphore>,
+    appends: Arc<Semaphore>,
 }
 
 impl Account {
@@ -248,18 +250,33 @@ impl Account {
         &self,
         work: impl FnOnce(&Awaited) -> T + Send + 'static,
     ) -> T {
-        let turn = Arc::clone(&self.long).acquire_owned().await.expect("it is never closed");
-        blocking_while_awaited(move |awaited| {
-            let _turn = turn;
-            work(awaited)
-        })
-        .await
+        in_turn(&self.long, work).await
+    }
+
+    /// Does the same as [`long_work`](Self::long_work), for work that an append waits for. It has turns of its own.
+    pub async fn append_work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Awaited) -> T + Send + 'static,
+    ) -> T {
+        in_turn(&self.appends, work).await
     }
 
     /// Returns the bytes held for this caller.
     pub fn held(&self) -> usize {
         self.held.load(Ordering::SeqCst)
     }
+}
+
+async fn in_turn<T: Send + 'static>(
+    turns: &Arc<Semaphore>,
+    work: impl FnOnce(&Awaited) -> T + Send + 'static,
+) -> T {
+    let turn = Arc::clone(turns).acquire_owned().await.expect("it is never closed");
+    blocking_while_awaited(move |awaited| {
+        let _turn = turn;
+        work(awaited)
+    })
+    .await
 }
 
 impl Drop for Account {

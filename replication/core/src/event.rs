@@ -115,6 +115,11 @@ impl ContentHash {
 }
 
 impl Request {
+    /// Returns the ids that the client gave to the events, each with its stream.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = (&str, EventId)> {
+        self.events.iter().filter_map(|event| Some((event.stream.as_str(), event.id?)))
+    }
+
     /// Returns the hash over the content of the request.
     pub fn content_hash(&self) -> ContentHash {
         self.events.iter().fold(ContentHash::START, |hash, event| {

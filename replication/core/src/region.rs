@@ -50,7 +50,7 @@ use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
-use crate::event::{EventRef, RequestRef};
+use crate::event::{EventRef, Request, RequestRef};
 use crate::groups::{self, Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
@@ -644,6 +644,17 @@ impl Region {
     /// Looks up a request: it is new, done before, or forgotten.
     pub fn known(&self, key: &RequestKey<'_>) -> Known {
         self.requests.known(key, &self.streams)
+    }
+    /// Returns true if this very request is remembered as written.
+    pub fn remembers(&self, request: &Request) -> bool {
+        let ids: Vec<_> = request.ids().collect();
+        let key = RequestKey {
+            producer: request.producer,
+            ids: &ids,
+            content: request.content_hash(),
+            first_sent: Stamp::MAX,
+        };
+        matches!(self.known(&key), Known::Done(_))
     }
     /// Returns how far back retries are recognised.
     pub fn remembered(&self) -> Remembered {

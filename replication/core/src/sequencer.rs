@@ -27,7 +27,7 @@ use crate::bundle::{Bundle, BundleHeader, Chain};
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::digest::Digest;
-use crate::event::{ContentHash, Event, EventId, Request};
+use crate::event::{ContentHash, Event, Request};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::refusal::{Refusal, WrongRevision};
@@ -242,7 +242,7 @@ impl Sequencer {
             self.overlay.epochs.insert(tag.id, (tag.epoch, ticket));
             draft.way.tags.push(tag);
         }
-        for (stream, id) in ids(&submission.request) {
+        for (stream, id) in submission.request.ids() {
             let name = self.overlay.name(stream, id);
             self.overlay.ids.insert(name, (ticket, Arc::clone(&receipt)));
             draft.way.ids.push(name);
@@ -280,7 +280,7 @@ impl Sequencer {
                 return Some(Verdict::Refused(Refusal::Fenced { epoch }));
             }
         }
-        let ids: Vec<_> = ids(request).collect();
+        let ids: Vec<_> = request.ids().collect();
         if let Some(verdict) = self.overlay.known_by_ids(&ids, content) {
             return Some(verdict);
         }
@@ -492,11 +492,6 @@ impl Sequencer {
         self.overlay.on_their_way.push_back(way);
         Ticketed { ticket, command, encoded }
     }
-}
-
-/// Returns the ids that the client gave to a request's events, each with its stream.
-fn ids(request: &Request) -> impl Iterator<Item = (&str, EventId)> {
-    request.events.iter().filter_map(|event| Some((event.stream.as_str(), event.id?)))
 }
 
 /// Command that is being written.

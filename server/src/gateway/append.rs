@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
 use super::rights::may_ask;
-use super::transactions::is_commit;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, seen_in};
 use crate::admission::{Account, Held};
@@ -183,11 +182,7 @@ impl Gateway {
     ) -> Result<Appended, Failed> {
         let Admitted { began, deadline, account, .. } = admitted;
         self.await_seen(shard, &append, deadline).await?;
-        self.check_new_schema(shard, account, &mut append.submission).await?;
-        // A commit was checked when it was prepared, and must not fail now.
-        if !is_commit(&append.submission.request.events) {
-            self.check_payloads(shard, account, &append.submission.request.events).await?;
-        }
+        self.check_schemas(shard, account, &mut append.submission).await?;
         let mut asked = Vec::new();
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
@@ -260,7 +255,7 @@ impl Gateway {
             place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
         // Operators and consumers must still get their records written.
         if submission.request.events.iter().any(|event| !event.stream.starts_with('$')) {
-            shard.throttle().take(submission.request.events.len())?;
+            shard.throttle().check()?;
         }
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
@@ -283,6 +278,7 @@ impl Gateway {
             let appended = shard.append_here(Some(deadline), submission).await?;
             // The log has it: an append that waits for other regions takes no room from new ones.
             drop(place);
+            shard.throttle().count(if appended.repeated { 0 } else { appended.receipt.events });
             admitted.held.set(WAITING_BYTES);
             if let Some(span) = span {
                 span.step("admission", began..queued);

@@ -10,6 +10,7 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
 
 use super::Gateway;
+use super::transactions::is_commit;
 use crate::admission::Account;
 use crate::shard::Shard;
 use crate::views::schemas::Current;
@@ -43,6 +44,23 @@ impl Gateway {
         })
     }
 
+    /// Checks a submission at the leader. A commit and a retry pass: they were checked when an earlier schema applied.
+    pub(super) async fn check_schemas(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        submission: &mut Submission,
+    ) -> Result<(), Refusal> {
+        let mut result = self.check_new_schema(shard, account, submission).await;
+        let request = &submission.request;
+        if result.is_ok() && !is_commit(&request.events) {
+            result = self.check_payloads(shard, account, &request.events).await;
+        }
+        result.or_else(|refusal| {
+            shard.state().region(|region| region.remembers(request)).then_some(()).ok_or(refusal)
+        })
+    }
+
     /// Checks the payloads of events, apart from the store's own.
     pub(super) async fn check_payloads(
         &self,
@@ -58,7 +76,7 @@ impl Gateway {
         }
         let events = events.to_vec();
         account
-            .long_work(move |awaited| {
+            .append_work(move |awaited| {
                 for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {
                     let category = category(&event.stream);
                     let Some(schema) = schemas.get(category).filter(|_| !event.is_of_the_store())
@@ -81,7 +99,7 @@ impl Gateway {
 
     /// Checks the schema that a submission sets, if it sets one. The submission then expects that no other schema
     /// comes between.
-    pub(super) async fn check_new_schema(
+    async fn check_new_schema(
         &self,
         shard: &Shard,
         account: &Account,

@@ -92,7 +92,7 @@ impl Gateway {
         decision: Decision,
     ) -> Result<Context, Failed> {
         let store = shard.state().store().clone();
-        let found = call.account.long_work(move |_| find(&store, ticket)).await;
+        let found = call.account.append_work(move |_| find(&store, ticket)).await;
         let found = found.map_err(|error| {
             Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
         })?;

@@ -1,6 +1,6 @@
 //! Slows the writers of this region down while another region is too far behind.
 //!
-//! They may then append half of what that region takes in. So the lag shrinks, and they never stop.
+//! They may then append half of what that region takes in. So the lag shrinks while they go on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -88,7 +88,9 @@ mod tests {
         let mut written = 0;
         let mut held = 0;
         for _ in 0..1_000 {
-            let appended = 100 * (0..20).filter(|_| throttle.take(100).is_ok()).count() as u64;
+            let appended = 100
+                * (0..20).filter(|_| throttle.check().map(|()| throttle.count(100)).is_ok()).count()
+                    as u64;
             written += appended;
             held = written.min(held + 1_000);
             now += Throttle::PERIOD;

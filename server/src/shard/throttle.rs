@@ -37,16 +37,21 @@ impl Throttle {
         });
     }
 
-    /// Counts the events of an append, or refuses it.
-    pub fn take(&self, events: usize) -> Result<(), Refusal> {
-        let Some(left) = &mut *self.0.lock() else { return Ok(()) };
-        if left.events <= 0 {
-            return Err(Refusal::too_many(
-                format!("events that {} does not hold yet", left.behind),
+    /// Refuses if the allowance is used up.
+    pub fn check(&self) -> Result<(), Refusal> {
+        match &*self.0.lock() {
+            Some(Allowance { behind, events: ..=0 }) => Err(Refusal::too_many(
+                format!("events that {behind} does not hold yet"),
                 Self::PERIOD,
-            ));
+            )),
+            _ => Ok(()),
         }
-        left.events -= events as i64;
-        Ok(())
+    }
+
+    /// Counts events that were written.
+    pub fn count(&self, events: u32) {
+        if let Some(left) = &mut *self.0.lock() {
+            left.events -= i64::from(events);
+        }
     }
 }

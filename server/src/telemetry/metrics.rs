@@ -113,7 +113,7 @@ impl Page<'_> {
         self.gauge("admission_bytes", "Memory that this node holds for callers. The limit is `admission.bytes`", [([], held)])
     }
     pub(super) fn admission_refused(&mut self, refused: u64) -> fmt::Result {
-        self.counter("admission_refused", "Requests and connections that were refused because callers held too much", [([], refused)])
+        self.counter("admission_refused", "Requests and connections that were refused because callers held or queued too much", [([], refused)])
     }
     pub(super) fn log_bytes(&mut self, bytes: u64) -> fmt::Result {
         self.gauge("log_bytes", "Size of the log on the disk of this node", [([], bytes)])

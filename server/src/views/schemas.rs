@@ -24,7 +24,11 @@ pub struct Current {
 
 /// Schemas that were needed so far, by their streams.
 #[derive(Default)]
-pub struct Schemas(Mutex<BTreeMap<String, Current>>);
+pub struct Schemas {
+    kept: Mutex<BTreeMap<String, Current>>,
+    /// Held while a schema is read, so that the appends that wait for it do not each compile it.
+    loading: tokio::sync::Mutex<()>,
+}
 
 impl Schemas {
     /// Returns the schema of a category, as this node has applied it.
@@ -34,8 +38,14 @@ impl Schemas {
             return Ok(Current::default());
         };
         let events = head.next_revision;
-        if let Some(known) = self.0.lock().get(&stream).filter(|known| known.events >= events) {
-            return Ok(known.clone());
+        let known =
+            || self.kept.lock().get(&stream).filter(|known| known.events >= events).cloned();
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        let _loading = self.loading.lock().await;
+        if let Some(known) = known() {
+            return Ok(known);
         }
         let store = view.store().clone();
         let name = stream.clone();
@@ -47,7 +57,7 @@ impl Schemas {
             tracing::error!(category, %broken, "the schema is not valid, so appends are not checked; set a new one");
         });
         let current = Current { events, schema: parsed.ok().map(Arc::new) };
-        let mut kept = self.0.lock();
+        let mut kept = self.kept.lock();
         if kept.len() >= KEPT_MAX {
             kept.pop_first();
         }
