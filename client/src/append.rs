@@ -251,13 +251,14 @@ impl Append {
         self
     }
 
-    async fn send(self) -> Result<Appended, AppendError> {
+    async fn send(mut self) -> Result<Appended, AppendError> {
         if self.events.is_empty() {
             return Err(AppendError::invalid("events", "is empty"));
         }
         let deadline = Instant::now() + self.timeout + self.within;
         // An append that may have been written before must not be called refused.
-        if !self.fail_fast || self.retry_of.is_some() {
+        self.fail_fast &= self.retry_of.is_none() && self.first_sent.is_none();
+        if !self.fail_fast {
             let slot = self.slot(deadline).await?;
             return Sending::new(self, slot, deadline)?.run().await;
         }

@@ -168,8 +168,10 @@ impl Open {
             let mut stream =
                 events.read(request).await.map_err(ReadFailure::of)?.into_inner().peekable();
             // A node with a slow disk accepts the call at once.
-            if client.options().hedge_after.is_some() {
-                Pin::new(&mut stream).peek().await;
+            if client.options().hedge_after.is_some()
+                && let Some(Err(status)) = Pin::new(&mut stream).peek().await
+            {
+                return Err(ReadFailure::of(status.clone()));
             }
             Ok(Self { stream, since: Instant::now() })
         };

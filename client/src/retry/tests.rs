@@ -19,6 +19,7 @@ fn policy(now: Instant) -> Policy {
         region_patience: PATIENCE,
         may_move: false,
         move_in_doubt: false,
+        waits_for_room: true,
     }
 }
 
@@ -336,4 +337,14 @@ fn a_read_names_the_events_that_no_region_has() {
     let mut patient = ReadRetry::new(now, 2, Policy { deadline: None, ..policy(now) });
     let broken = ReadFailure::Broken(Status::unavailable("gone"));
     assert!(matches!(patient.handle(end, 0.0, "us", broken), Step::Try { .. }), "for ever");
+}
+
+#[test]
+fn an_append_that_fails_fast_waits_for_room_only_if_it_is_in_doubt() {
+    let now = Instant::now();
+    let fast = || retry(Policy { waits_for_room: false, ..policy(now) }, now);
+    assert!(stopped(fast().handle(now, 0.0, overloaded(100))).is_refused());
+    let mut doubtful = fast();
+    tried(doubtful.handle(now, 0.0, no_answer()));
+    tried(doubtful.handle(now, 0.0, overloaded(100)));
 }
