@@ -2,8 +2,9 @@
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
 # (client/cases/README.md). The nodes use the ports 21100 to 21131.
 #
-# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch (`cargo build --release`) or the path of
-# another binary in $ANABRANCH.
+# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
+# with examples/projection beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
+# $POSTGRES or in its usual place, Debian's packages are unpacked into the temporary folder.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -21,6 +22,24 @@ trap finish EXIT
 tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client | tar -x -C "$work"
 cd "$work"
 mkdir python typescript
+
+# Downloads PostgreSQL, and the libraries for it that this machine lacks.
+download_postgres() {
+    local packages=(postgresql-15 postgresql-client-15)
+    mapfile -t -O 2 packages < <(apt-get install --simulate --no-install-recommends postgresql-15 | awk '/^Inst lib/ { print $2 }')
+    apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}"
+}
+
+export POSTGRES=${POSTGRES:-/usr/lib/postgresql/15/bin}
+if [ ! -x "$POSTGRES/postgres" ]; then
+    # Without a list of packages, there is nothing to download.
+    download_postgres 2>/dev/null || { apt-get update -qq && download_postgres; }
+    for package in ./*.deb; do dpkg-deb --extract "$package" postgres; done
+    # PostgreSQL may run as another user.
+    chmod a+x "$work"
+    POSTGRES=$work/postgres/usr/lib/postgresql/15/bin
+    export LD_LIBRARY_PATH=$work/postgres/usr/lib/$HOSTTYPE-linux-gnu:$work/postgres/lib/$HOSTTYPE-linux-gnu
+fi
 
 # Prints the code blocks of one language in a page.
 code() {

@@ -5,35 +5,14 @@ scripts/clients.sh prepares the current folder, and runs this.
 import json
 import select
 import signal
-import sqlite3
 import sys
-from contextlib import closing, contextmanager
 from pathlib import Path
-from subprocess import PIPE, Popen, check_output
+from subprocess import check_output
 
-from cluster import BINARY, SOON, Cluster, eventually
+from cluster import BINARY, SOON, Cluster, running
+from projections import check_projections
 
 HERE = Path(__file__).parent
-# Runs a program, and kills it just before its SQL statement number argv[1]. BEGIN and COMMIT count too.
-KILLER = """
-import itertools, os, runpy, signal, sqlite3, sys
-_, fatal, *sys.argv = sys.argv
-def connect(path, connect=sqlite3.connect, count=itertools.count(1)):
-    db = connect(path)
-    db.set_trace_callback(lambda _: next(count) == int(fatal) and os.kill(os.getpid(), signal.SIGKILL))
-    return db
-sqlite3.connect = connect
-runpy.run_path(sys.argv[0])
-"""
-
-
-@contextmanager
-def running(*command):
-    with Popen(command, stdin=PIPE, stdout=PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 def perform(step, cluster, client):
@@ -94,31 +73,6 @@ def check_groups(cluster, program, file):
     print("ok  a member of a group reports, retries, parks, appends once and leaves")
 
 
-def check_projection(cluster):
-    from anabranch import Client, event
-
-    # Each event has its own account, so a balance is the number of times that the event was applied. Large
-    # events make small batches, so the kills fall before, inside and between transactions.
-    accounts = [f"account-{nth:02}" for nth in range(60)]
-    with closing(Client(cluster.endpoints["us"], timeout=SOON)) as client:
-        for account in accounts:
-            client.append([event(account, "Deposited", {"amount": 1, "note": "x" * 100_000})])
-    example = [HERE / "../python/examples/projection.py", "balances.db", *cluster.endpoints["us"]]
-    for nth in range(20):
-        with running(sys.executable, "-c", KILLER, str(5 + nth % 10), *example) as process:
-            assert process.wait(SOON) == -signal.SIGKILL
-
-    def balances():
-        with closing(sqlite3.connect("balances.db", timeout=SOON)) as db:
-            return dict(db.execute("SELECT * FROM balances"))
-
-    assert 0 < len(balances()) < len(accounts), "the kills must fall in the middle of the work"
-    with running(sys.executable, *example):
-        eventually("the projection has the last event", lambda: accounts[-1] in balances())
-    assert balances() == dict.fromkeys(accounts, 1), balances()
-    print("ok  the projection was killed 20 times: nothing is missing, nothing counts twice")
-
-
 def main(language, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     cluster = Cluster(int(port))
@@ -128,7 +82,7 @@ def main(language, port):
             check_cases(cluster, sys.executable, HERE / "steps.py")
             check_readme(cluster, sys.executable, "readme.py")
             check_groups(cluster, sys.executable, "groups.py")
-            check_projection(cluster)
+            check_projections(cluster.endpoints["us"][0])
         else:
             check_cases(cluster, "node", "steps.mjs")
             check_readme(cluster, "node", "readme.mjs")

@@ -4,7 +4,7 @@ import os
 import socket
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Thread
 
@@ -18,6 +18,15 @@ def eventually(what, happened):
     while not happened():
         assert time.monotonic() < deadline, f"this took too long: {what}"
         time.sleep(0.1)
+
+
+@contextmanager
+def running(*command, **options):
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
 
 def succeeds(*args):

@@ -6,6 +6,7 @@ import { AnabranchError, type Appended, Client, Conflict, event, Refused, type R
 let client!: Client;
 let key: RetryKey;
 let cursor: Uint8Array;
+let ticket: Uint8Array;
 let batches: ReturnType<Client["follow"]>;
 let aggregates: ReturnType<Client["watch"]>;
 
@@ -41,12 +42,12 @@ const steps: Record<string, (step: any) => Promise<object | void>> = {
     const events = await all(client.read({ ...step, fromRevision: step.from_revision }));
     return { types: events.map((each) => each.type) };
   },
-  async first({ stream }) {
-    const [first] = await all(client.read({ stream }));
+  async first(step) {
+    const [first] = await all(client.read(step));
     return { ...first, data: first.json() };
   },
-  async follow({ category, order, resume }) {
-    batches = client.follow({ category, order, cursor: resume ? cursor : undefined });
+  async follow({ category, order, upcast, resume }) {
+    batches = client.follow({ category, order, upcast, cursor: resume ? cursor : undefined });
   },
   async take({ count }) {
     const types = [];
@@ -55,6 +56,31 @@ const steps: Record<string, (step: any) => Promise<object | void>> = {
       types.push(...batch.events.map((each) => each.type));
       cursor = batch.cursor;
     }
+    return { types };
+  },
+  save: ({ name }) => client.save(name, cursor),
+  async savepoint({ name }) {
+    cursor = await client.savepoint(name);
+  },
+  async prepare({ name, stream, types }) {
+    ticket = await client.prepareTransaction(name, types.map((type: string) => event(stream, type, "")));
+  },
+  commit: () => client.commit(ticket),
+  abort: () => client.abort(ticket),
+  async in_doubt({ prefix }) {
+    const found = await all(client.inDoubt(prefix));
+    ticket = found.at(-1)?.ticket ?? ticket;
+    return { names: found.map((each) => each.name) };
+  },
+  async consume({ category, count, fail_once, upcast }) {
+    const types: string[] = [];
+    const stop = new AbortController();
+    await client.createGroup(category, { category });
+    await client.consume(category, ({ event, attempt }) => {
+      types.push(event.type);
+      if (types.length === count) stop.abort();
+      if (event.type === fail_once && attempt === 1) throw new Error("no luck");
+    }, stop.signal, { upcast });
     return { types };
   },
   define: ({ definition }) => client.define(definition),

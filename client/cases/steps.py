@@ -1,6 +1,7 @@
 """Makes the calls of cases.json with the Python client. Reads a step from each line, and prints its result."""
 import json
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from uuid import UUID
@@ -40,8 +41,8 @@ class Steps:
     def read(self, **options):
         return {"types": [each.type for each in self.client.read(**options)]}
 
-    def first(self, stream):
-        first = next(self.client.read(stream))
+    def first(self, **options):
+        first = next(self.client.read(**options))
         return {"data": first.json(), "id": str(first.id), "region": first.region, "metadata": first.metadata}
 
     def follow(self, resume=False, **options):
@@ -53,6 +54,42 @@ class Steps:
             batch = next(self.batches)
             types += [each.type for each in batch.events]
             self.cursor = batch.cursor
+        return {"types": types}
+
+    def save(self, name):
+        self.client.save(name, self.cursor)
+
+    def savepoint(self, name):
+        self.cursor = self.client.savepoint(name)
+
+    def prepare(self, name, stream, types):
+        self.ticket = self.client.prepare_transaction(name, [event(stream, type, "") for type in types])
+
+    def commit(self):
+        self.client.commit(self.ticket)
+
+    def abort(self):
+        self.client.abort(self.ticket)
+
+    def in_doubt(self, prefix):
+        found = list(self.client.in_doubt(prefix))
+        if found:
+            self.ticket = found[-1].ticket
+        return {"names": [each.name for each in found]}
+
+    def consume(self, category, count, fail_once=None, **options):
+        types = []
+        stop = threading.Event()
+
+        def handle(delivery):
+            types.append(delivery.event.type)
+            if len(types) == count:
+                stop.set()
+            if delivery.event.type == fail_once and delivery.attempt == 1:
+                raise ValueError("no luck")
+
+        self.client.create_group(category, category=category)
+        self.client.consume(category, handle, stop, **options)
         return {"types": types}
 
     def define(self, definition):

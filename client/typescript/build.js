@@ -12,6 +12,6 @@ cpSync("src/details.proto", "dist/details.proto");
 run(
   "proto-loader-gen-types --longs=Number --enums=String --defaults --oneofs --importFileExtension=.js " +
     "--grpcLib=@grpc/grpc-js -I dist -O src/generated " +
-    "anabranch/v1/aggregates.proto anabranch/v1/groups.proto details.proto",
+    "anabranch/v1/aggregates.proto anabranch/v1/groups.proto anabranch/v1/transactions.proto details.proto",
 );
 run("tsc");

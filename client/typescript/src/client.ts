@@ -6,12 +6,12 @@ import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResp
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
-import { type Ask, Member } from "./member.js";
-import { Aggregates, Attempts, Events, Groups, type Method, Nodes, refusalOf, unary } from "./nodes.js";
+import { Member } from "./member.js";
+import { Aggregates, Attempts, Events, Groups, type Method, Nodes, refusalOf, Transactions, unary } from "./nodes.js";
 import { Session } from "./session.js";
 import type {
   Aggregate, Appended, AppendOptions, Batch, ClientOptions, Comparison, Delivery, Event, Expected, FollowOptions,
-  GroupOptions, NewEvent, ReadOptions, RetryKey, Selection,
+  GroupOptions, NewEvent, ReadOptions, RetryKey, Selection, Transaction,
 } from "./types.js";
 
 /** Client of one region. Calls may run at the same time. */
@@ -55,7 +55,7 @@ export class Client {
     const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
     producer.sequence += 1;
     const request = {
-      events: events.map((each) => ({ ...each, id: each.id === undefined ? undefined : uuidBytes(each.id) })),
+      events: events.map(toWire),
       expectations: Object.entries(expect).map(toExpectation),
       done: done && { group: done.group, receipts: [done.receipt] },
       producer: { ...producer },
@@ -78,6 +78,35 @@ export class Client {
       throw new TypeError("the retry key belongs to other endpoints; another region could write twice");
     }
     return this.send(key, [], this.timeoutMs, { inDoubt: true });
+  }
+
+  /**
+   * Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
+   * Throws `Invalid` while the name has a transaction in doubt.
+   */
+  async prepareTransaction(name: string, events: NewEvent[]): Promise<Uint8Array> {
+    const request = { name, events: events.map(toWire), id: randomBytes(16) };
+    return (await this.call(Transactions.Prepare, request, { writes: true })).ticket;
+  }
+
+  /** Appends the prepared events, once. It may be repeated in any region. Throws `Invalid` after an abort. */
+  async commit(ticket: Uint8Array): Promise<void> {
+    await this.call(Transactions.Decide, { ticket, commit: true }, { writes: true });
+  }
+
+  /** Gives the prepared events up. It may be repeated in any region. Throws `Invalid` after a commit. */
+  async abort(ticket: Uint8Array): Promise<void> {
+    await this.call(Transactions.Decide, { ticket, commit: false }, { writes: true });
+  }
+
+  /** Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`. */
+  async *inDoubt(prefix = ""): AsyncGenerator<Transaction, void> {
+    const request = { prefix, after: "" };
+    do {
+      const { answer } = await this.ask(Transactions.InDoubt, request);
+      yield* answer.transactions;
+      request.after = answer.next;
+    } while (request.after);
   }
 
   /** Yields the existing events. */
@@ -116,10 +145,20 @@ export class Client {
     }
   }
 
+  /** Saves a cursor under a name, for all regions. It replaces an earlier one of that name. */
+  async save(name: string, cursor: Uint8Array): Promise<void> {
+    if (cursor.length === 0) throw new TypeError("the cursor is empty");
+    await this.call(Groups.Savepoint, { name, cursor }, { writes: true });
+  }
+
+  /** Returns the cursor that was saved under a name. Throws `Invalid` if there is none. */
+  async savepoint(name: string): Promise<Uint8Array> {
+    return (await this.call(Groups.Savepoint, { name })).cursor;
+  }
+
   /** Creates a consumer group. Repeating it has no effect. */
   async createGroup(group: string, settings: GroupOptions = {}): Promise<void> {
-    const { answer, tokens } = await this.ask(Groups.Create, { group, settings }, { writes: true });
-    this.session.add(answer.sessionToken, tokens);
+    await this.call(Groups.Create, { group, settings }, { writes: true });
   }
 
   /**
@@ -127,23 +166,22 @@ export class Client {
    * If the handler returns, the event is done. `Park` parks it, and any other error retries it. After `stop`,
    * this settles the present event and leaves the group. If no node answers then, it throws `Unavailable`.
    */
-  async consume(group: string, handler: (delivery: Delivery) => unknown, stop: AbortSignal): Promise<void> {
+  async consume(
+    group: string,
+    handler: (delivery: Delivery) => unknown,
+    stop: AbortSignal,
+    { upcast = false } = {},
+  ): Promise<void> {
     // The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
     const limits = { timeoutMs: 0, attemptTimeoutMs: Math.max(this.attemptTimeoutMs, 2000) };
     const once: Client = Object.assign(Object.create(Client.prototype), this, limits);
-    const ask: Ask = async (method, request) => {
-      const { answer, tokens } = await once.ask(method, request);
-      this.session.add(answer.sessionToken, tokens);
-      return answer;
-    };
-    const member = new Member(group, ask, stop, this.timeoutMs);
+    const member = new Member(group, once.call.bind(once), stop, this.timeoutMs, upcast);
     await member.run(({ event, attempt, receipt }) => handler({ event: toEvent(event!), attempt, group, receipt }));
   }
 
   /** Declares the aggregates of a category, for all regions. Repeating it has no effect. */
   async define(definition: object): Promise<void> {
-    const { answer, tokens } = await this.ask(Aggregates.Define, { definition: toJson(definition) }, { writes: true });
-    this.session.add(answer.sessionToken, tokens);
+    await this.call(Aggregates.Define, { definition: toJson(definition) }, { writes: true });
   }
 
   /**
@@ -181,8 +219,7 @@ export class Client {
     const conditions = where.map(([field, comparison, value]) => ({ field, comparison, value: toJson(value) }));
     const request = { category, conditions, after: "" };
     do {
-      const { answer, tokens } = await this.ask(Aggregates.Query, request);
-      this.session.add(answer.sessionToken, tokens);
+      const answer = await this.call(Aggregates.Query, request);
       yield* answer.aggregates.map((each) => toAggregate(each, answer.sessionToken));
       request.after = answer.next;
     } while (request.after);
@@ -224,6 +261,17 @@ export class Client {
     this.session.add(answer.sessionToken, tokens);
     const revisions = Object.fromEntries(answer.revisions.map((each) => [each.stream, each.lastRevision]));
     return { revisions, position: answer.position, regions: answer.regions, repeated: answer.repeated };
+  }
+
+  /** Returns the answer to a request, and adds its token to the session. */
+  private async call<R, A extends { sessionToken: Buffer }>(
+    method: Method<R, A>,
+    request: NoInfer<R>,
+    options: { writes?: true } = {},
+  ): Promise<A> {
+    const { answer, tokens } = await this.ask(method, request, options);
+    this.session.add(answer.sessionToken, tokens);
+    return answer;
   }
 
   /** Returns the answer to a request, and the session tokens that were sent with it. */
@@ -283,6 +331,10 @@ function toJson(value: unknown): Buffer {
   return Buffer.from(JSON.stringify(value));
 }
 
+function toWire(event: NewEvent) {
+  return { ...event, id: event.id === undefined ? undefined : uuidBytes(event.id) };
+}
+
 function uuidBytes(id: string): Buffer {
   const hex = id.replaceAll("-", "");
   if (!/^[0-9a-f]{32}$/i.test(hex)) throw new TypeError(`event id ${id} is not a UUID`);
@@ -296,10 +348,11 @@ function toExpectation([stream, expected]: [string, Expected]): Expectation {
   throw new TypeError(`expectation ${expected} of ${stream} is not a revision, "no_stream" or "exists"`);
 }
 
-function toRequest({ stream, category, types, order }: Selection): ReadRequest {
+function toRequest({ stream, category, types, order, upcast }: Selection): ReadRequest {
   if (stream !== undefined && category !== undefined) throw new TypeError("name a stream or a category, not both");
   const all = stream === undefined && category === undefined ? {} : undefined;
-  return { stream, category, all, filter: { types }, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
+  const filter = { types };
+  return { stream, category, all, filter, upcast, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
 }
 
 function toEvent(wire: RecordedEvent__Output): Event {

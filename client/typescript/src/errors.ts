@@ -44,7 +44,8 @@ export class Unavailable extends Refused {}
 
 /**
  * The events may have been written. `Client.retry(retryKey)` cannot write them twice.
- * There is no key after `Client.define` and `createGroup`, which are safe to call again, and in `Forgotten`.
+ * Only appends have a key, and not in `Forgotten`. After `prepareTransaction`, look at `inDoubt`. The other calls
+ * are safe to make again.
  */
 export class Unknown extends AnabranchError {
   constructor(message: string, readonly retryKey?: RetryKey) {

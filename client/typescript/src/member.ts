@@ -10,7 +10,7 @@ import { Groups, type Method } from "./nodes.js";
 const PAUSE_MS = 100;
 
 /** One attempt of a call. */
-export type Ask = <R, A extends { sessionToken: Buffer }>(method: Method<R, A>, request: NoInfer<R>) => Promise<A>;
+type Ask = <R, A extends { sessionToken: Buffer }>(method: Method<R, A>, request: NoInfer<R>) => Promise<A>;
 type Handler = (delivery: Delivery) => unknown;
 
 export class Member {
@@ -18,7 +18,13 @@ export class Member {
   private number = 0;
 
   /** After `stop`, a call is repeated for `timeoutMs` at most. */
-  constructor(private group: string, private ask: Ask, private stop: AbortSignal, private timeoutMs: number) {}
+  constructor(
+    private group: string,
+    private ask: Ask,
+    private stop: AbortSignal,
+    private timeoutMs: number,
+    private upcast: boolean,
+  ) {}
 
   /** Handles and settles events until `stop`, and then leaves the group. */
   async run(handler: Handler): Promise<void> {
@@ -37,7 +43,8 @@ export class Member {
 
   private async fetch({ credits, held }: { credits: number; held?: Buffer[] }): Promise<Delivery[]> {
     this.number += 1;
-    const request = { group: this.group, member: this.id, number: this.number, held, credits, atOnce: credits === 0 };
+    const { group, number, upcast } = this;
+    const request = { group, member: this.id, number, held, credits, atOnce: credits === 0, upcast };
     try {
       return (await this.ask(Groups.Fetch, request)).deliveries;
     } catch (error) {

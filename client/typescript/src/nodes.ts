@@ -12,11 +12,13 @@ import {
 import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.js";
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
+import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import type { Status__Output as Status } from "./generated/Status.js";
 import type { RetryKey, Tls } from "./types.js";
 
+const files = ["aggregates", "groups", "transactions"].map((name) => `anabranch/v1/${name}.proto`);
 // Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
-const proto = loadSync(["anabranch/v1/aggregates.proto", "anabranch/v1/groups.proto", "details.proto"], {
+const proto = loadSync([...files, "details.proto"], {
   includeDirs: [fileURLToPath(new URL(".", import.meta.url))],
   longs: Number,
   enums: String,
@@ -26,6 +28,7 @@ const proto = loadSync(["anabranch/v1/aggregates.proto", "anabranch/v1/groups.pr
 export const Events = proto["anabranch.v1.Events"] as unknown as EventsDefinition;
 export const Aggregates = proto["anabranch.v1.Aggregates"] as unknown as AggregatesDefinition;
 export const Groups = proto["anabranch.v1.Groups"] as unknown as GroupsDefinition;
+export const Transactions = proto["anabranch.v1.Transactions"] as unknown as TransactionsDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 
 const OPTIONS = {

@@ -1,6 +1,8 @@
 // Values that calls take and return.
 import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 
+export type { Transaction__Output as Transaction } from "./generated/anabranch/v1/Transaction.js";
+
 /** Condition on a stream. A number is the revision of its last event. */
 export type Expected = number | "no_stream" | "exists";
 export type Comparison = "EQUAL" | "NOT_EQUAL" | "LESS" | "LESS_OR_EQUAL" | "GREATER" | "GREATER_OR_EQUAL";
@@ -42,6 +44,8 @@ export interface Selection {
   category?: string;
   types?: string[];
   order?: "regional" | "global";
+  /** True: old events come in the newest form of their schema. `types` selects by the stored type. */
+  upcast?: boolean;
 }
 
 export interface ReadOptions extends Selection {

@@ -16,7 +16,7 @@ from ._member import Member
 from ._nodes import Attempts, Node, Nodes, refusal_of
 from ._session import Session
 from ._types import Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, NewEvent, Order, RetryKey, Tls
-from .v1 import aggregates_pb2, events_pb2, groups_pb2
+from .v1 import aggregates_pb2, events_pb2, groups_pb2, transactions_pb2
 
 Method = Callable[[Node], Any]
 
@@ -100,6 +100,36 @@ class Client:
             raise ValueError("the retry key belongs to other endpoints; another region could write twice")
         return self._send(key, [], self._timeout, in_doubt=True)
 
+    def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
+        """Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
+
+        Raises `Invalid` while the name has a transaction in doubt.
+        """
+        request = transactions_pb2.PrepareTransactionRequest(
+            name=name, events=map(_new_event, events), id=os.urandom(16)
+        )
+        return self._call(lambda node: node.transactions.Prepare, request, writes=True).ticket
+
+    def commit(self, ticket: bytes) -> None:
+        """Appends the prepared events, once. It may be repeated in any region. Raises `Invalid` after an abort."""
+        request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=True)
+        self._call(lambda node: node.transactions.Decide, request, writes=True)
+
+    def abort(self, ticket: bytes) -> None:
+        """Gives the prepared events up. It may be repeated in any region. Raises `Invalid` after a commit."""
+        request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=False)
+        self._call(lambda node: node.transactions.Decide, request, writes=True)
+
+    def in_doubt(self, prefix: str = "") -> Generator[transactions_pb2.Transaction, None, None]:
+        """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`."""
+        request = transactions_pb2.InDoubtRequest(prefix=prefix)
+        while True:
+            page, _ = self._ask(lambda node: node.transactions.InDoubt, request)
+            yield from page.transactions
+            if not page.next:
+                return
+            request.after = page.next
+
     def read(
         self,
         stream: str | None = None,
@@ -110,10 +140,15 @@ class Client:
         from_revision: int | None = None,
         backwards: bool = False,
         limit: int = 0,
+        upcast: bool = False,
     ) -> Generator[Event, None, None]:
-        """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all."""
+        """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all.
+
+        With `upcast`, old events come in the newest form of their schema. `types` selects by the stored type.
+        """
         request = _selection(stream, category, types, order)
         request.max_events = limit
+        request.upcast = upcast
         if backwards:
             request.direction = events_pb2.DIRECTION_BACKWARDS
         if from_revision is not None:
@@ -141,6 +176,7 @@ class Client:
         types: Sequence[str] = (),
         order: Order = "regional",
         cursor: bytes | None = None,
+        upcast: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
@@ -148,6 +184,7 @@ class Client:
         """
         request = _selection(stream, category, types, order)
         request.follow = True
+        request.upcast = upcast
         if cursor:
             request.cursor = cursor
         for frame in self._stream(lambda node: node.events.Read, request, endless=True):
@@ -155,6 +192,17 @@ class Client:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
             yield Batch(events, request.cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
+
+    def save(self, name: str, cursor: bytes) -> None:
+        """Saves a cursor under a name, for all regions. It replaces an earlier one of that name."""
+        if not cursor:
+            raise ValueError("the cursor is empty")
+        request = groups_pb2.SavepointRequest(name=name, cursor=cursor)
+        self._call(lambda node: node.groups.Savepoint, request, writes=True)
+
+    def savepoint(self, name: str) -> bytes:
+        """Returns the cursor that was saved under a name. Raises `Invalid` if there is none."""
+        return self._call(lambda node: node.groups.Savepoint, groups_pb2.SavepointRequest(name=name)).cursor
 
     def create_group(
         self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10
@@ -166,10 +214,11 @@ class Client:
         """
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
         request = groups_pb2.CreateGroupRequest(group=group, settings=settings)
-        answer, tokens = self._ask(lambda node: node.groups.Create, request, writes=True)
-        self._session.add(answer.session_token, tokens)
+        self._call(lambda node: node.groups.Create, request, writes=True)
 
-    def consume(self, group: str, handler: Callable[[Delivery], object], stop: threading.Event) -> None:
+    def consume(
+        self, group: str, handler: Callable[[Delivery], object], stop: threading.Event, *, upcast: bool = False
+    ) -> None:
         """Calls `handler` for one event of a group at a time. Reconnects without a time limit until `stop` is set.
 
         If the handler returns, the event is done. `Park` parks it, and any other exception retries it. After `stop`,
@@ -179,20 +228,13 @@ class Client:
         once = copy.copy(self)
         once._timeout = 0
         once._attempt_timeout = max(self._attempt_timeout, 2)
-
-        def ask(method: Method, request: Any) -> Any:
-            answer, tokens = once._ask(method, request)
-            self._session.add(answer.session_token, tokens)
-            return answer
-
-        member = Member(group, ask, stop, self._timeout)
+        member = Member(group, once._call, stop, self._timeout, upcast=upcast)
         member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
 
     def define(self, definition: Mapping[str, Any]) -> None:
         """Declares the aggregates of a category, for all regions. Repeating it has no effect."""
         request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode())
-        answer, tokens = self._ask(lambda node: node.aggregates.Define, request, writes=True)
-        self._session.add(answer.session_token, tokens)
+        self._call(lambda node: node.aggregates.Define, request, writes=True)
 
     def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
         """Checks operations on an aggregate, and returns their event. Append the event to apply them.
@@ -231,8 +273,7 @@ class Client:
         for field, comparison, value in where:
             request.conditions.add(field=field, comparison=comparison, value=json.dumps(value).encode())
         while True:
-            page, tokens = self._ask(lambda node: node.aggregates.Query, request)
-            self._session.add(page.session_token, tokens)
+            page = self._call(lambda node: node.aggregates.Query, request)
             yield from (_aggregate(each, page.session_token) for each in page.aggregates)
             if not page.next:
                 return
@@ -268,6 +309,12 @@ class Client:
         self._session.add(answer.session_token, tokens)
         revisions = {each.stream: each.last_revision for each in answer.revisions}
         return Appended(revisions, answer.position, answer.regions, answer.repeated)
+
+    def _call(self, method: Method, request: Any, *, writes: bool = False) -> Any:
+        """Returns the answer to a request, and adds its token to the session."""
+        answer, tokens = self._ask(method, request, writes=writes)
+        self._session.add(answer.session_token, tokens)
+        return answer
 
     def _ask(self, method: Method, request: Any, *, writes: bool = False) -> tuple[Any, list[bytes]]:
         """Returns the answer to a request, and the session tokens that were sent with it."""

@@ -50,7 +50,8 @@ class Unavailable(Refused):
 class Unknown(AnabranchError):
     """The events may have been written. `Client.retry(retry_key)` cannot write them twice.
 
-    There is no key after `Client.define` and `create_group`, which are safe to call again, and in `Forgotten`.
+    Only appends have a key, and not in `Forgotten`. After `prepare_transaction`, look at `in_doubt`. The other calls
+    are safe to make again.
     """
 
     def __init__(self, message: str, retry_key: RetryKey | None = None) -> None:

@@ -16,11 +16,14 @@ PAUSE = 0.1
 class Member:
     """`ask` makes one attempt of a call. After `stop`, a call is repeated for `timeout` at most."""
 
-    def __init__(self, group: str, ask: Callable[[Any, Any], Any], stop: threading.Event, timeout: float) -> None:
+    def __init__(
+        self, group: str, ask: Callable[[Any, Any], Any], stop: threading.Event, timeout: float, *, upcast: bool
+    ) -> None:
         self._group = group
         self._ask = ask
         self._stop = stop
         self._timeout = timeout
+        self._upcast = upcast
         self._id = secrets.randbits(64)
         self._number = 0
 
@@ -39,7 +42,8 @@ class Member:
     def _fetch(self, *, credits: int, held: Sequence[bytes] = ()) -> Sequence[Delivery]:
         self._number += 1
         request = FetchRequest(
-            group=self._group, member=self._id, number=self._number, held=held, credits=credits, at_once=credits == 0
+            group=self._group, member=self._id, number=self._number, held=held, credits=credits, at_once=credits == 0,
+            upcast=self._upcast,
         )
         try:
             return self._ask(lambda node: node.groups.Fetch, request).deliveries

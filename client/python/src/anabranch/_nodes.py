@@ -17,6 +17,7 @@ from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.events_pb2 import Refusal
 from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
+from .v1.transactions_pb2_grpc import TransactionsStub
 
 OPTIONS = [
     ("grpc.max_receive_message_length", 64 << 20),
@@ -54,6 +55,7 @@ class Node:
         self.events = EventsStub(self.channel)
         self.aggregates = AggregatesStub(self.channel)
         self.groups = GroupsStub(self.channel)
+        self.transactions = TransactionsStub(self.channel)
 
 
 class Nodes:

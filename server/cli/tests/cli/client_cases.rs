@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_client::{
-    Aggregates, Append, AppendError, Client, Comparison, Cursor, EventId, Expect, Filter,
-    From as Start, Operation, Order, ReadError, Refusal, Regions, RetryKey, Subscription, event,
+    Aggregates, Append, AppendError, Client, Comparison, Cursor, Delivery, EventId, Expect, Filter,
+    From as Start, NewEvent, Operation, Order, Outcome, ReadError, Refusal, Regions, RetryKey,
+    Subscription, event,
 };
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
+use tokio::sync::Notify;
 
 use crate::region::{Region, eventually, two_regions_down};
 use crate::{anabranch, certificates};
@@ -25,7 +27,14 @@ async fn the_rust_client_passes_the_cases_of_all_clients() {
     let mut cluster = Cluster::new();
     for (name, steps) in cases.as_object().unwrap() {
         let client = cluster.connect(&json!({ "to": "eu" }));
-        let mut case = Case { client, unknown: None, feed: None, cursor: None, watch: None };
+        let mut case = Case {
+            client,
+            unknown: None,
+            feed: None,
+            cursor: None,
+            watch: None,
+            ticket: Vec::new(),
+        };
         for step in steps.as_array().unwrap() {
             let result =
                 tokio::time::timeout(Duration::from_secs(90), case.perform(step, &mut cluster))
@@ -48,6 +57,7 @@ struct Case {
     feed: Option<Subscription>,
     cursor: Option<Cursor>,
     watch: Option<Aggregates>,
+    ticket: Vec<u8>,
 }
 
 impl Case {
@@ -74,12 +84,20 @@ impl Case {
                 if step["resume"] == true {
                     feed = feed.from(Start::Cursor(self.cursor.clone().unwrap()));
                 }
-                self.feed = Some(feed.start());
+                self.feed = Some(feed.upcast(step["upcast"] == true).start());
             }
             "watch" => self.watch = Some(self.client.aggregate(text(&step["stream"])).watch()),
             "define" => {
                 self.client.define(step["definition"].to_string()).await.unwrap();
             }
+            "prepare" => {
+                let events = events(step).into_iter().map(|event| (text(&step["stream"]), event));
+                self.ticket = self.client.prepare(text(&step["name"]), events).await?.to_vec();
+            }
+            "commit" => self.client.commit(&self.ticket).await?,
+            "abort" => self.client.abort(&self.ticket).await?,
+            "save" => self.client.save(text(&step["name"]), self.cursor.as_ref().unwrap()).await?,
+            "savepoint" => self.cursor = Some(self.client.savepoint(text(&step["name"])).await?),
             _ => return self.ask(step).await,
         }
         Ok(Json::Null)
@@ -109,8 +127,21 @@ impl Case {
                 json!({ "count": events.len() })
             }
             "read" => read(&client, step).await?,
+            "consume" => consume(&client, step, count).await?,
+            "in_doubt" => {
+                let all = client.in_doubt(text(&step["prefix"])).await?;
+                if let Some(last) = all.last() {
+                    self.ticket = last.ticket.to_vec();
+                }
+                json!({ "names": all.into_iter().map(|each| each.name).collect::<Vec<_>>() })
+            }
             "first" => {
-                let first = client.read_stream(stream).collect().await?.remove(0);
+                let first = client
+                    .read_stream(stream)
+                    .upcast(step["upcast"] == true)
+                    .collect()
+                    .await?
+                    .remove(0);
                 let data: Json = first.json().unwrap();
                 let id = first.id().to_string();
                 let region = first.dot.origin.region.to_string();
@@ -167,21 +198,24 @@ fn seconds(value: &Json, default: f64) -> Duration {
     Duration::from_secs_f64(value.as_f64().unwrap_or(default))
 }
 
-fn append(client: &Client, step: &Json) -> Append {
+fn events(step: &Json) -> Vec<NewEvent> {
     let filler = Json::String("x".repeat(step["size"].as_u64().unwrap_or(0) as usize));
     let new = |kind: &Json| {
         let new = event(text(kind)).json(step.get("data").unwrap_or(&filler)).unwrap();
         let Some(id) = step["id"].as_str() else { return new };
         new.id(EventId(u128::from_str_radix(&id.replace('-', ""), 16).unwrap().to_be_bytes()))
     };
-    let events: Vec<_> = step["types"].as_array().unwrap().iter().map(new).collect();
+    step["types"].as_array().unwrap().iter().map(new).collect()
+}
+
+fn append(client: &Client, step: &Json) -> Append {
     let expected = match step["expect"].as_str() {
         Some("no_stream") => Expect::NoStream,
         Some("exists") => Expect::Exists,
         _ => step["expect"].as_u64().map_or(Expect::Any, Expect::Revision),
     };
     let regions = Regions(step["regions"].as_u64().unwrap_or(1) as u32);
-    let append = client.append(text(&step["stream"]), events).expect(expected);
+    let append = client.append(text(&step["stream"]), events(step)).expect(expected);
     append.acknowledge(regions, seconds(&step["within"], 0.0))
 }
 
@@ -203,6 +237,24 @@ async fn read(client: &Client, step: &Json) -> Result<Json, ReadError> {
     let events = read.limit(step["limit"].as_u64().unwrap_or(0)).collect().await?;
     let types: Vec<_> = events.into_iter().map(|event| event.kind).collect();
     Ok(json!({ "types": types }))
+}
+
+async fn consume(client: &Client, step: &Json, count: u64) -> Result<Json, ReadError> {
+    let category = text(&step["category"]);
+    let group = client.group(category).upcast(step["upcast"] == true);
+    group.create().category(category).await?;
+    let types = Mutex::new(Vec::new());
+    let stop = Notify::new();
+    let handler = async |delivery: Delivery| {
+        let fails = step["fail_once"] == delivery.event.kind && delivery.attempt == 1;
+        types.lock().push(delivery.event.kind);
+        if types.lock().len() as u64 == count {
+            stop.notify_one();
+        }
+        if fails { Outcome::Retry("no luck".to_owned()) } else { Outcome::Done }
+    };
+    group.consume(handler).until(stop.notified()).await?;
+    Ok(json!({ "types": types.into_inner() }))
 }
 
 fn append_error(error: AppendError) -> Json {
