@@ -16,10 +16,13 @@ mod page;
 mod parked;
 #[path = "../../../tests/support/ports.rs"]
 mod ports;
+mod pressure;
 mod region;
 mod rules;
+mod schemas;
 mod session;
 mod traces;
+mod transactions;
 mod usage;
 
 use std::ffi::OsStr;

@@ -41,8 +41,9 @@ pub fn run_block(block: &str, exports: &str) -> usize {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("{exports}\nanabranch {command}")]).env("PATH", &path);
         let output = shell.current_dir(folder.path()).output().unwrap();
-        assert!(output.status.success(), "{command}: {}", text(&output.stderr));
-        let told = text(&output.stdout);
+        let succeeds = !shown.starts_with("error: ");
+        assert_eq!(output.status.success(), succeeds, "{command}: {}", text(&output.stderr));
+        let told = text(if succeeds { &output.stdout } else { &output.stderr });
         // Several pages use the same node. One may declare what another has declared already.
         let fits = fits(&told, shown) || fits(&told.replace(" already", ""), shown);
         assert!(fits, "{command}\n{told}\ndoes not fit\n{shown}");

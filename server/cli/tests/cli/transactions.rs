@@ -1,0 +1,51 @@
+//! Appends in two phases with real processes, and the commands of docs/transactions.md.
+
+use anabranch_client::event;
+
+use crate::groups::client;
+use crate::lifecycle::{agree, at, try_at};
+use crate::page::shows_what_happens;
+use crate::region::{eventually, three_regions, two_regions};
+
+#[tokio::test]
+async fn a_transaction_is_decided_once_from_anywhere_and_outlives_its_region() {
+    let (_dir, [asia, mut eu, us]) = three_regions();
+    agree(&us);
+    assert!(shows_what_happens("docs/transactions.md", &eu.endpoint) > 3);
+    let in_eu = client("eu", &eu);
+    let in_us = client("us", &us);
+    let in_asia = client("asia", &asia);
+    let prepare = async |name| in_eu.prepare(name, [("sum-1", event("Summed"))]).await.unwrap();
+    let first = prepare("job").await;
+    tokio::try_join!(in_eu.commit(&first), in_us.commit(&first), in_asia.commit(&first)).unwrap();
+    let second = prepare("job").await;
+    let third = prepare("other").await;
+    // The commits of prepared events do not depend on later schemas.
+    in_eu.append("$schema-sum", event("SchemaSet").payload(r#"{"types":{}}"#)).await.unwrap();
+    assert!(in_eu.prepare("late", [("sum-1", event("Summed"))]).await.is_err());
+    eu.kill();
+    eu.start();
+    in_eu.commit(&second).await.unwrap();
+    agree(&us);
+    eu.kill();
+    eventually("eu is sealed", || try_at(&us, "regions seal eu").is_ok());
+    assert_eq!(in_us.in_doubt("").await.unwrap().pop().unwrap().ticket, third);
+    for ticket in [&first, &second, &third] {
+        in_asia.commit(ticket).await.unwrap();
+        assert!(in_us.abort(ticket).await.unwrap_err().to_string().contains("is committed"));
+    }
+    assert_eq!(at(&us, "read --stream sum-1").lines().count(), 3);
+}
+
+#[tokio::test]
+async fn events_for_a_stream_with_a_home_are_prepared_there() {
+    let (_dir, [eu, us]) = two_regions();
+    agree(&us);
+    at(&us, "classes declare deed us --wait");
+    agree(&us);
+    let in_eu = client("eu", &eu);
+    let ticket = in_eu.prepare("job", [("deed-1", event("Signed"))]).await.unwrap();
+    in_eu.commit(&ticket).await.unwrap();
+    let written = in_eu.read_stream("deed-1").collect().await.unwrap();
+    assert_eq!(written[0].dot.origin.region.as_str(), "us");
+}
