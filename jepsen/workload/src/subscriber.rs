@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anabranch_client::{
-    Client, Cursor, Dot, Event, From, Message, Order, Place, Read, ReadError, Subscribe,
+    Client, Code, Cursor, Dot, Event, From, Message, Order, Place, Read, ReadError, Subscribe,
     Subscription,
 };
 use anabranch_history::evidence::Subscribed;
@@ -214,7 +214,9 @@ impl Subscriber {
                 message = subscription.next() => match message {
                     Some(Ok(Message::Event(event))) => self.take(event, subscription),
                     Some(Ok(_)) => {}
-                    Some(Err(ReadError::Unavailable { .. })) if self.alone => return Left::Moved,
+                    // Its only node may be gone, or may have a flipped bit.
+                    Some(Err(ReadError::Unavailable { .. } | ReadError::Refused { code: Code::DataLoss, .. }))
+                        if self.alone => return Left::Moved,
                     // Its cursor covers a lost event, so no further attempt can succeed.
                     Some(Err(error @ ReadError::WriteLost(_))) if called => {
                         self.deadline = Some(Instant::now());
