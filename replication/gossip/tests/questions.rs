@@ -197,8 +197,17 @@ async fn more_questions_than_allowed_are_refused_and_allowed_again_when_some_are
         held.await.unwrap().unwrap();
     }
     assert_eq!(oracle.asked().len(), 4);
-    // A question larger than the whole limit is answered alone.
-    assert_eq!(ask(eu, "us", noise(4 * MIB)).await.unwrap().len(), 4 * MIB);
+    // A question larger than the whole limit is answered alone. The earlier ones keep their room until
+    // us hears that their answers have arrived.
+    let alone = async {
+        loop {
+            match ask(eu, "us", noise(4 * MIB)).await {
+                Err(AskError::Refused { reason: Refusal::Busy, .. }) => {}
+                answer => break answer.unwrap(),
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(SOON, alone).await.expect("room comes back").len(), 4 * MIB);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
