@@ -5,6 +5,9 @@
 //! events that the region held when the bundle was made (its context), and the hash of the previous
 //! bundle. The leader of the origin makes the bytes once. They are the same in the log of the
 //! origin, on the network and in the log of every other region; [`Chain`] proves it.
+//!
+//! Only compaction changes them: it replaces deleted events by stubs. The bundle keeps its chain hash then, and gets a
+//! second hash over its new bytes.
 
 use std::fmt;
 
@@ -14,6 +17,8 @@ use crate::codec::{DecodeError, Put, Reader, SliceReader};
 use crate::context::Context;
 use crate::event::{EventRef, EventView, Request, RequestRef};
 use crate::id::{Dot, Origin, Seq};
+use crate::region::fingerprint;
+use crate::retention::{Deleted, may_become_stub};
 use crate::stamp::Stamp;
 
 /// Hash over the history of an origin up to the end of a bundle: blake3, cut to 16 bytes.
@@ -44,6 +49,7 @@ impl fmt::Display for Chain {
 }
 
 const VERSION: u8 = 1;
+const COMPACTED: u8 = 2;
 const CHAIN_LEN: usize = 16;
 
 /// Description of a bundle, which comes before its events.
@@ -74,9 +80,9 @@ pub struct Bundle {
 }
 
 impl BundleHeader {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, version: u8) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
-        out.put_byte(VERSION);
+        out.put_byte(version);
         self.origin.encode(&mut out);
         out.put_varint(self.first.0);
         out.put_varint(u64::from(self.events));
@@ -116,7 +122,7 @@ impl Bundle {
         // This length is exact. A large buffer that has to grow is copied, and its pages are
         // cleared, several times.
         let body: usize = requests.iter().map(Request::encoded_len).sum();
-        let head = header.encode();
+        let head = header.encode(VERSION);
         let len = head.len() + body + CHAIN_LEN;
         let mut out = Vec::with_capacity(room + len);
         before(len, &mut out);
@@ -140,8 +146,8 @@ impl Bundle {
     /// Any [`DecodeError`]. [`DecodeError::Chain`] if the bytes were altered.
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         let bundle = Self::decode_trusted(encoded)?;
-        let hashed = bundle.encoded.len() - CHAIN_LEN;
-        if Chain::of(&bundle.encoded[..hashed]) != bundle.chain {
+        let (hashed, hash) = bundle.encoded.split_at(bundle.encoded.len() - CHAIN_LEN);
+        if Chain::of(hashed).0 != hash {
             return Err(DecodeError::Chain { at: bundle.first_dot().to_string() });
         }
         bundle.try_look()?;
@@ -155,12 +161,13 @@ impl Bundle {
     /// Any [`DecodeError`] of the header.
     pub fn decode_trusted(encoded: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(encoded.clone());
-        match reader.byte("bundle version")? {
-            VERSION => {}
+        let hashes = match reader.byte("bundle version")? {
+            VERSION => CHAIN_LEN,
+            COMPACTED => 2 * CHAIN_LEN,
             value => {
                 return Err(DecodeError::Invalid { what: "bundle version", value: value.into() });
             }
-        }
+        };
         let origin = Origin::decode(&mut reader)?;
         let first = Seq(reader.varint("first seq")?);
         let count = reader.varint("event count")?;
@@ -173,13 +180,43 @@ impl Bundle {
         let stamp = Stamp(reader.u64("stamp")?);
         let context = Context::decode(&mut reader)?;
         let prev = Chain(reader.array("previous chain")?);
-        let body_len = reader.remaining().checked_sub(CHAIN_LEN);
-        let short =
-            DecodeError::Short { what: "chain", needed: CHAIN_LEN, left: reader.remaining() };
+        let body_len = reader.remaining().checked_sub(hashes);
+        let short = DecodeError::Short { what: "chain", needed: hashes, left: reader.remaining() };
         let body = reader.take("body", body_len.ok_or(short)?)?;
         let chain = Chain(reader.array("chain")?);
         let header = BundleHeader { origin, first, events, stamp, context, prev };
         Ok(Self { header, chain, body, encoded })
+    }
+
+    /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
+    /// if there are no such events. Applying either bundle gives the same state.
+    pub fn compacted(&self, deleted: &Deleted) -> Option<(Self, usize)> {
+        let goes = |event: &EventRef<'_>| {
+            may_become_stub(event) && deleted.has(event.stream, self.origin(), event.seq)
+        };
+        let requests = self.look();
+        let events = requests.iter().flat_map(|request| &request.events);
+        let bytes = events
+            .filter(|event| goes(event))
+            .map(|event| event.encoded.len())
+            .reduce(usize::saturating_add)?;
+        let seed = fingerprint::origin_seed(self.origin());
+        let mut out = self.header.encode(COMPACTED);
+        for request in &requests {
+            request.encode_compacted(
+                |event| goes(event).then(|| fingerprint::of_event(seed, event)),
+                &mut out,
+            );
+        }
+        out.put(&self.chain.0);
+        let hash = Chain::of(&out);
+        out.put(&hash.0);
+        Some((Self::decode_trusted(out.into()).expect("its header was read before"), bytes))
+    }
+
+    /// Returns true if the bundle has stubs.
+    pub fn is_compacted(&self) -> bool {
+        self.encoded[0] == COMPACTED
     }
 
     /// Returns the description of the bundle.

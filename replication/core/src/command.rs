@@ -16,6 +16,7 @@ use crate::codec::{DecodeError, Put, Reader, varint_len};
 use crate::digest::Digest;
 use crate::event::Request;
 use crate::id::{Incarnation, Origin, RegionName};
+use crate::retention::Deleted;
 use crate::stamp::Stamp;
 
 /// Bundle, with the revisions that its events get in the streams of this region.
@@ -219,6 +220,21 @@ impl Command {
             Self::Import { bundles, .. } => bundles,
             Self::Genesis { .. } | Self::Close { .. } | Self::Renew { .. } => &[],
         }
+    }
+
+    /// Replaces deleted events by stubs ([`Bundle::compacted`]). Returns the bytes that these events had.
+    pub fn compact(&mut self, deleted: &Deleted) -> usize {
+        let bundles = match self {
+            Self::Local { placed, .. } => std::slice::from_mut(placed),
+            Self::Import { bundles, .. } => bundles,
+            _ => return 0,
+        };
+        let compact = |placed: &mut PlacedBundle| {
+            let (bundle, bytes) = placed.bundle.compacted(deleted)?;
+            placed.bundle = bundle;
+            Some(bytes)
+        };
+        bundles.iter_mut().filter_map(compact).sum()
     }
 
     /// Returns the regional position of the command's first event, if it has any.

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::{DecodeError, Put, SliceReader, Text, varint_len};
 use crate::id::{Dot, ProducerId, Seq};
+use crate::region::Fingerprint;
 
 /// Id that a client may give an event. A retry is recognised by it, or by its producer and
 /// sequence.
@@ -132,7 +133,9 @@ impl Request {
 const READ_BEFORE: &str = "read once when the event was decoded";
 
 const HAS_ID: u8 = 1;
+const IS_STUB: u8 = 2;
 const HAS_PRODUCER: u8 = 1;
+const HAS_CONTENT: u8 = 2;
 
 fn is_of_the_store(stream: &str, kind: &str) -> bool {
     stream.starts_with('$') || kind.starts_with('$')
@@ -185,17 +188,21 @@ impl Request {
 
     /// Appends the request to the body of a bundle.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_byte(if self.producer.is_some() { HAS_PRODUCER } else { 0 });
-        if let Some(tag) = self.producer {
-            out.put(&tag.id.0);
-            out.put_u32(tag.epoch);
-            out.put_varint(tag.sequence);
-        }
+        encode_producer(0, self.producer, out);
         out.put_varint(self.events.len() as u64);
         for event in &self.events {
             event.encode(out);
         }
     }
+}
+
+/// Appends the flags of a request, and its producer.
+fn encode_producer(flags: u8, producer: Option<ProducerTag>, out: &mut Vec<u8>) {
+    let Some(tag) = producer else { return out.put_byte(flags) };
+    out.put_byte(flags | HAS_PRODUCER);
+    out.put(&tag.id.0);
+    out.put_u32(tag.epoch);
+    out.put_varint(tag.sequence);
 }
 
 /// Event that borrows the bytes of its bundle. To keep an event, use [`EventView`].
@@ -222,7 +229,7 @@ impl<'a> EventRef<'a> {
     fn decode(reader: &mut SliceReader<'a>, seq: Seq) -> Result<Self, DecodeError> {
         let encoded = reader.slice("event")?;
         let mut fields = SliceReader::new(encoded);
-        let id = match fields.byte("event flags")? {
+        let id = match fields.byte("event flags")? & !IS_STUB {
             0 => None,
             HAS_ID => Some(EventId(fields.array("event id")?)),
             value => return Err(DecodeError::Invalid { what: "event flags", value: value.into() }),
@@ -249,6 +256,22 @@ impl<'a> EventRef<'a> {
         pairs(self.metadata)
     }
 
+    /// Returns true if compaction has left only the stream and the id. The payload is then the event's fingerprint.
+    pub fn is_stub(&self) -> bool {
+        self.encoded[0] & IS_STUB != 0
+    }
+
+    fn encode_stub(&self, print: Fingerprint, out: &mut Vec<u8>) {
+        let mut stub = Vec::with_capacity(40 + self.stream.len());
+        stub.put_byte(self.encoded[0] | IS_STUB);
+        self.id.iter().for_each(|id| stub.put(&id.0));
+        stub.put_slice_with_len(self.stream.as_bytes());
+        // No type, and no metadata.
+        stub.put(&[0, 0]);
+        stub.put_u128(print.0);
+        out.put_slice_with_len(&stub);
+    }
+
     /// Returns the event as a view that shares the allocation `whole`.
     ///
     /// # Panics
@@ -273,6 +296,8 @@ pub struct RequestRef<'a> {
     pub producer: Option<ProducerTag>,
     /// Appended events, numbered without gaps.
     pub events: Vec<EventRef<'a>>,
+    /// Hash of the content before compaction.
+    content: Option<ContentHash>,
 }
 
 /// Largest number of events for which room is reserved at once. A count in the input may be wrong,
@@ -282,7 +307,8 @@ const EVENTS_AT_ONCE: usize = 1024;
 impl<'a> RequestRef<'a> {
     /// Reads the next request of a bundle's body, whose first event is number `first`.
     pub fn decode(reader: &mut SliceReader<'a>, first: Seq) -> Result<Self, DecodeError> {
-        let producer = match reader.byte("request flags")? {
+        let flags = reader.byte("request flags")?;
+        let producer = match flags & !HAS_CONTENT {
             0 => None,
             HAS_PRODUCER => Some(ProducerTag {
                 id: ProducerId(reader.array("producer id")?),
@@ -293,6 +319,9 @@ impl<'a> RequestRef<'a> {
                 return Err(DecodeError::Invalid { what: "request flags", value: value.into() });
             }
         };
+        let content =
+            (flags & HAS_CONTENT != 0).then(|| reader.array("content hash")).transpose()?;
+        let content = content.map(|bytes| ContentHash(u64::from_le_bytes(bytes)));
         let count = reader.count("events of a request", 5)?;
         if count == 0 {
             return Err(DecodeError::Invalid { what: "events of a request", value: 0 });
@@ -301,14 +330,33 @@ impl<'a> RequestRef<'a> {
         for nth in 0..count as u64 {
             events.push(EventRef::decode(reader, first.plus(nth))?);
         }
-        Ok(Self { producer, events })
+        Ok(Self { producer, events, content })
     }
 
     /// Returns the hash over the content of the request.
     pub fn content_hash(&self) -> ContentHash {
-        self.events.iter().fold(ContentHash::START, |hash, event| {
-            hash.then(event.stream, event.kind, event.id, event.payload)
+        self.content.unwrap_or_else(|| {
+            self.events.iter().fold(ContentHash::START, |hash, event| {
+                hash.then(event.stream, event.kind, event.id, event.payload)
+            })
         })
+    }
+
+    /// Appends the request to the body of a compacted bundle. An event becomes a stub if `stub` returns its fingerprint.
+    pub(crate) fn encode_compacted(
+        &self,
+        stub: impl Fn(&EventRef<'_>) -> Option<Fingerprint>,
+        out: &mut Vec<u8>,
+    ) {
+        encode_producer(HAS_CONTENT, self.producer, out);
+        out.put_u64(self.content_hash().0);
+        out.put_varint(self.events.len() as u64);
+        for event in &self.events {
+            match stub(event) {
+                Some(print) => event.encode_stub(print, out),
+                None => out.put_slice_with_len(event.encoded),
+            }
+        }
     }
 }
 
@@ -332,6 +380,11 @@ pub struct EventView {
 }
 
 impl EventView {
+    /// Returns the same as [`EventRef::is_stub`].
+    pub fn is_stub(&self) -> bool {
+        self.encoded[0] & IS_STUB != 0
+    }
+
     /// Returns the same as [`Event::is_of_the_store`].
     pub fn is_of_the_store(&self) -> bool {
         is_of_the_store(&self.stream, &self.kind)

@@ -40,6 +40,7 @@ pub mod prepared;
 mod recorded;
 pub mod refusal;
 pub mod region;
+pub mod retention;
 pub mod rights;
 #[cfg(test)]
 mod sample;

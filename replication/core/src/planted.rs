@@ -200,9 +200,31 @@ bugs! {
     AnyRegionDecides = "any-region-decides",
     /// A name is used again while its transaction is in doubt (law of transactions).
     PreparedOverDoubt = "prepared-over-doubt",
+    /// A deletion also takes events that its region did not hold (law of deletion).
+    DeletesConcurrentEvents = "deletes-concurrent-events",
+    /// A deletion replaces the earlier ones of its stream, so events come back (law of deletion).
+    LastDeletionCounts = "last-deletion-counts",
+    /// A checkpoint lacks the deletions (law of deletion).
+    DeletionsNotInCheckpoint = "deletions-not-in-checkpoint",
+    /// An append passes a tombstone that is on its way (law of deletion).
+    TombstoneOnItsWayMissed = "tombstone-on-its-way-missed",
+    /// Compaction removes a tombstone that is deleted itself, so its stream opens again (law of deletion).
+    MarkersCompacted = "markers-compacted",
+    /// Each region keeps the events that came last there, so together they keep too few (law of deletion).
+    NewestByArrival = "newest-by-arrival",
 }
 
 impl Bug {
+    /// Bugs about deleting. Only the simulation's runs that delete can find them.
+    pub const OF_DELETION: &[Self] = &[
+        Self::DeletesConcurrentEvents,
+        Self::LastDeletionCounts,
+        Self::DeletionsNotInCheckpoint,
+        Self::TombstoneOnItsWayMissed,
+        Self::MarkersCompacted,
+        Self::NewestByArrival,
+    ];
+
     /// Bugs about consumer groups. The random model of the module `groups` finds them.
     pub const OF_GROUPS: &[Self] = &[
         Self::LateOwnerSettles,

@@ -142,9 +142,9 @@ fn checkpoints_keep_their_bytes() {
     let vote = Request { producer: None, events: vec![vote.unwrap().event()] };
     accept(&mut region, &local(4, author.write(at(10), cut(&[("us", 1)]), &[vote]), &[0]));
     accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
-    let bytes = recorded("checkpoint-8", &region.encode_checkpoint());
+    let bytes = recorded("checkpoint-9", &region.encode_checkpoint());
     assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
-    let older = bytes_of_hex(include_str!("../recorded/checkpoint-7.hex"));
+    let older = bytes_of_hex(include_str!("../recorded/checkpoint-8.hex"));
     assert!(crate::Region::decode_checkpoint(older).is_err(), "refused, not misread");
 }
 

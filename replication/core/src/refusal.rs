@@ -55,6 +55,12 @@ pub enum Refusal {
         /// Number of further ones that an answer had no room for.
         more: u32,
     },
+    /// The stream was deleted for good.
+    #[error("{stream:.NAME_TOLD$} was deleted for good, and takes no more events")]
+    Tombstoned {
+        /// The stream.
+        stream: String,
+    },
     /// Another region is the home of the stream, and only the home appends to it.
     #[error("{stream:.NAME_TOLD$} is homed in {}, epoch {}: append there", .home.region, .home.epoch)]
     NotHome {
@@ -318,6 +324,7 @@ impl Refusal {
             | Self::SequenceReused { .. }
             | Self::Fenced { .. }
             | Self::WrongRevision { .. }
+            | Self::Tombstoned { .. }
             | Self::HomesDiffer { .. }
             | Self::WriteLost(_)
             | Self::Group(_)

@@ -27,7 +27,7 @@
 //! log form a context (law 3).
 
 mod checkpoint;
-mod fingerprint;
+pub(crate) mod fingerprint;
 mod membership;
 mod renewal;
 mod requests;
@@ -42,19 +42,21 @@ pub use streams::{Head, Listed, ListedPage, Listing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::aggregate::Definition;
 use crate::atlas::members::{Members, STREAM, Vote};
 use crate::bundle::{Bundle, Chain};
 use crate::class::{Change, Declared, Homes, is_of_classes};
 use crate::codec::DecodeError;
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
-use crate::declared::Versions;
+use crate::declared::{Declare, Versions};
 use crate::digest::Digest;
 use crate::event::{EventRef, Request, RequestRef};
 use crate::groups::{self, Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
+use crate::retention::{self, Retention};
 use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
 use fingerprint::Buckets;
@@ -190,6 +192,7 @@ pub struct Region {
     versions: Versions,
     members: Members,
     groups: Groups,
+    retention: Retention,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -408,7 +411,7 @@ impl Region {
             for event in &request.events {
                 let (revision, stream) =
                     claimed.next().expect("every event has a claimed revision");
-                let print = fingerprint::of_event(seed, event.seq, event.encoded);
+                let print = fingerprint::of_event(seed, event);
                 self.streams.record(stream, self.position, print);
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
@@ -453,7 +456,7 @@ impl Region {
         }
     }
 
-    /// Applies an event that changes homes, rights, versions of declarations, members or groups.
+    /// Applies an event that changes homes, rights, versions of declarations, members, groups or retention.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         if is_of_classes(event.stream) {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -470,6 +473,8 @@ impl Region {
             if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
                 self.take_vote(&dot, bundle.stamp(), vote);
             }
+        } else if event.stream.starts_with(retention::PREFIX) || retention::is_marker(event.kind) {
+            self.retention.take(bundle, event);
         } else if *event.kind == *rights::EVENT_TYPE {
             self.rights.take(&bundle.origin().region, event.stream, event.payload);
         } else if let Some(version) = Versions::declared(event.stream, event.kind, event.payload) {
@@ -637,6 +642,16 @@ impl Region {
     pub fn groups(&self) -> &Groups {
         &self.groups
     }
+    /// Returns the rules of retention, and the deleted events.
+    pub fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    /// Returns true if aggregates were ever defined for a category.
+    pub fn has_aggregates(&self, category: &str) -> bool {
+        self.stream(&Definition::stream_of(category)).is_some()
+    }
+
     /// Returns the highest versions of declarations.
     pub(crate) fn versions(&self) -> &Versions {
         &self.versions

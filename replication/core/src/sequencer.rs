@@ -14,6 +14,7 @@ mod admit;
 mod groups;
 mod overlay;
 mod prepared;
+mod retention;
 mod vote;
 
 use std::collections::BTreeMap;

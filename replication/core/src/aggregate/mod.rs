@@ -235,6 +235,11 @@ impl State {
         }
     }
 
+    /// Counts an event that is deleted. It has no effect.
+    pub fn skip(&mut self) {
+        self.events += 1;
+    }
+
     /// Drops records that no later event can need.
     pub fn settle(&mut self, definition: &Definition, stable: &Context) {
         for ((_, kind), field) in definition.merged().zip(&mut self.fields) {

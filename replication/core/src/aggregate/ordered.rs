@@ -83,6 +83,11 @@ impl Ordered {
         self.repeats.take(&input.place(0, origins), stable)
     }
 
+    /// Counts an event that is deleted. It has no effect.
+    pub fn skip(&mut self) {
+        self.events += 1;
+    }
+
     /// Drops records that no later event can need.
     pub fn settle(&mut self, stable: &Context) {
         self.repeats.settle(stable);

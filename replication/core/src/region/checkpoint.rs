@@ -21,11 +21,12 @@ use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
+use crate::retention::Retention;
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
-/// Version of the format. Earlier ones lack groups and the rights of other regions, so they are not read.
-const VERSION: u8 = 8;
+/// Version of the format. Earlier ones lack groups, retention or the rights of other regions, so they are not read.
+const VERSION: u8 = 9;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -37,12 +38,13 @@ pub struct Snapshot {
     before_streams: Vec<u8>,
     streams: Rows,
     after_streams: Vec<u8>,
+    retention: Retention,
 }
 
 impl Snapshot {
     /// Encodes the whole state in parts, which are to be put one after the other. States that
     /// result from the same log give equal bytes.
-    pub fn encode(self) -> Vec<Bytes> {
+    pub fn encode(mut self) -> Vec<Bytes> {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut part = self.before_streams;
         part.put_varint(self.streams.len() as u64);
@@ -56,6 +58,7 @@ impl Snapshot {
             part.put_varint(head.last_position);
             part.put_u128(head.fingerprint.0);
         }
+        self.retention.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
         parts
     }
@@ -86,7 +89,12 @@ impl Region {
             after_streams.put_u64(watermark.0);
             safe.encode(&mut after_streams);
         }
-        Snapshot { before_streams, streams: self.streams.rows(), after_streams }
+        Snapshot {
+            before_streams,
+            streams: self.streams.rows(),
+            after_streams,
+            retention: self.retention.clone(),
+        }
     }
 
     /// Encodes the whole present state in one piece. See [`Snapshot::encode`].
@@ -130,6 +138,7 @@ impl Region {
             })
         });
         region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
+        region.retention = Retention::decode(&mut reader)?;
         if planted::is(Bug::ProducersNotInCheckpoint) {
             region.requests = Default::default();
         }

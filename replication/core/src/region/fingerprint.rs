@@ -6,7 +6,8 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-use crate::id::{Origin, Seq};
+use crate::event::EventRef;
+use crate::id::Origin;
 
 /// Number of buckets that streams are hashed to.
 pub const BUCKETS: usize = 256;
@@ -27,16 +28,22 @@ pub fn bucket_of(stream: &str) -> usize {
     (xxh3_64(stream.as_bytes()) >> 32) as usize % BUCKETS
 }
 
-pub(super) fn origin_seed(origin: &Origin) -> u64 {
+pub(crate) fn origin_seed(origin: &Origin) -> u64 {
     let mut bytes = Vec::with_capacity(64);
     origin.encode(&mut bytes);
     xxh3_64(&bytes)
 }
 
-pub(super) fn of_event(origin_seed: u64, seq: Seq, encoded: &[u8]) -> Fingerprint {
+/// Returns the fingerprint of an event. A stub has the one of the event that it replaces.
+pub(crate) fn of_event(origin_seed: u64, event: &EventRef<'_>) -> Fingerprint {
+    if event.is_stub()
+        && let Ok(kept) = event.payload.try_into()
+    {
+        return Fingerprint(u128::from_le_bytes(kept));
+    }
     // An odd multiplier makes seeds of neighbouring seqs differ in many bits.
-    let seed = origin_seed ^ seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Fingerprint(xxh3_128_with_seed(encoded, seed))
+    let seed = origin_seed ^ event.seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    Fingerprint(xxh3_128_with_seed(event.encoded, seed))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,6 +13,7 @@ use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::Region;
+use crate::retention::TOMBSTONED;
 use crate::rights::{self, Share};
 
 /// Reason why a change of class is refused.
@@ -191,6 +192,9 @@ impl Overlay {
             if let Ok(record) = Record::read(kind, payload) {
                 self.note_record(name, record, way);
             }
+        } else if kind == TOMBSTONED {
+            way.tombstones.push(stream.into());
+            self.tombstones.insert(stream.into(), ((), way.ticket));
         } else if kind == rights::EVENT_TYPE {
             for (share, change) in
                 rights::steps(&dot.origin.region, stream, payload).unwrap_or_default()
@@ -224,6 +228,7 @@ impl Sequencer {
             .and_then(|()| self.check_prepared(region, submission))
             .err()
             .or_else(|| self.elsewhere(region, submission))
+            .or_else(|| self.check_retention(region, events).err())
             .or_else(|| self.short(region, submission))
             .or_else(|| leap(region, submission))
     }

@@ -31,6 +31,7 @@ pub(super) struct Overlay {
     pub(super) rights: HashMap<Share, (u128, Ticket)>,
     pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
     pub(super) settling: HashMap<(u64, Dot, u32), ((), Ticket)>,
+    pub(super) tombstones: HashMap<Box<str>, ((), Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
 
@@ -48,6 +49,8 @@ pub(super) struct OnItsWay {
     /// Consumer groups that it changes, and attempts that it settles.
     pub(super) groups: Vec<Box<str>>,
     pub(super) attempts: Vec<(u64, Dot, u32)>,
+    /// Streams that it closes.
+    pub(super) tombstones: Vec<Box<str>>,
     /// True if it holds votes about the members.
     pub(super) votes: bool,
 }
@@ -64,6 +67,7 @@ impl OnItsWay {
             shares: Vec::new(),
             groups: Vec::new(),
             attempts: Vec::new(),
+            tombstones: Vec::new(),
             votes: false,
         }
     }
@@ -161,6 +165,7 @@ impl Overlay {
         land(&mut self.moved, &way.moved, way.ticket);
         land(&mut self.rights, &way.shares, way.ticket);
         land(&mut self.changing, &way.groups, way.ticket);
+        land(&mut self.tombstones, &way.tombstones, way.ticket);
         land(&mut self.settling, &way.attempts, way.ticket);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Rows;
+use super::{Head, Rows};
 use crate::event::category;
 
 /// Copy of the names and heads of all streams of a region.
@@ -35,6 +35,11 @@ pub struct ListedPage {
 }
 
 impl Listing {
+    /// Returns all streams with their heads, in the order in which they began.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Head)> {
+        self.0.iter()
+    }
+
     /// Returns up to `limit` streams whose names start with `prefix` and come after `after`.
     pub fn streams(&self, prefix: &str, after: &str, limit: usize) -> ListedPage {
         self.page(|stream| stream, prefix, after, limit)

@@ -1,0 +1,143 @@
+//! Deleting events, so that every region deletes the same ones.
+//!
+//! Each stream and each category has a cut, and its events in that cut are *deleted*. Three events widen a cut:
+//!
+//! - [`DELETED`], in the stream itself, by everything that its region held before it.
+//! - [`TOMBSTONED`] likewise. A region that holds it also refuses appends to the stream.
+//! - [`Record::Deleted`], in the stream `$retention-CATEGORY`, by cuts that it names.
+//!
+//! Cuts only grow, and the order of these events does not matter. So nothing comes back, and regions agree once they
+//! hold the same events. No cut reaches beyond what its region held, so a concurrent append stays.
+//!
+//! A [`Rule`] deletes nothing by itself. Leaders look at the rules from time to time, and write such records.
+//!
+//! Source: docs/adr/0024-deleting.md.
+
+mod deleted;
+mod record;
+#[cfg(test)]
+mod tests;
+
+pub use deleted::{Deleted, Growth};
+pub use record::{CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::aggregate;
+use crate::bundle::Bundle;
+use crate::codec::{DecodeError, Put, Reader};
+use crate::event::EventRef;
+use crate::id::{Dot, Origin, Seq};
+use crate::planted::{self, Bug};
+use crate::stamp::Stamp;
+
+/// Type of the event that deletes the earlier events of its stream.
+pub const DELETED: &str = "$stream-deleted";
+/// Type of the event that also closes its stream for good.
+pub const TOMBSTONED: &str = "$stream-tombstoned";
+/// Beginning of the names of the streams with [`Record`]s. The category follows.
+pub const PREFIX: &str = "$retention-";
+/// Largest number of rules.
+pub const RULES_MAX: usize = 10_000;
+
+/// Returns true if events of this type delete the earlier ones of their stream.
+pub fn is_marker(kind: &str) -> bool {
+    kind == DELETED || kind == TOMBSTONED
+}
+
+/// Returns true if compaction may replace the event by a stub, once it is deleted. Events from which the store
+/// builds its own state stay whole.
+pub fn may_become_stub(event: &EventRef<'_>) -> bool {
+    !event.is_stub()
+        && (!event.is_of_the_store()
+            || event.kind == aggregate::EVENT_TYPE
+            || planted::is(Bug::MarkersCompacted))
+}
+
+/// Rules and deletions that follow from the events of a log. Clones are cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// The last rule of each scope by stamp and dot. A rule without limits stays, because an earlier one may still come.
+    rules: Arc<BTreeMap<Scope, (Stamp, Dot, Rule)>>,
+    deleted: Deleted,
+}
+
+impl Retention {
+    /// Returns the deleted events.
+    pub fn deleted(&self) -> &Deleted {
+        &self.deleted
+    }
+
+    /// Returns the rules that have a limit.
+    pub fn rules(&self) -> impl Iterator<Item = (&Scope, Rule)> {
+        self.rules
+            .iter()
+            .map(|(scope, (.., rule))| (scope, *rule))
+            .filter(|(_, rule)| rule.has_limit())
+    }
+
+    /// Takes in a marker or a record. One that is not valid changes nothing, in every region.
+    pub(crate) fn take(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
+        let mut held = bundle.header().context.clone();
+        held.advance(bundle.origin(), Seq(event.seq.0 - 1));
+        if planted::is(Bug::DeletesConcurrentEvents) {
+            bundle
+                .header()
+                .context
+                .iter()
+                .for_each(|(origin, seq)| held.advance(origin, seq.plus(100)));
+        }
+        if !event.stream.starts_with('$') {
+            self.deleted.widen(&Scope::Stream(event.stream.to_owned()), &held).is_tombstoned |=
+                event.kind == TOMBSTONED;
+            return;
+        }
+        match Record::read(event.stream, event.kind, event.payload) {
+            Ok(Record::Rule(scope, rule)) => {
+                let set =
+                    (bundle.stamp(), Dot { origin: bundle.origin().clone(), seq: event.seq }, rule);
+                if self.rules.get(&scope).is_none_or(|known| *known < set) {
+                    Arc::make_mut(&mut self.rules).insert(scope, set);
+                }
+            }
+            Ok(Record::Deleted { not_before, cuts }) if not_before <= bundle.stamp() => {
+                for (scope, cut) in cuts {
+                    self.deleted.widen(&scope, &cut.meet(&held));
+                }
+            }
+            Ok(Record::Deleted { .. }) | Err(_) => {}
+        }
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_varint(self.rules.len() as u64);
+        for (scope, (stamp, dot, rule)) in &*self.rules {
+            scope.encode(out);
+            out.put_u64(stamp.0);
+            dot.origin.encode(out);
+            out.put_varint(dot.seq.0);
+            for limit in [rule.max_events, rule.max_age_ms] {
+                out.put_varint(limit.map_or(0, u64::from));
+            }
+        }
+        self.deleted.encode(out);
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut rules = BTreeMap::new();
+        for _ in 0..reader.count("rules of retention", Origin::ENCODED_MIN)? {
+            let scope = Scope::decode(reader)?;
+            let stamp = Stamp(reader.u64("stamp of a rule")?);
+            let dot =
+                Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq of a rule")?) };
+            let max_events = reader.varint("most events")?.try_into().ok();
+            let max_age_ms = reader.varint("highest age")?.try_into().ok();
+            rules.insert(scope, (stamp, dot, Rule { max_events, max_age_ms }));
+        }
+        let deleted = Deleted::decode(reader)?;
+        let deleted =
+            if planted::is(Bug::DeletionsNotInCheckpoint) { Deleted::default() } else { deleted };
+        Ok(Self { rules: rules.into(), deleted })
+    }
+}

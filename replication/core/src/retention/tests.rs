@@ -1,0 +1,151 @@
+use std::time::Duration;
+
+use super::*;
+use crate::recorded::recorded;
+use crate::sample::{Author, NOW, accept, at, born, cut, event, local, origin, tag};
+use crate::sequencer::{Sequencer, Submission, Verdict};
+use crate::{Command, Event, EventId, Refusal, Region, Request};
+
+fn of_type(stream: &str, kind: &str) -> Event {
+    Event { kind: kind.into(), ..event(stream, "") }
+}
+
+fn rule(category: &str, most: Option<u64>) -> Event {
+    Record::Rule(Scope::Category(category.into()), Rule::new(most, None).unwrap()).event()
+}
+
+fn truncation(not_before: Stamp, seqs: &[(&str, u64)]) -> Event {
+    Record::Deleted { not_before, cuts: vec![(Scope::Stream("cart-1".into()), cut(seqs))] }.event()
+}
+
+/// Returns the state after these events. Each is the first of its region, which holds 5 events of asia.
+fn after(events: &[(&str, u64, Event)]) -> Retention {
+    let mut retention = Retention::default();
+    for (region, ms, event) in events {
+        let request = Submission::from(event.clone()).request;
+        let bundle = Author::new(origin(region)).write(at(*ms), cut(&[("asia", 5)]), &[request]);
+        retention.take(&bundle, &bundle.look()[0].events[0]);
+    }
+    retention
+}
+
+/// Sequences appends in one command, and applies it. Returns the refusals.
+fn append(region: &mut Region, appends: Vec<Vec<Event>>) -> Vec<Refusal> {
+    let submission = |events| Submission {
+        request: Request { producer: None, events },
+        expectations: Vec::new(),
+        first_sent: None,
+    };
+    let mut sequencer = Sequencer::new(region, Duration::from_secs(1)).unwrap();
+    let (written, verdicts) =
+        sequencer.sequence(NOW, region, appends.into_iter().map(submission).collect()).unwrap();
+    written.iter().for_each(|written| accept(region, &written.command));
+    verdicts
+        .into_iter()
+        .filter_map(|verdict| if let Verdict::Refused(why) = verdict { Some(why) } else { None })
+        .collect()
+}
+
+#[test]
+fn a_record_deletes_only_what_its_region_held_and_never_before_its_time() {
+    let deleted = |event| after(&[("eu", 10, event)]).deleted().of_stream("cart-1");
+    assert_eq!(deleted(truncation(at(10), &[("asia", 9), ("us", 2)])), cut(&[("asia", 5)]));
+    assert_eq!(deleted(truncation(at(11), &[("asia", 3)])), cut(&[]));
+}
+
+#[test]
+fn rules_that_two_regions_set_at_once_end_equal() {
+    let earlier = ("us", 1, rule("cart", Some(1)));
+    for most in [Some(7), None] {
+        let later = ("eu", 2, rule("cart", most));
+        for order in [[earlier.clone(), later.clone()], [later, earlier.clone()]] {
+            assert_eq!(
+                after(&order).rules().find_map(|(_, rule)| rule.max_events).map(u64::from),
+                most
+            );
+        }
+    }
+}
+
+#[test]
+fn a_tombstone_closes_its_stream_in_its_own_append_on_its_way_and_afterwards() {
+    let mut region = born("eu");
+    let tombstone = || of_type("cart-1", TOMBSTONED);
+    let late = || event("cart-1", "late");
+    for appends in [
+        vec![vec![tombstone(), late()]],
+        vec![vec![tombstone()], vec![late()]],
+        vec![vec![late()], vec![tombstone()]],
+    ] {
+        assert_eq!(append(&mut region, appends), [Refusal::Tombstoned { stream: "cart-1".into() }]);
+    }
+    assert_eq!(region.position(), 2);
+}
+
+#[test]
+fn bad_requests_are_refused_with_their_reason() {
+    let mut region = born("eu");
+    let definition = |category| of_type(&format!("$definition-{category}"), "DefinitionDeclared");
+    assert_eq!(append(&mut region, vec![vec![definition("cart"), rule("log", Some(1))]]), []);
+    let written = |payload| Event { kind: RULE_SET.into(), ..event("$retention-log", payload) };
+    for (bad, reason) in [
+        (written(r#"{"max_events":0}"#), "max_events: is 0"),
+        (written(r#"{"max_age":5}"#), "max_age is unknown"),
+        (written(r#"{"stream":"cart-1"}"#), "streams of category log"),
+        (rule("log-1", Some(1)), "not a category"),
+        (rule("$class", Some(1)), "belong to the store"),
+        (of_type("$definition-cart", DELETED), "belong to the store"),
+        (rule("cart", Some(1)), "cart has aggregates"),
+        (truncation(Stamp::ZERO, &[]), "cart has aggregates"),
+        (definition("log"), "clear the rule first"),
+    ] {
+        let refusals = append(&mut region, vec![vec![bad]]);
+        assert!(refusals[0].to_string().contains(reason), "{refusals:?} lacks {reason}");
+    }
+}
+
+#[test]
+fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
+    let secret = Event {
+        id: Some(EventId([9; 16])),
+        metadata: [("secret".into(), "x".into())].into(),
+        ..event("cart-1", "secret")
+    };
+    let events = vec![
+        secret,
+        event("cart-2", "stays"),
+        of_type("cart-1", TOMBSTONED),
+        truncation(at(0), &[("eu", 3)]),
+        rule("cart", Some(2)),
+    ];
+    let bundle = Author::new(origin("eu")).write(
+        at(1),
+        cut(&[]),
+        &[Request { producer: Some(tag(1, 1)), events }],
+    );
+    let mut command = local(0, bundle, &[0, 0, 1, 0, 1]);
+    let mut whole = born("eu");
+    accept(&mut whole, &command);
+    assert!(command.compact(whole.retention().deleted()) > 0);
+    assert_eq!(command.compact(whole.retention().deleted()), 0);
+    let bytes = recorded("command-compacted", &command.encode());
+    assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
+    let mut compacted = born("eu");
+    accept(&mut compacted, &Command::decode(bytes).unwrap());
+    assert!(
+        Region::decode_checkpoint(recorded(
+            "checkpoint-9-retention",
+            &compacted.encode_checkpoint()
+        ))
+        .unwrap()
+            == whole
+    );
+
+    let sent = command.bundles()[0].bundle.encoded();
+    assert_eq!(Bundle::decode(sent.clone()).unwrap().events()[1].payload, "stays");
+    for at in 0..sent.len() {
+        let mut flipped = sent.to_vec();
+        flipped[at] ^= 1;
+        assert!(Bundle::decode(flipped.into()).is_err(), "byte {at}");
+    }
+}
