@@ -21,6 +21,7 @@ mod recent;
 pub mod record;
 mod recovery;
 mod reserve;
+mod rewrite;
 mod roll;
 mod segment;
 mod stall;

@@ -11,6 +11,7 @@
 //! - `<first index>.off`: the place of each record in a sealed segment. Derived.
 //! - `hard-state`: the vote and the commit mark.
 //! - `reserve`: bytes reserved for a full disk. Derived.
+//! - `rewrite.new`: a segment that compaction is writing.
 //! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
 
 use std::ops::Range;
@@ -27,6 +28,7 @@ use crate::hard_state::{HARD_STATE_PART_MAX, HardState};
 use crate::options::LogOptions;
 use crate::record::{Record, RecordId};
 use crate::recovery;
+use crate::rewrite::Rewrite;
 use crate::state::{Op, Shared, State, Wake};
 use crate::writer::Writer;
 
@@ -302,6 +304,11 @@ impl Log {
     /// [`ReadError`] if not even the first record can be read.
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
         self.shared.read(range, max_bytes)
+    }
+
+    /// Begins to write the sealed segment at `first` again. All its records must be committed.
+    pub(crate) fn rewrite(&self, first: u64) -> std::io::Result<Rewrite> {
+        Rewrite::begin(Arc::clone(&self.shared), first)
     }
 
     /// Returns the range of records that readers see. Its start has no meaning while the range is empty.

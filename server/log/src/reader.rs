@@ -163,6 +163,11 @@ impl Shared {
                 let range = range.start..range.end.min(state.tail_start);
                 Part::find(&state, &range).expect("what left the tail is in a segment")
             };
+            let _files = self.files.read();
+            if Some(self.state.lock().cuts) != seen_cuts {
+                // The segment may have been replaced since it was found.
+                continue;
+            }
             match part.read(self, budget) {
                 Ok(more) => {
                     let bytes: usize = more.iter().map(Record::stored_bytes).sum();

@@ -88,6 +88,7 @@ pub(crate) fn open(
         state: parking_lot::Mutex::new(state),
         work: Default::default(),
         space: Default::default(),
+        files: Default::default(),
         open_segments: Default::default(),
         syncs: Default::default(),
         monotonic: Default::default(),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anabranch_core::Durations;
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     pub work: Condvar,
     /// Signals that the queue got shorter, or that the log stopped.
     pub space: Condvar,
+    /// Shared while a segment is read, and taken alone while one is replaced.
+    pub files: RwLock<()>,
     /// Sealed segments that were read recently.
     pub open_segments: Recent<SegmentId, Arc<OpenSegment>>,
     /// Times that the writer waited for the disk.
@@ -104,7 +106,7 @@ pub(crate) struct State {
     pub floor: Option<RecordId>,
     /// Segments as the writer published them, oldest first.
     pub segments: Vec<SegmentView>,
-    /// Number of cuts so far. A reader that sees it change reads again.
+    /// Number of cuts and rewrites so far. A reader that sees it change reads again.
     pub cuts: u64,
     /// Ends of pending cuts, which the writer has not carried out yet.
     pub pending_cuts: VecDeque<u64>,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anabranch_core::retention::{Growth, Scope};
 use anabranch_core::{Origin, Seq, Stamp};
 
 use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek, Wanted};
@@ -203,6 +204,32 @@ impl EventIndex {
             Step::Sealed(_) => at,
             Step::Done(passed) => at + passed,
         })
+    }
+
+    /// Returns false if the indexed segment at `first_entry` certainly holds none of these deleted events.
+    pub fn may_hold(&self, first_entry: u64, deleted: &[Growth<'_>]) -> Result<bool, IndexError> {
+        let part = self
+            .shared
+            .state
+            .read()
+            .sealed
+            .iter()
+            .find(|part| part.first_entry() == first_entry)
+            .cloned();
+        let Some(part) = part else { return Ok(true) };
+        let seqs = |origin: &Origin| {
+            part.directory.start.head(origin).next..part.directory.end.head(origin).next
+        };
+        for growth in deleted.iter().filter(|growth| growth.overlaps(seqs)) {
+            let name = match &growth.scope {
+                Scope::Category(name) => Wanted::Category(name),
+                Scope::Stream(name) => Wanted::Stream(name),
+            };
+            if part.may_contain(filter_key(name, self.shared.hash))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the part that holds `position`. The newest entries are read under the lock; sealed parts are

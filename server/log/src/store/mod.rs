@@ -4,6 +4,7 @@
 //! holds no events of its own. It decodes commands from the log and keeps them for a while, because readers
 //! of the newest events all want the same ones.
 
+mod compact;
 mod fetch;
 #[cfg(test)]
 mod recorded;
@@ -27,6 +28,7 @@ use crate::index::{
 };
 use crate::log::Log;
 
+pub use compact::{CompactError, Compactor};
 pub use recovery::Recovery;
 pub use slice::{BundleRef, BundleSlice, PlacedEvent};
 

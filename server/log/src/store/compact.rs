@@ -1,0 +1,181 @@
+//! Compaction: sealed segments are written again, with stubs in place of deleted events.
+//!
+//! Every entry, position and revision stays. So Raft, the index and other regions need not know of it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use anabranch_core::Command;
+use anabranch_core::retention::{Deleted, Growth};
+
+use super::{Store, StoreError};
+use crate::record::{Record, RecordKind};
+use crate::rewrite::Rewrite;
+
+/// Bytes that one step reads.
+const STEP_BYTES: usize = 256 * 1024;
+/// A segment is written again once deleted events make up one part in so many of it.
+const WORTHWHILE: u64 = 8;
+/// Number of rounds after which a segment with fewer deleted events is written again, too.
+const PATIENCE: u64 = 100;
+
+/// Reason why a segment was not compacted. It is unchanged, and the next round tries again.
+#[derive(Debug, thiserror::Error)]
+pub enum CompactError {
+    /// The segment or its index cannot be read.
+    #[error(transparent)]
+    Read(#[from] StoreError),
+    /// The new file cannot be written.
+    #[error("failed to write the compacted segment")]
+    Write(#[from] io::Error),
+}
+
+/// Compaction of one store, in rounds of small steps. A store must have only one.
+pub struct Compactor {
+    store: Store,
+    deleted: Deleted,
+    round: u64,
+    /// Segments that were looked at, by their first entry.
+    segments: BTreeMap<u64, Segment>,
+    /// Segments that this round still has to read, the next one last.
+    passes: Vec<Pass>,
+}
+
+#[derive(Default)]
+struct Segment {
+    /// Bytes of its deleted events, as last counted.
+    waste: u64,
+    /// True if more events may have been deleted since.
+    is_stale: bool,
+    /// Round in which it last had no waste.
+    clean_in: u64,
+}
+
+/// One reading of a segment. It counts the waste, and writes a new file if it has a `rewrite`.
+struct Pass {
+    entries: Range<u64>,
+    bytes: u64,
+    next: u64,
+    waste: u64,
+    rewrite: Option<Rewrite>,
+}
+
+impl Compactor {
+    /// Returns a compactor that has seen no segment yet.
+    pub fn new(store: Store) -> Self {
+        Self {
+            store,
+            deleted: Deleted::default(),
+            round: 0,
+            segments: BTreeMap::new(),
+            passes: Vec::new(),
+        }
+    }
+
+    /// Returns the bytes of the deleted events that were found in sealed segments, and are still there.
+    pub fn waste(&self) -> u64 {
+        self.segments.values().map(|segment| segment.waste).sum()
+    }
+
+    /// Begins a round. `deleted` must be a newer copy of the table of the round before, and none of its deletions may be
+    /// lost any more.
+    ///
+    /// # Errors
+    /// The index cannot be read or written. The round has no steps then.
+    pub fn begin(&mut self, deleted: Deleted) -> Result<(), CompactError> {
+        self.round += 1;
+        self.passes.clear();
+        self.store.seal_applied()?;
+        let mut segments = self.store.shared.log.segments();
+        segments.retain(|info| info.end_index <= self.store.index().sealed_end());
+        let none = Deleted::default();
+        let all = std::cell::LazyCell::new(|| deleted.since(&none).collect::<Vec<_>>());
+        let grown: Vec<Growth<'_>> = deleted.since(&self.deleted).collect();
+        let mut passes = Vec::new();
+        for info in segments.iter().rev() {
+            let first = info.first_index;
+            let news = if self.segments.contains_key(&first) { &grown } else { &*all };
+            let has_news = self.store.look_up(|index| index.may_hold(first, news))?;
+            let segment = self.segments.entry(first).or_default();
+            segment.is_stale |= has_news;
+            if segment.waste == 0 {
+                segment.clean_in = self.round;
+            }
+            if segment.is_stale || segment.is_due(info.bytes, self.round) {
+                passes.push(Pass {
+                    entries: first..info.end_index,
+                    bytes: info.bytes,
+                    next: first,
+                    waste: 0,
+                    rewrite: None,
+                });
+            }
+        }
+        drop(all);
+        self.passes = passes;
+        self.deleted = deleted;
+        Ok(())
+    }
+
+    /// Returns true once the round has no more steps.
+    pub fn is_done(&self) -> bool {
+        self.passes.is_empty()
+    }
+
+    /// Does a small part of the round.
+    ///
+    /// # Errors
+    /// [`CompactError`]. The next step continues with the next segment.
+    pub fn step(&mut self) -> Result<(), CompactError> {
+        let Some(mut pass) = self.passes.pop() else { return Ok(()) };
+        let log = &self.store.shared.log;
+        let mut records =
+            log.read(pass.next..pass.entries.end, STEP_BYTES).map_err(StoreError::from)?;
+        pass.next = records.last().ok_or(StoreError::NoCommand { entry: pass.next })?.index + 1;
+        pass.waste +=
+            records.iter_mut().map(|record| compact(record, &self.deleted) as u64).sum::<u64>();
+        let is_read = pass.next == pass.entries.end;
+        let first = pass.entries.start;
+        let segment = self.segments.entry(first).or_default();
+        segment.waste = segment.waste.max(pass.waste);
+        match pass.rewrite.take() {
+            Some(rewrite) if is_read => {
+                rewrite.push(&records)?.finish()?;
+                *segment = Segment::default();
+            }
+            Some(rewrite) => {
+                self.passes.push(Pass { rewrite: Some(rewrite.push(&records)?), ..pass })
+            }
+            None if segment.is_due(pass.bytes, self.round) => {
+                self.passes.push(Pass {
+                    next: first,
+                    waste: 0,
+                    rewrite: Some(log.rewrite(first)?),
+                    ..pass
+                });
+            }
+            None if is_read => segment.is_stale = false,
+            None => self.passes.push(pass),
+        }
+        Ok(())
+    }
+}
+
+impl Segment {
+    fn is_due(&self, bytes: u64, round: u64) -> bool {
+        self.waste * WORTHWHILE >= bytes || round >= self.clean_in + PATIENCE
+    }
+}
+
+/// Replaces the deleted events of a record by stubs. Returns the bytes that they had.
+fn compact(record: &mut Record, deleted: &Deleted) -> usize {
+    let command =
+        (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()));
+    let Some(Ok(mut command)) = command else { return 0 };
+    let bytes = command.compact(deleted);
+    if bytes > 0 {
+        record.payload = command.encode();
+    }
+    bytes
+}
