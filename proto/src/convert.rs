@@ -18,6 +18,7 @@ mod groups;
 mod held;
 mod outcome;
 mod refusal;
+mod retention;
 mod transport;
 
 pub use held::held;

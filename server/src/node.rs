@@ -268,7 +268,7 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, and react to
+    /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, enforce retention, and react to
     /// regions that are silent or behind.
     fn watch_over(&self) {
         for shard in self.inner.shards.values() {
@@ -279,6 +279,9 @@ impl Node {
             );
             let fatal = report_fatal(shard.clone(), self.inner.failed.clone());
             let ended = self.inner.ended.clone();
+            tokio::spawn(
+                ended.clone().run_until_cancelled_owned(shard.clone().enforce_retention()),
+            );
             if let Some(after) = self.inner.config.throttle_after {
                 let throttling =
                     regions::throttle_after(after, shard.clone(), self.inner.gossip.clone());
@@ -438,6 +441,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         timings: config.timings,
         drift_max: config.drift_max,
         remembered: config.remembered,
+        compact_every: config.log.compact_every.0,
         log,
     }
 }

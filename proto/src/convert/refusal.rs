@@ -157,6 +157,7 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
             let forgetful = refusal::Forgetful { region, theirs, ours };
             (Code::FailedPrecondition, Reason::Forgetful(forgetful))
         }
+        Refusal::Tombstoned { stream } => (Code::FailedPrecondition, Reason::Tombstoned(stream)),
         Refusal::Group(refused) => (Code::FailedPrecondition, Reason::Group(refused.into())),
         Refusal::Overloaded { what, .. } => (Code::ResourceExhausted, overload(&what, retry_after)),
         Refusal::DiskFull => (Code::ResourceExhausted, overload(DISK, retry_after)),
@@ -270,6 +271,7 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
         Reason::WriteLost(refusal::WriteLost { first, last }) => {
             WriteLost { first: first?.try_into().ok()?, last: Seq(last) }.into()
         }
+        Reason::Tombstoned(stream) => Refusal::Tombstoned { stream },
         Reason::Group(refused) => Refusal::Group(refused.try_into().ok()?),
         Reason::Inactive(inactive) => {
             let why = match inactive.why() {

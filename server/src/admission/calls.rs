@@ -8,7 +8,7 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 36] = [
+const METHODS: [(&str, &str); 39] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -31,6 +31,9 @@ const METHODS: [(&str, &str); 36] = [
     ("Aggregates", "Watch"),
     ("Aggregates", "Define"),
     ("Aggregates", "Definitions"),
+    ("Retention", "Truncate"),
+    ("Retention", "SetRule"),
+    ("Retention", "ListRules"),
     ("Classes", "Get"),
     ("Classes", "List"),
     ("Classes", "Declare"),

@@ -1,6 +1,7 @@
 //! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
 //! reads the events from its own log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use crate::gateway::wire::read_receipts;
 use crate::gateway::{Call, ClaimError, Failed};
 use crate::shard::Shard;
 use crate::views::read::groups::by_dots;
+use crate::views::read::is_deleted;
 
 /// Path of the call at the leader that hands the events out.
 pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
@@ -41,6 +43,7 @@ impl Api {
     ) -> Result<v1::FetchResponse, Status> {
         let (shard, _) = self.enter_group(&request.group, request.session_token.clone()).await?;
         let upcast = request.upcast;
+        let group = request.group.clone();
         let mut answer = self.claim_there(shard, request).await?;
         if answer.deliveries.is_empty() {
             return Ok(answer);
@@ -49,10 +52,18 @@ impl Api {
         let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
         let receipts = read_receipts("receipt", receipts).map_err(Failed::from)?;
         let dots = receipts.iter().map(|receipt| receipt.dot.clone()).collect();
-        let store = shard.state().store().clone();
-        let _turn = account.step().await?;
-        let events = blocking(move || by_dots(&store, dots, recorded)).await;
-        let mut events = events.map_err(|error| of_read(error.into()))?;
+        let state = Arc::clone(shard.state());
+        let turn = account.step().await?;
+        let events = blocking(move || {
+            by_dots(state.store(), dots, |one| (!is_deleted(&*state, &one)).then(|| recorded(one)))
+        })
+        .await;
+        let events = events.map_err(|error| of_read(error.into()))?;
+        let deleted =
+            receipts.iter().filter(|receipt| matches!(events.get(&receipt.dot), Some(None)));
+        let deleted: Vec<_> = deleted.map(|receipt| (receipt.clone(), Outcome::Done)).collect();
+        let mut events: BTreeMap<_, _> =
+            events.into_iter().filter_map(|(dot, event)| Some((dot, event?))).collect();
         if upcast {
             let (dots, stored): (Vec<_>, _) = events.into_iter().unzip();
             events = dots.into_iter().zip(self.upcast(shard, stored).await?).collect();
@@ -60,7 +71,16 @@ impl Api {
         for (delivery, receipt) in answer.deliveries.iter_mut().zip(&receipts) {
             delivery.event = events.remove(&receipt.dot);
         }
-        shard.state().tally().read(receipts.len());
+        drop(turn);
+        if !deleted.is_empty() {
+            // They were deleted while they waited, or were parked.
+            answer.deliveries.retain(|delivery| delivery.event.is_some());
+            let call = Call::new(account, Some(CLAIM_WITHIN));
+            self.gateway
+                .settle(shard, &call, &group, deleted, &mut shard.state().frontier())
+                .await?;
+        }
+        shard.state().tally().read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
         answer.session_token = SessionToken { context: shard.state().frontier() }.encode();
         Ok(answer)

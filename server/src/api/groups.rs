@@ -77,7 +77,13 @@ impl Groups for Api {
         let (shard, _) = self.enter_group(&name, session_token).await?;
         let asked = required("change", change)?;
         let after = match &asked {
-            Asked::Reset(start) => self.place(shard, start.clone()).await?,
+            Asked::Reset(start) => {
+                let after = self.place(shard, start.clone()).await?;
+                if start.from.is_some() {
+                    shard.state().region(|region| check_kept(region, &name, &after))?;
+                }
+                after
+            }
             _ => Context::new(),
         };
         self.write_record(shard, call, &name, id, |region| record_for(region, &name, asked, after))
@@ -246,6 +252,24 @@ fn is_repeat(error: &AppendError) -> bool {
         AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",
         other => matches!(other, AppendError::Refused(Refusal::IdReused { .. })),
     }
+}
+
+/// Refuses to reset a group to a place after which its category's retention has deleted events.
+fn check_kept(region: &Region, name: &str, after: &Context) -> Result<(), Status> {
+    let category = &named(region, name)?.settings().category;
+    if after.covers(&region.retention().deleted().of_category(category)) {
+        return Ok(());
+    }
+    let problem = format!(
+        "is older than what category {category} keeps; reset group {name} to the start, or to a later place"
+    );
+    Err(anabranch_proto::convert::invalid_as(
+        tonic::Code::FailedPrecondition,
+        "reset",
+        &problem,
+        0,
+        0,
+    ))
 }
 
 /// Returns a group, or the refusal for one that does not exist.

@@ -28,6 +28,7 @@ mod operator;
 mod page;
 mod read;
 mod refusal;
+mod retention;
 mod savepoints;
 mod serve;
 mod status;

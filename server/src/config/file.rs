@@ -130,7 +130,7 @@ pub struct Clock {
     pub max_drift: Span,
 }
 
-/// Sizes of the event log.
+/// Settings of the event log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct Log {
@@ -142,6 +142,8 @@ pub struct Log {
     pub queue_size: Size,
     /// Space on the disk that is reserved for when the disk is full.
     pub reserve_size: Size,
+    /// Pause between two searches for deleted events on the disk.
+    pub compact_every: Span,
 }
 
 /// Limits on requests.
@@ -243,6 +245,7 @@ impl Config {
             cache_size: Size::mib(64),
             queue_size: Size::mib(64),
             reserve_size: Size::mib(8),
+            compact_every: Span::millis(600_000),
         },
         limits: RequestLimits {
             payload_size: Size(Limits::DEFAULT.payload_bytes as u64),

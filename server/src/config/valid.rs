@@ -467,6 +467,13 @@ fn log(log: Log) -> Result<Log, ConfigError> {
             return Err(ConfigError::invalid(key, size, allowed));
         }
     }
+    if log.compact_every < Span::millis(100) {
+        return Err(ConfigError::invalid(
+            "log.compact-every",
+            log.compact_every,
+            "must be at least 100ms",
+        ));
+    }
     if log.reserve_size > RESERVE_MOST {
         let allowed =
             format!("must be at most {RESERVE_MOST}: this space on the disk is always in use");

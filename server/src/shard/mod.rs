@@ -22,6 +22,7 @@ mod machine;
 mod open;
 pub mod order;
 mod outlet;
+mod retention;
 mod room;
 pub mod state;
 mod tally;
@@ -118,6 +119,11 @@ impl Shard {
     pub fn log_bytes(&self) -> u64 {
         self.inner.log.segments().iter().map(|segment| segment.bytes).sum()
     }
+    /// Returns the part of these bytes that compaction has found to be deleted events, and has yet to free.
+    pub fn deleted_bytes(&self) -> u64 {
+        self.state().tally().deleted_bytes.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Returns how often this node has waited for the disk to store records of the log, since the node
     /// started.
     pub fn log_syncs(&self) -> u64 {

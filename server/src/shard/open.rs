@@ -21,7 +21,7 @@ use super::lead::Lead;
 use super::machine::{Checkpointer, Loaded, RegionMachine, load};
 use super::state::ShardState;
 use super::wishes::Wishes;
-use super::{Inner, Shard, absent, order, room};
+use super::{Inner, Shard, absent, order, retention, room};
 use crate::env::{Clock, Net, Seeds, Storage};
 use crate::raft::{GroupConfig, Identity, RaftGroup, RaftTls, StartError, Timings};
 use crate::views::aggregates::Aggregates;
@@ -52,6 +52,8 @@ pub struct ShardConfig {
     pub drift_max: Duration,
     /// Bytes of memory for requests that may be retried.
     pub remembered: usize,
+    /// Pause between two rounds of compaction.
+    pub compact_every: Duration,
     /// Settings of the log.
     pub log: LogOptions,
 }
@@ -248,6 +250,7 @@ impl Shard {
         tasks.spawn(room::keep(log.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
+        tasks.spawn(retention::compact(Arc::clone(&state), config.compact_every, stop.subscribe()));
         let tasks = Mutex::new(tasks);
         let inner = Inner {
             id: config.shard,

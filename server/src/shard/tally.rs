@@ -18,6 +18,7 @@ pub struct Tally {
     /// Events that were imported from other regions.
     pub imported: Written,
     read: AtomicU64,
+    pub(super) deleted_bytes: AtomicU64,
 }
 
 /// Counts of events that were written.

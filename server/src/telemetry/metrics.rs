@@ -118,6 +118,10 @@ impl Page<'_> {
     pub(super) fn log_bytes(&mut self, bytes: u64) -> fmt::Result {
         self.gauge("log_bytes", "Size of the log on the disk of this node", [([], bytes)])
     }
+
+    pub(super) fn deleted_bytes(&mut self, bytes: u64) -> fmt::Result {
+        self.gauge("log_deleted_bytes", "Deleted events that compaction has found in the log, and has yet to free", [([], bytes)])
+    }
     pub(super) fn disk_free(&mut self, bytes: Option<u64>) -> fmt::Result {
         self.gauge("disk_free_bytes", "Free space on the disk with the data folder of this node", bytes.map(|bytes| ([], bytes)))
     }

@@ -160,6 +160,7 @@ impl Collector for Readings {
         page.admission_bytes(admission.held())?;
         page.admission_refused(admission.refused())?;
         page.log_bytes(status.log_bytes)?;
+        page.deleted_bytes(status.deleted_bytes)?;
         page.disk_free(process::disk_free(&self.0.data_dir))
     }
 }

@@ -9,6 +9,7 @@ pub mod conflicts;
 mod follow;
 pub(crate) mod pace;
 pub mod read;
+pub mod retention;
 pub mod schemas;
 mod stability;
 pub mod states;

@@ -130,6 +130,7 @@ impl World {
             shards: 1,
             timings: Timings::default(),
             drift_max: Duration::from_millis(500),
+            compact_every: Duration::from_secs(600),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             // Small, so that a test has sealed segments and index files.
             log: LogOptions { segment_bytes: 64 * 1024, ..LogOptions::new([nth as u8; 16]) },

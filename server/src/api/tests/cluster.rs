@@ -109,6 +109,7 @@ impl Cluster {
             shards: 1,
             timings: Timings::default(),
             drift_max: Duration::from_secs(10),
+            compact_every: Duration::from_secs(600),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             log: LogOptions::new([7; 16]),
         };

@@ -9,7 +9,12 @@ use anabranch_core::Context;
 use anabranch_core::aggregate::{Definition, Origins, State};
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_log::derived::states::{STATE_BYTES_MAX, StateError, States};
+use anabranch_log::store::StoreError;
 use bytes::Bytes;
+
+use super::without::Without;
+use crate::views::follow::PassError;
+use crate::views::read::View;
 
 /// Number of changed states that triggers a write. One batch then has room for them and for the progress.
 const DIRTY_MAX: usize = 4096;
@@ -23,6 +28,8 @@ const CACHED_BYTES: usize = 128;
 /// First byte of a key: the progress, or a state. The stream's name follows.
 const PROGRESS: u8 = 0;
 const STATE: u8 = 1;
+/// First byte of a state that leaves out deleted events. The size of their cut follows. No state has this version.
+const WITHOUT: u8 = 0;
 
 /// State that is folded from the events of a stream.
 pub(super) trait Foldable: Sized {
@@ -80,6 +87,8 @@ pub(super) struct Cache<S> {
 
 struct Cached<S> {
     state: S,
+    /// Size of the deleted cut that the state leaves out.
+    without: u64,
     bytes: usize,
     /// Bytes of events that came in since the state's own bytes were counted. Counting goes through the whole
     /// state.
@@ -93,7 +102,7 @@ struct Cached<S> {
 impl<S: Foldable> Cached<S> {
     fn new(stream: &str, state: S, used: u64) -> Self {
         let bytes = CACHED_BYTES + stream.len() + state.memory();
-        Self { state, bytes, uncounted: 0, dirty: false, too_large_at: None, used }
+        Self { state, without: 0, bytes, uncounted: 0, dirty: false, too_large_at: None, used }
     }
 }
 
@@ -159,15 +168,39 @@ impl<S: Foldable> Cache<S> {
         }
         let key = self.key(STATE, stream);
         let Some(bytes) = self.states.get(&key)? else { return Ok(()) };
-        let state = S::decode(&self.definition, Reader::new(bytes), &mut self.origins);
-        let state = state.map_err(|error| {
+        let (state, without) = self.decode(bytes).map_err(|error| {
             tracing::warn!(stream, %error, "cannot decode an aggregate on disk");
             StateError::Damaged { key }
         })?;
         self.uses += 1;
-        let cached = Cached::new(stream, state, self.uses);
+        let cached = Cached { without, ..Cached::new(stream, state, self.uses) };
         self.bytes += cached.bytes;
         self.entries.insert(stream.to_owned(), cached);
+        Ok(())
+    }
+
+    fn decode(&mut self, bytes: Bytes) -> Result<(S, u64), DecodeError> {
+        let has_cut = bytes.first() == Some(&WITHOUT);
+        let mut reader = Reader::new(bytes.slice(usize::from(has_cut)..));
+        let without = if has_cut { reader.varint("size of the deleted cut")? } else { 0 };
+        Ok((S::decode(&self.definition, reader, &mut self.origins)?, without))
+    }
+
+    /// Replaces the state of a stream by what `fold` makes, unless it leaves out exactly the deleted events.
+    pub(super) fn leave_out(
+        &mut self,
+        deleted: &Without<'_, impl View>,
+        fold: impl FnOnce(Option<&S>, &Definition, &mut Origins) -> Result<S, StoreError>,
+    ) -> Result<(), PassError> {
+        let stream = deleted.stream;
+        self.load(stream)?;
+        let old = self.entries.get(stream);
+        if old.map_or(0, |old| old.without) == deleted.size() {
+            return Ok(());
+        }
+        let new = fold(old.map(|old| &old.state), &self.definition, &mut self.origins)?;
+        self.change(stream, new.memory(), |state, _, _| *state = new)?;
+        self.entries.get_mut(stream).expect("it has just changed").without = deleted.size();
         Ok(())
     }
 
@@ -235,6 +268,10 @@ impl<S: Foldable> Cache<S> {
                 continue;
             }
             let mut encoded = Vec::with_capacity(64);
+            if cached.without > 0 {
+                encoded.put_byte(WITHOUT);
+                encoded.put_varint(cached.without);
+            }
             cached.state.encode(&mut encoded);
             if encoded.len() > KEPT_BYTES_MAX {
                 let bytes = encoded.len();
@@ -286,8 +323,7 @@ impl<S: Foldable> Cache<S> {
             if let Some(cached) = self.entries.get(&stream) {
                 show(&stream, &cached.state);
             } else if let Some(bytes) = bytes {
-                let state = S::decode(&self.definition, Reader::new(bytes), &mut self.origins);
-                show(&stream, &state.map_err(|_| self.damaged(&stream))?);
+                show(&stream, &self.decode(bytes).map_err(|_| self.damaged(&stream))?.0);
             }
         }
         Ok(())

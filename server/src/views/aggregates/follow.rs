@@ -257,7 +257,7 @@ impl<V: View> Follower<V> {
                     self.declare(seen)?;
                     *serving = self.board.serving();
                 } else if let Some(projection) = serving.get(category(&seen.event.stream)) {
-                    projection.take(seen.position, seen.revision, &seen.input(), &stable)?;
+                    projection.take(&*self.view, seen, &stable)?;
                 }
             }
         }

@@ -23,6 +23,7 @@ mod settled;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod without;
 
 pub use error::AggregateError;
 pub use projection::{Shown, ShownOrdered, Tally};
@@ -48,6 +49,7 @@ use follow::Follower;
 use in_order::in_order;
 use projection::Projection;
 use settled::NotShown;
+use without::Without;
 
 /// Largest number of events that are folded for one answer about the past.
 const FOLD_EVENTS_MAX: u64 = 1_000_000;
@@ -179,7 +181,7 @@ impl<V: View> Aggregates<V> {
         let name = stream.to_owned();
         let show = move |served: &Projection, view: &V, awaited: &Awaited| {
             let shown = served.show(&name).map_err(|error| of_states(served, error))?;
-            shown.map_or(Ok(None), |shown| with_ordered(served, view, awaited, shown))
+            shown.map_or(Ok(None), |shown| completed(served, view, awaited, shown))
         };
         self.read(category(stream), session, deadline, show).await
     }
@@ -199,9 +201,9 @@ impl<V: View> Aggregates<V> {
         let page = move |served: &Projection, view: &V, awaited: &Awaited| {
             let page = served.page(after.as_deref(), limit);
             let page = page.map_err(|error| of_states(served, error))?;
-            let with_ordered = |shown| with_ordered(served, view, awaited, shown);
+            let completed = |shown| completed(served, view, awaited, shown);
             // None if the aggregates were given up in the meantime.
-            page.map_or(Ok(None), |page| page.into_iter().map(with_ordered).collect())
+            page.map_or(Ok(None), |page| page.into_iter().map(completed).collect())
         };
         self.read(category, session, deadline, page).await
     }
@@ -344,21 +346,27 @@ fn of_states(
     AggregateError::States { category, source }
 }
 
-/// Adds the ordered fields, if there are any. Returns None if the aggregates were given up in the meantime.
-fn with_ordered(
+/// Leaves out deleted events, and adds the ordered fields, if there are any.
+/// Returns None if the aggregates were given up in the meantime.
+fn completed(
     projection: &Projection,
     view: &impl View,
     awaited: &Awaited,
-    mut shown: Shown,
+    shown: Shown,
 ) -> Result<Option<Shown>, AggregateError> {
-    let Some(settled) = projection.settled() else { return Ok(Some(shown)) };
-    match settled.show(view, awaited, &mut shown) {
-        Ok(there) => Ok(there.then_some(shown)),
+    let stream = shown.stream.clone();
+    let show = || {
+        let Some(mut shown) = projection.leave_out_deleted(view, shown)? else { return Ok(None) };
+        let Some(settled) = projection.settled() else { return Ok(Some(shown)) };
+        Ok(settled.show(view, awaited, &mut shown)?.then_some(shown))
+    };
+    match show() {
+        Ok(shown) => Ok(shown),
         Err(NotShown::States(source)) => Err(of_states(projection, source)),
         Err(NotShown::Store(error)) => Err(error.into()),
         Err(NotShown::Abandoned) => Err(AggregateError::Abandoned),
         Err(NotShown::Unsettled { events, limit }) => {
-            Err(AggregateError::Unsettled { stream: shown.stream, events, limit })
+            Err(AggregateError::Unsettled { stream, events, limit })
         }
     }
 }
@@ -379,6 +387,7 @@ impl<V: View> Past<'_, V> {
         let mut state = State::new(definition);
         let mut origins = Origins::default();
         let none = Context::new();
+        let deleted = Without::of(self.view, self.stream);
         let mut next = 0;
         let mut of = BTreeSet::new();
         while next < self.events {
@@ -393,7 +402,7 @@ impl<V: View> Past<'_, V> {
             let wanted = page.into_iter().filter(|event| self.cut.covers_dot(&event.dot()));
             for seen in seen::placed(&wanted.collect::<Vec<_>>()) {
                 // The state counts bad events itself.
-                let _ = state.apply(definition, &seen.input(), &none, &mut origins);
+                deleted.merge(&mut state, definition, &seen, &none, &mut origins);
                 of.insert(seen.dot.origin);
             }
         }
@@ -402,7 +411,7 @@ impl<V: View> Past<'_, V> {
             let mut ordered = Ordered::new(definition);
             let wanted = |dot: &anabranch_core::Dot| self.cut.covers_dot(dot);
             let take = |seen: &seen::Seen| {
-                let _ = ordered.apply(definition, &seen.input(), &none, &mut origins);
+                deleted.order(&mut ordered, definition, seen, &none, &mut origins);
                 self.awaited.still()
             };
             let places = self.view.region(|region| region.membership().places().clone());

@@ -12,7 +12,11 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value as Json};
 
 use super::cache::Cache;
+use super::seen::Seen;
 use super::settled::Settled;
+use super::without::Without;
+use crate::views::follow::PassError;
+use crate::views::read::View;
 
 /// Counts of the events of a category that were folded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,7 +57,7 @@ pub struct Shown {
     pub stream: String,
     /// Version of the definition.
     pub version: u32,
-    /// Number of the stream's events in the aggregate, bad ones included.
+    /// Number of the stream's events in the aggregate, bad and deleted ones included.
     pub events: u64,
     /// Number of events that were left out of the merged fields.
     pub bad: u64,
@@ -165,18 +169,21 @@ impl Projection {
         self.folding.lock().cache.remove_kept()
     }
 
-    /// Folds the event at `position`, unless it was folded already. It has number `revision` in its stream.
+    /// Folds an event, unless it was folded already.
     pub(super) fn take(
         &self,
-        position: u64,
-        revision: u64,
-        input: &Input<'_>,
+        view: &impl View,
+        seen: &Seen,
         stable: &Context,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), PassError> {
+        let Seen { position, revision, .. } = *seen;
+        let input = &seen.input();
         let mut folding = self.folding.lock();
         if position < folding.next {
             return Ok(());
         }
+        let deleted = Without::of(view, input.stream);
+        folding.leave_out(&deleted)?;
         let Folding { cache, tally, .. } = &mut *folding;
         let stream = input.stream;
         let event_bytes = input.payload.len();
@@ -184,7 +191,7 @@ impl Projection {
             // Another number means that the state does not fit the progress: the disk has lost a write, or
             // brought back an old one.
             let in_step = state.events() == revision;
-            in_step.then(|| state.apply(definition, input, stable, origins).err())
+            in_step.then(|| deleted.merge(state, definition, seen, stable, origins))
         })?;
         let bad = applied.ok_or_else(|| cache.damaged(stream))?;
         tally.count(input, bad);
@@ -214,6 +221,27 @@ impl Projection {
         };
         folding.cache.make_room();
         Ok(Some(shown))
+    }
+
+    /// Shows the merged fields again if the stream has deleted events, so that they are left out.
+    pub(super) fn leave_out_deleted(
+        &self,
+        view: &impl View,
+        shown: Shown,
+    ) -> Result<Option<Shown>, PassError> {
+        let mut folding = self.folding.lock();
+        let deleted = Without::of(view, &shown.stream);
+        if deleted.size() == 0 || shown.events == 0 {
+            return Ok(Some(shown));
+        }
+        if !folding.given_up {
+            folding.leave_out(&deleted)?;
+            if folding.cache.is_full() {
+                folding.write(&Context::new())?;
+            }
+        }
+        drop(folding);
+        Ok(self.show(&shown.stream)?)
     }
 
     pub(super) fn shown(&self, stream: &str, state: &State) -> Shown {
@@ -253,6 +281,12 @@ impl Projection {
 }
 
 impl Folding {
+    fn leave_out(&mut self, deleted: &Without<'_, impl View>) -> Result<(), PassError> {
+        self.cache.leave_out(deleted, |old, definition, origins| {
+            deleted.merged(definition, old.map_or(0, State::events), origins)
+        })
+    }
+
     fn write(&mut self, stable: &Context) -> Result<(), StateError> {
         let mut bytes = Vec::new();
         bytes.put_varint(self.next);

@@ -27,7 +27,9 @@ use super::cache::{Cache, Foldable};
 use super::in_order::in_order;
 use super::projection::{Shown, ShownOrdered, Tally};
 use super::seen::{Seen, placed};
+use super::without::Without;
 use crate::env::Awaited;
+use crate::views::follow::PassError;
 use crate::views::read::View;
 
 /// Largest number of events that are looked at for one answer.
@@ -51,6 +53,15 @@ pub(super) enum NotShown {
     /// Too many events are not settled.
     #[error("{events} events are not settled; one answer folds at most {limit}")]
     Unsettled { events: u64, limit: u64 },
+}
+
+impl From<PassError> for NotShown {
+    fn from(error: PassError) -> Self {
+        match error {
+            PassError::Store(error) => error.into(),
+            PassError::States(error) => error.into(),
+        }
+    }
 }
 
 /// The ordered fields of the aggregates of one definition, in one shard.
@@ -88,6 +99,8 @@ struct Tentative {
     last: Option<(Stamp, Stamp, Dot)>,
     /// Places of events when this was folded. They change when a parked region returns.
     places: Places,
+    /// Size of the deleted cut that it leaves out.
+    without: u64,
 }
 
 impl Foldable for Held {
@@ -179,10 +192,11 @@ impl Settled {
     /// in the global order.
     pub(super) fn take(
         &self,
+        view: &impl View,
         before: &Context,
         events: &[Seen],
         stable: &Context,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), PassError> {
         let mut folding = self.folding.lock();
         folding.cut.merge(before);
         folding.stable.merge(stable);
@@ -191,9 +205,11 @@ impl Settled {
             if folding.cut.covers_dot(input.dot) {
                 continue;
             }
+            let deleted = Without::of(view, input.stream);
+            folding.leave_out(&deleted)?;
             let Folding { cache, stable, tally, cut, .. } = &mut *folding;
             let take = |held: &mut Held, definition: &Definition, origins: &mut Origins| {
-                held.settled.apply(definition, &input, stable, origins).err()
+                deleted.order(&mut held.settled, definition, seen, stable, origins)
             };
             let bad = cache.change(input.stream, input.payload.len(), take)?;
             tally.count(&input, bad);
@@ -217,10 +233,18 @@ impl Settled {
         awaited: &Awaited,
         shown: &mut Shown,
     ) -> Result<bool, NotShown> {
+        let deleted;
         let (definition, settled, cut, kept) = {
             let mut folding = self.folding.lock();
             if folding.given_up {
                 return Ok(false);
+            }
+            deleted = Without::of(view, &shown.stream);
+            if folding.cache.get(&shown.stream)?.is_some() {
+                folding.leave_out(&deleted)?;
+                if folding.cache.is_full() {
+                    folding.write()?;
+                }
             }
             let definition = Arc::clone(folding.cache.definition());
             let (settled, kept) = match folding.cache.get(&shown.stream)? {
@@ -236,8 +260,9 @@ impl Settled {
             let held = region.stream(stream).map_or(0, |head| head.next_revision);
             (held, region.membership().places().clone())
         });
-        let kept = kept.filter(|kept| kept.places == places);
-        let reading = Reading { view, awaited, definition: &definition, stream, held, places };
+        let kept = kept.filter(|kept| kept.places == places && kept.without == deleted.size());
+        let reading =
+            Reading { view, awaited, definition: &definition, stream, held, places, deleted };
         let tentative = match kept {
             Some(kept) if kept.state.events() >= held => Some(kept),
             Some(kept) => reading.go_on(kept)?,
@@ -274,7 +299,9 @@ impl Settled {
             return Ok(());
         }
         folding.cache.note(stream, |held| {
-            let newer = |kept: &Tentative| kept.state.events() < tentative.state.events();
+            let newer = |kept: &Tentative| {
+                (kept.without, kept.state.events()) < (tentative.without, tentative.state.events())
+            };
             if held.tentative.as_ref().is_none_or(newer) {
                 held.tentative = Some(tentative);
             }
@@ -289,6 +316,7 @@ struct Reading<'a, V> {
     definition: &'a Definition,
     stream: &'a str,
     held: u64,
+    deleted: Without<'a, V>,
     places: Places,
 }
 
@@ -350,7 +378,8 @@ impl<V: View> Reading<'_, V> {
             return Ok(None);
         }
         let places = self.places.clone();
-        let mut tentative = Tentative { state: settled.clone(), last: None, places };
+        let mut tentative =
+            Tentative { state: settled.clone(), last: None, places, without: self.deleted.size() };
         let wanted = |dot: &Dot| !cut.covers_dot(dot);
         let store = self.view.store();
         let stream = self.stream;
@@ -371,7 +400,7 @@ impl<V: View> Reading<'_, V> {
         let none = Context::new();
         let mut origins = Origins::default();
         // The state counts bad events itself.
-        let _ = tentative.state.apply(self.definition, &seen.input(), &none, &mut origins);
+        self.deleted.order(&mut tentative.state, self.definition, seen, &none, &mut origins);
         let (place, stamp, dot) = seen.key(&self.places);
         tentative.last = tentative.last.take().max(Some((place, stamp, dot.clone())));
     }
@@ -382,6 +411,12 @@ impl<V: View> Reading<'_, V> {
 }
 
 impl Folding {
+    fn leave_out(&mut self, deleted: &Without<'_, impl View>) -> Result<(), PassError> {
+        self.cache.leave_out(deleted, |_, definition, origins| {
+            Ok(Held { settled: deleted.ordered(definition, &self.cut, origins)?, tentative: None })
+        })
+    }
+
     fn write(&mut self) -> Result<(), StateError> {
         let mut bytes = Vec::new();
         bytes.put_byte(self.complete.into());

@@ -66,7 +66,7 @@ impl Walk {
             }
             for (name, events) in by_category {
                 if let Some(of) = settled(&name) {
-                    of.take(&before, &events, self.stability.cut())?;
+                    of.take(view, &before, &events, self.stability.cut())?;
                     news = true;
                 }
             }

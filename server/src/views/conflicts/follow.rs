@@ -265,8 +265,10 @@ impl<V: View> Follower<V> {
     ) -> BTreeMap<&'a str, (u64, Run)> {
         let mut streams: BTreeMap<&str, (u64, Run)> = BTreeMap::new();
         for (event, nth) in requests.iter().flat_map(|request| &request.events).zip(0..) {
-            // Votes of regions are often concurrent. A user could not resolve such a conflict.
-            if event.stream == members::STREAM {
+            // Votes of regions and records of retention are often concurrent. A user could not resolve such a conflict.
+            if event.stream == members::STREAM
+                || event.stream.starts_with(anabranch_core::retention::PREFIX)
+            {
                 continue;
             }
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };

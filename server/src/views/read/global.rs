@@ -127,7 +127,8 @@ impl<V: View> Walk<V> for Ordered {
         loop {
             while let Some((event, position)) = self.pending.pop_front() {
                 let wanted = self.begun(&event, position);
-                if let Some(event) = self.coverage.pass(event, Some(position), wanted, batch) {
+                if let Some(event) = self.coverage.pass(view, event, Some(position), wanted, batch)
+                {
                     self.pending.push_front((event, position));
                     return Ok(Step::More);
                 }

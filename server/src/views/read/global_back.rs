@@ -72,9 +72,9 @@ impl OrderedBack {
     }
 
     /// Delivers the pending events. Returns false if the frame is full before all are delivered.
-    fn deliver(&mut self, batch: &mut Batch) -> bool {
+    fn deliver(&mut self, view: &impl View, batch: &mut Batch) -> bool {
         while let Some((event, position)) = self.pending.pop_back() {
-            if let Some(event) = pass_back(&self.selection, event, Some(position), batch) {
+            if let Some(event) = pass_back(view, &self.selection, event, Some(position), batch) {
                 self.pending.push_back((event, position));
                 return false;
             }
@@ -114,7 +114,7 @@ impl Block {
 impl<V: View> Walk<V> for OrderedBack {
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
         loop {
-            if !self.deliver(batch) {
+            if !self.deliver(view, batch) {
                 return Ok(Step::More);
             }
             let mut block = match self.block.take() {

@@ -79,7 +79,7 @@ fn last_before(
 }
 
 /// Returns the cut with exactly the events before `position`, but no more than `snapshot` holds.
-pub(super) fn cut_at(
+pub(crate) fn cut_at(
     store: &Store,
     snapshot: &Snapshot,
     position: u64,
@@ -109,6 +109,22 @@ pub(super) fn cut_at(
         at += u64::from(bundle.header().events);
     }
     Ok(cut)
+}
+
+/// Returns the events whose bundles pass the test `before`. It gets their stamp and origin, and must hold up to some
+/// stamp only.
+pub(crate) fn cut_before(
+    store: &Store,
+    snapshot: &Snapshot,
+    before: impl Fn(Stamp, &Origin) -> bool,
+) -> Result<Context, StoreError> {
+    let last = |(origin, held): (&Origin, Seq)| {
+        Ok((
+            origin.clone(),
+            last_before(store, origin, held, |bundle| before(bundle.stamp, origin))?,
+        ))
+    };
+    snapshot.frontier.iter().map(last).collect()
 }
 
 /// Returns the position of the first event that is not in `covered`, or the end if there is none.

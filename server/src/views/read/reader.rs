@@ -8,6 +8,7 @@ use anabranch_log::store::StoreError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::deleted::first_kept;
 use super::error::ReadError;
 use super::filter::Selection;
 use super::global::{Begin, Ordered};
@@ -278,6 +279,12 @@ impl<V: View> Reader<V> {
             self.token.merge(covered);
             self.told.clone_from(covered);
         }
+        // The read may have passed over deleted events. They must not come back at a node that is behind.
+        self.view.region(|region| {
+            if !region.retention().deleted().is_empty() {
+                self.token.merge(region.frontier());
+            }
+        });
         let order = self.spec.order;
         let cursor = covered.map(|context| Cursor { order, context });
         Frame { content, cursor, token: SessionToken { context: self.token.clone() } }
@@ -292,6 +299,14 @@ impl<V: View> Reader<V> {
     fn heartbeat_due(&self) -> bool {
         self.spoke.elapsed() >= self.spec.heartbeat
     }
+}
+
+/// Returns the stamp of the first event of a target, in regional order, that is not deleted.
+pub(crate) fn oldest<V: View>(view: &V, target: Target) -> Result<Option<Stamp>, StoreError> {
+    let mut walk = open(view, &Spec::of(target))?;
+    let mut batch = Batch::new(1, Tuning::DEFAULT.batch_bytes);
+    while walk.step(view, &mut batch)? == Step::More && batch.events.is_empty() {}
+    Ok(batch.events.first().map(|first| first.event.stamp()))
 }
 
 type Opened<V> = Result<Box<dyn Walk<V>>, StoreError>;
@@ -385,6 +400,7 @@ fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selectio
             (next, first, begin.covered)
         }
     };
+    let next = next.max(first_kept(view, stream, end.revision)?);
     let end = (!spec.follow).then_some(end);
     let stream = stream.to_owned();
     Ok(Box::new(StreamWalk::new(stream, next, first, end, covered, selection)))
@@ -405,7 +421,7 @@ fn open_stream_back<V: View>(
             first_revision_from(view.store(), stream, end, position)?
         }
     };
-    Ok(Box::new(StreamBack::new(stream.to_owned(), end, selection)))
+    Ok(Box::new(StreamBack::new(stream.to_owned(), first_kept(view, stream, end)?..end, selection)))
 }
 
 /// Returns the position before which a backward walk begins.

@@ -4,8 +4,10 @@ use anabranch_core::Context;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 
+use super::deleted::first_kept_in;
 use super::filter::Selection;
 use super::place::{Snapshot, cut_at};
+use super::spec::Target;
 use super::view::View;
 use super::walk::{Batch, Coverage, Step, Walk, pass_back};
 
@@ -20,6 +22,8 @@ pub(super) struct Scan {
     next: u64,
     /// Position before which events are passed over.
     first_wanted: u64,
+    /// Position before which all events of the category are deleted, once it is looked up.
+    kept: Option<u64>,
     end: End,
     coverage: Coverage,
 }
@@ -33,7 +37,7 @@ impl Scan {
         covered: Context,
         selection: Selection,
     ) -> Self {
-        Self { next, first_wanted, end, coverage: Coverage { covered, selection } }
+        Self { next, first_wanted, kept: None, end, coverage: Coverage { covered, selection } }
     }
 
     /// Skips segments without events of interest. Returns true if there were any.
@@ -42,7 +46,11 @@ impl Scan {
         if wanted.is_empty() {
             return Ok(false);
         }
-        let candidate = view.store().next_candidate(self.next, &wanted)?.min(end);
+        let kept = match (self.kept, &self.coverage.selection.target) {
+            (None, Target::Category(name)) => *self.kept.insert(first_kept_in(view, name)?),
+            (kept, _) => kept.unwrap_or_default(),
+        };
+        let candidate = view.store().next_candidate(self.next.max(kept), &wanted)?.min(end);
         if candidate <= self.next {
             return Ok(false);
         }
@@ -62,7 +70,7 @@ impl<V: View> Walk<V> for Scan {
             if self.skip(view, end)? {
                 return Ok(Step::More);
             }
-            let events = batch.room().max(1);
+            let events = batch.room().max(looked_at).max(1);
             let bytes = batch.bytes_max();
             let slices =
                 view.store().read_positions(self.next, Direction::Forward, events, bytes)?;
@@ -75,7 +83,7 @@ impl<V: View> Walk<V> for Scan {
                 }
                 let position = event.position;
                 let wanted = event.position >= self.first_wanted;
-                if self.coverage.pass(event, None, wanted, batch).is_some() {
+                if self.coverage.pass(view, event, None, wanted, batch).is_some() {
                     return Ok(Step::More);
                 }
                 self.next = position + 1;
@@ -112,7 +120,7 @@ impl<V: View> Walk<V> for ScanBack {
         let mut looked_at = 0;
         while looked_at < SCAN_EVENTS {
             let Some(newest) = self.end.checked_sub(1) else { return Ok(Step::End) };
-            let events = batch.room().max(1);
+            let events = batch.room().max(looked_at).max(1);
             let bytes = batch.bytes_max();
             let slices = view.store().read_positions(newest, Direction::Backward, events, bytes)?;
             if slices.is_empty() {
@@ -120,7 +128,7 @@ impl<V: View> Walk<V> for ScanBack {
             }
             for event in slices.iter().flat_map(|slice| slice.events().rev()) {
                 let position = event.position;
-                if pass_back(&self.selection, event, None, batch).is_some() {
+                if pass_back(view, &self.selection, event, None, batch).is_some() {
                     return Ok(Step::More);
                 }
                 self.end = position;

@@ -9,6 +9,7 @@ use anabranch_core::{Context, ReadOrder, Seq};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleSlice, StoreError};
 
+use super::deleted::has_deleted;
 use super::global::{Begin, Order};
 use super::regional::End;
 use super::view::View;
@@ -51,6 +52,7 @@ impl Part {
 ///
 /// Returns the part that is still to come if the frame is full.
 fn pass(
+    view: &impl View,
     part: Part,
     first_wanted: u64,
     order: ReadOrder,
@@ -65,8 +67,10 @@ fn pass(
         None => None,
         Some(wanted) => {
             let bytes = wanted.slice.bundle().encoded().len();
-            let taken = if bytes > RUN_BYTES_MAX {
-                batch.push_events(&wanted.slice, wanted.position, order)
+            // A run would show the bytes of deleted events.
+            batch.has_gaps = batch.has_gaps || has_deleted(view, wanted.slice.bundle());
+            let taken = if bytes > RUN_BYTES_MAX || batch.has_gaps {
+                batch.push_events(view, &wanted.slice, wanted.position, order)
             } else {
                 let taken = batch.room_for_run(bytes).min(wanted.slice.len());
                 let mut now = wanted.slice.clone();
@@ -122,7 +126,7 @@ impl<V: View> Walk<V> for RunScan {
                 let part = Part { slice, position };
                 let end_position = part.end();
                 let order = ReadOrder::Regional;
-                let left = pass(part, self.first_wanted, order, &mut self.covered, batch);
+                let left = pass(view, part, self.first_wanted, order, &mut self.covered, batch);
                 if let Some(left) = left {
                     self.next = left.position;
                     return Ok(Step::More);
@@ -188,7 +192,7 @@ impl<V: View> Walk<V> for RunOrder {
                 let wanted = self.first_wanted(&part);
                 let end = part.end();
                 let order = ReadOrder::Global;
-                self.pending = pass(part, wanted, order, &mut self.covered, batch);
+                self.pending = pass(view, part, wanted, order, &mut self.covered, batch);
                 if self.pending.is_some() {
                     return Ok(Step::More);
                 }

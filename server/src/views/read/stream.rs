@@ -95,7 +95,7 @@ impl<V: View> Walk<V> for StreamWalk {
         };
         let mut read = 0;
         while self.next < end.revision && read < STEP_EVENTS {
-            let events = batch.room().max(1);
+            let events = batch.room().max(read).max(1);
             let bytes = batch.bytes_max();
             let events = view.store().read_stream(
                 &self.stream,
@@ -113,7 +113,7 @@ impl<V: View> Walk<V> for StreamWalk {
                 }
                 let revision = event.revision;
                 let wanted = self.first.admits(&event);
-                if self.coverage.pass(event, None, wanted, batch).is_some() {
+                if self.coverage.pass(view, event, None, wanted, batch).is_some() {
                     return Ok(Step::More);
                 }
                 self.next = revision + 1;
@@ -138,15 +138,21 @@ impl<V: View> Walk<V> for StreamWalk {
 /// A walk backwards by revision.
 pub(super) struct StreamBack {
     stream: String,
+    /// Revision before which all events are deleted.
+    kept: u64,
     /// Revision after the next event.
     end: u64,
     selection: Selection,
 }
 
 impl StreamBack {
-    /// Reads the events before revision `end`.
-    pub(super) fn new(stream: String, end: u64, selection: Selection) -> Self {
-        Self { stream, end, selection }
+    /// Reads the events with these revisions.
+    pub(super) fn new(
+        stream: String,
+        revisions: std::ops::Range<u64>,
+        selection: Selection,
+    ) -> Self {
+        Self { stream, kept: revisions.start, end: revisions.end, selection }
     }
 }
 
@@ -162,12 +168,12 @@ impl<V: View> Walk<V> for StreamBack {
         }
         for event in events {
             let revision = event.revision;
-            if pass_back(&self.selection, event, None, batch).is_some() {
+            if pass_back(view, &self.selection, event, None, batch).is_some() {
                 return Ok(Step::More);
             }
             self.end = revision;
         }
-        Ok(if self.end == 0 { Step::End } else { Step::More })
+        Ok(if self.end <= self.kept { Step::End } else { Step::More })
     }
 
     fn covered(&self) -> Option<&Context> {

@@ -2,6 +2,7 @@
 //!
 //! Every event that a region got is also written down in a plain list. Tests compare reads with this list.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -77,7 +78,7 @@ impl State {
 /// One region with one node.
 pub(crate) struct Site {
     pub(crate) state: State,
-    disk: MemoryDisk,
+    pub(crate) disk: MemoryDisk,
     inner: Mutex<Inner>,
     marks: Mutex<Vec<Mark>>,
     final_position: AtomicU64,
@@ -113,8 +114,12 @@ impl Site {
     pub(crate) fn new(region: &str, members: &[&str], mark_every: u64) -> Arc<Self> {
         let memory = MemoryDisk::new(1);
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-        let options =
-            LogOptions { segment_bytes: 4096, cache_bytes: 1024, ..LogOptions::new(LOG_ID) };
+        let options = LogOptions {
+            segment_bytes: 4096,
+            cache_bytes: 1024,
+            reserve_bytes: 0,
+            ..LogOptions::new(LOG_ID)
+        };
         let (log, writer, _) = Log::open(Arc::clone(&disk), Path::new("log"), options).unwrap();
         let options = StoreOptions { command_cache_bytes: 4096, ..StoreOptions::new(LOG_ID) };
         let (store, _) =
@@ -240,6 +245,26 @@ impl Site {
         self.ticketed(|sequencer, region| Some(sequencer.import(region, taken, digests)));
     }
 
+    /// Returns the events that are stubs in the log.
+    pub(crate) fn stubs(&self) -> BTreeSet<Dot> {
+        let mut stubs = BTreeSet::new();
+        for placed in commands(&self.inner.lock().log).iter().flat_map(Command::bundles) {
+            let events = placed.bundle.events().into_iter().filter(|event| event.is_stub());
+            stubs.extend(
+                events.map(|event| Dot { origin: placed.bundle.origin().clone(), seq: event.seq }),
+            );
+        }
+        stubs
+    }
+
+    /// Returns the commands that a start would find if the power failed now.
+    pub(crate) fn after_power_loss(&self, seed: u64) -> Vec<Command> {
+        let disk = self.disk.fork(seed);
+        disk.crash();
+        let options = LogOptions { reserve_bytes: 0, ..LogOptions::new(LOG_ID) };
+        commands(&Log::open(Arc::new(disk), Path::new("log"), options).unwrap().0)
+    }
+
     /// Damages every segment of the log. A second call repairs them.
     pub(crate) fn flip_log(&self) {
         let folder = Path::new("log");
@@ -254,6 +279,11 @@ impl Site {
     pub(crate) fn known(&self) -> Vec<Known> {
         self.inner.lock().known.clone()
     }
+}
+
+fn commands(log: &Log) -> Vec<Command> {
+    let records = log.read(log.range(), usize::MAX).unwrap();
+    records.into_iter().map(|record| Command::decode(record.payload).unwrap()).collect()
 }
 
 impl View for Site {

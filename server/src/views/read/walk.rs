@@ -3,6 +3,7 @@
 use anabranch_core::{Context, ReadOrder};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
+use super::deleted::is_deleted;
 use super::filter::Selection;
 use super::view::View;
 
@@ -31,6 +32,8 @@ pub(super) struct Batch {
     pub(super) runs: Vec<Run>,
     /// Number of events in the runs.
     run_events: usize,
+    /// True once a bundle had deleted events. The rest of the frame then has no runs, or frames would be tiny.
+    pub(super) has_gaps: bool,
     bytes: usize,
     events_max: usize,
     bytes_max: usize,
@@ -40,7 +43,7 @@ impl Batch {
     pub(super) fn new(events_max: usize, bytes_max: usize) -> Self {
         let events = Vec::new();
         let runs = Vec::new();
-        Self { events, runs, run_events: 0, bytes: 0, events_max, bytes_max }
+        Self { events, runs, run_events: 0, has_gaps: false, bytes: 0, events_max, bytes_max }
     }
     /// Returns the number of bytes in the frame.
     pub(super) fn bytes(&self) -> usize {
@@ -60,11 +63,12 @@ impl Batch {
         // A frame has either runs or events.
         if full || !self.events.is_empty() { 0 } else { self.events_max - self.run_events }
     }
-    /// Adds events of a bundle that is too large for a run. The first one has `position` in `order`.
+    /// Adds events of a bundle that cannot be sent as a run. The first one has `position` in `order`.
     ///
-    /// Returns the number of events that were added.
+    /// Returns the number of events that were added or are deleted.
     pub(super) fn push_events(
         &mut self,
+        view: &impl View,
         slice: &BundleSlice,
         position: u64,
         order: ReadOrder,
@@ -74,7 +78,7 @@ impl Batch {
         }
         let place = |at| (order == ReadOrder::Global).then_some(at);
         let taken = slice.events().zip(position..);
-        taken.take_while(|(event, at)| self.push(event.clone(), place(*at)).is_none()).count()
+        taken.take_while(|(event, at)| self.push(view, event.clone(), place(*at)).is_none()).count()
     }
     /// Adds a run. There must be room for it.
     pub(super) fn push_run(&mut self, run: Run) {
@@ -82,8 +86,16 @@ impl Batch {
         self.run_events += run.slice.len();
         self.runs.push(run);
     }
-    /// Adds an event. Returns it if the frame is full; one event always fits.
-    fn push(&mut self, event: PlacedEvent, global_position: Option<u64>) -> Option<PlacedEvent> {
+    /// Adds an event, unless it is deleted. Returns it if the frame is full; one event always fits.
+    fn push(
+        &mut self,
+        view: &impl View,
+        event: PlacedEvent,
+        global_position: Option<u64>,
+    ) -> Option<PlacedEvent> {
+        if is_deleted(view, &event) {
+            return None;
+        }
         let bytes = self.bytes + event.event.encoded.len();
         if self.room() == 0 || (!self.events.is_empty() && bytes > self.bytes_max) {
             return Some(event);
@@ -131,6 +143,7 @@ impl Coverage {
     /// Returns the event if the frame is full: it is then still to come.
     pub(super) fn pass(
         &mut self,
+        view: &impl View,
         event: PlacedEvent,
         global_position: Option<u64>,
         wanted: bool,
@@ -143,7 +156,7 @@ impl Coverage {
         // Shares the command, so the origin is still there when the event has moved into the frame.
         let source = event.source.clone();
         if wanted && self.selection.matches(&event.event) {
-            let back = batch.push(event, global_position);
+            let back = batch.push(view, event, global_position);
             if back.is_some() {
                 return back;
             }
@@ -155,10 +168,11 @@ impl Coverage {
 
 /// Delivers an event of a backward walk if it matches. Returns it if the frame is full.
 pub(super) fn pass_back(
+    view: &impl View,
     selection: &Selection,
     event: PlacedEvent,
     global_position: Option<u64>,
     batch: &mut Batch,
 ) -> Option<PlacedEvent> {
-    if selection.matches(&event.event) { batch.push(event, global_position) } else { None }
+    if selection.matches(&event.event) { batch.push(view, event, global_position) } else { None }
 }

@@ -84,12 +84,7 @@ impl<V: View> Follower<V> {
                 stability.pass(slice.bundle(), slice.positions().start);
                 let wanted = seen(slice, |of| of == name);
                 for seen in wanted.filter(|seen| seen.position < self.next) {
-                    projection.take(
-                        seen.position,
-                        seen.revision,
-                        &seen.input(),
-                        stability.cut(),
-                    )?;
+                    projection.take(&*self.view, &seen, stability.cut())?;
                 }
                 at = slice.positions().end.min(self.next);
                 projection.passed(at);

@@ -1,0 +1,131 @@
+//! Folds that leave out deleted events.
+//!
+//! A deletion cannot simply empty a state, because concurrent events stay. So each state remembers the size of the cut
+//! that it leaves out. If the stream's cut has another size when the state is next used, it is folded again.
+
+use std::collections::BTreeSet;
+
+use anabranch_core::aggregate::{BadEvent, Definition, Ordered, Origins, State};
+use anabranch_core::{Context, Dot, retention, rights};
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
+
+use super::in_order::in_order;
+use super::seen::{Seen, placed};
+use super::{READ_BYTES, READ_EVENTS};
+use crate::views::read::View;
+
+/// A stream, with the cut that was deleted of it at one moment.
+pub(super) struct Without<'a, V> {
+    view: &'a V,
+    pub(super) stream: &'a str,
+    cut: Context,
+}
+
+impl<'a, V: View> Without<'a, V> {
+    pub(super) fn of(view: &'a V, stream: &'a str) -> Self {
+        Self {
+            view,
+            stream,
+            cut: view.region(|region| region.retention().deleted().of_stream(stream)),
+        }
+    }
+
+    /// Returns the size of the cut. The cut only grows, so equal sizes mean equal cuts.
+    pub(super) fn size(&self) -> u64 {
+        self.cut.events()
+    }
+
+    /// Returns false for an event without effect. Regions keep their rights, so bounded counters keep their events.
+    fn counts(&self, seen: &Seen) -> bool {
+        let kind = seen.event.kind.as_str();
+        kind == rights::EVENT_TYPE
+            || !(seen.event.is_stub()
+                || retention::is_marker(kind)
+                || self.cut.covers_dot(&seen.dot))
+    }
+
+    /// Does as [`State::apply`].
+    pub(super) fn merge(
+        &self,
+        state: &mut State,
+        definition: &Definition,
+        seen: &Seen,
+        stable: &Context,
+        origins: &mut Origins,
+    ) -> Option<BadEvent> {
+        if self.counts(seen) {
+            return state.apply(definition, &seen.input(), stable, origins).err();
+        }
+        state.skip();
+        None
+    }
+
+    /// Does as [`Ordered::apply`].
+    pub(super) fn order(
+        &self,
+        state: &mut Ordered,
+        definition: &Definition,
+        seen: &Seen,
+        stable: &Context,
+        origins: &mut Origins,
+    ) -> Option<BadEvent> {
+        if self.counts(seen) {
+            return state.apply(definition, &seen.input(), stable, origins).err();
+        }
+        state.skip();
+        None
+    }
+
+    /// Folds the merged fields from the stream's first `events` events.
+    pub(super) fn merged(
+        &self,
+        definition: &Definition,
+        events: u64,
+        origins: &mut Origins,
+    ) -> Result<State, StoreError> {
+        let mut state = State::new(definition);
+        while state.events() < events {
+            let left = READ_EVENTS.min((events - state.events()) as usize);
+            let page = self.view.store().read_stream(
+                self.stream,
+                state.events(),
+                Direction::Forward,
+                left,
+                READ_BYTES,
+            )?;
+            if page.is_empty() {
+                break;
+            }
+            for seen in placed(&page) {
+                self.merge(&mut state, definition, &seen, &Context::new(), origins);
+            }
+        }
+        Ok(state)
+    }
+
+    /// Folds the ordered fields from the stream's events in `cut`.
+    pub(super) fn ordered(
+        &self,
+        definition: &Definition,
+        cut: &Context,
+        origins: &mut Origins,
+    ) -> Result<Ordered, StoreError> {
+        let mut state = Ordered::new(definition);
+        let places = self.view.region(|region| region.membership().places().clone());
+        let of: BTreeSet<_> = cut.iter().map(|(origin, _)| origin.clone()).collect();
+        in_order(
+            self.view.store(),
+            self.stream,
+            0..u64::MAX,
+            &of,
+            &places,
+            |dot: &Dot| cut.covers_dot(dot),
+            |seen| {
+                self.order(&mut state, definition, seen, &Context::new(), origins);
+                true
+            },
+        )?;
+        Ok(state)
+    }
+}

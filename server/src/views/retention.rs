@@ -1,0 +1,229 @@
+//! Finds the events that the rules of retention no longer keep. Everything here may wait for the disk.
+//!
+//! The leaders of all regions do this, each with the events that it holds. That is safe because age and "newest" go by
+//! stamps: an event that is too old in one region is too old in all of them.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use anabranch_core::event::category;
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::region::Region;
+use anabranch_core::retention::{Record, Rule, Scope};
+use anabranch_core::{Context, Dot, Seq, Stamp};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{Store, StoreError};
+
+use super::read::{Snapshot, Target, View, cut_at, cut_before, oldest};
+
+/// Number of streams that one step looks at.
+const STEP_SCOPES: usize = 64;
+/// Largest number of events that are sorted on each side of the oldest one that stays. With more events out of order,
+/// the stream waits for newer ones.
+const SORTED_MAX: u64 = 1 << 18;
+/// An event may outlive its age by one part in so many, but by at most an hour. So fewer records are written.
+const GRACE_PART: u64 = 100;
+const GRACE_MAX_MS: u64 = 3_600_000;
+
+/// Memory of a leader from one sweep to the next. After any failure, it must be replaced by a new one.
+#[derive(Default)]
+pub struct Sweeper {
+    rules: BTreeMap<Scope, Rule>,
+    /// Position before which all events were counted.
+    counted: u64,
+    /// Time at which the oldest event of each scope is due.
+    due_ms: BTreeMap<Scope, u64>,
+    /// Limits that this sweep still has to check, sorted by category.
+    open: Vec<Limit>,
+    now_ms: u64,
+}
+
+enum Limit {
+    Age(Scope, u64),
+    Events(String, u64),
+}
+
+impl Limit {
+    fn category(&self) -> &str {
+        match self {
+            Self::Age(scope, _) => scope.category(),
+            Self::Events(stream, _) => category(stream),
+        }
+    }
+}
+
+/// Returns the rules that apply. One does not if another region has defined aggregates at the same time.
+pub fn rules_in_force(region: &Region) -> impl Iterator<Item = (&Scope, Rule)> {
+    region.retention().rules().filter(|(scope, _)| !region.has_aggregates(scope.category()))
+}
+
+impl Sweeper {
+    /// Begins a sweep. It looks at streams that have grown, and at events whose time has come.
+    pub fn begin(&mut self, view: &impl View, now_ms: u64) {
+        let (listing, position) = view.region(|region| {
+            if !self.is_current(region) {
+                let rules =
+                    rules_in_force(region).map(|(scope, rule)| (scope.clone(), rule)).collect();
+                *self = Self { rules, ..Self::default() };
+            }
+            (region.listing(), region.position())
+        });
+        let mut of_streams = BTreeMap::new();
+        let mut of_categories = BTreeMap::new();
+        for (scope, rule) in &self.rules {
+            if let Some(age) =
+                rule.max_age_ms.filter(|_| self.due_ms.get(scope).is_none_or(|due| *due <= now_ms))
+            {
+                self.open.push(Limit::Age(scope.clone(), age.get()));
+            }
+            match (scope, rule.max_events) {
+                (Scope::Stream(name), Some(most)) => of_streams.insert(name.as_str(), most.get()),
+                (Scope::Category(name), Some(most)) => {
+                    of_categories.insert(name.as_str(), most.get())
+                }
+                (_, None) => None,
+            };
+        }
+        for (stream, head) in listing.iter().filter(|(_, head)| head.last_position >= self.counted)
+        {
+            let most =
+                of_streams.get(stream).into_iter().chain(of_categories.get(category(stream))).min();
+            self.open.extend(
+                most.filter(|most| head.next_revision > **most)
+                    .map(|most| Limit::Events(stream.to_owned(), *most)),
+            );
+        }
+        self.open.sort_by(|one, other| one.category().cmp(other.category()));
+        (self.counted, self.now_ms) = (position, now_ms);
+    }
+
+    /// Returns true if the rules are still those with which the sweep began.
+    pub fn is_current(&self, region: &Region) -> bool {
+        rules_in_force(region).eq(self.rules.iter().map(|(scope, rule)| (scope, *rule)))
+    }
+
+    /// Returns true once the sweep has no more steps.
+    pub fn is_done(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Checks some limits of one category. Returns the record to append, if any events are beyond them.
+    pub fn step(&mut self, view: &impl View) -> Result<Option<Record>, StoreError> {
+        let of = self.open.last().map(Limit::category);
+        let taken = self
+            .open
+            .iter()
+            .rev()
+            .take(STEP_SCOPES)
+            .take_while(|limit| Some(limit.category()) == of)
+            .count();
+        let mut cuts = Vec::new();
+        for limit in self.open.split_off(self.open.len() - taken) {
+            cuts.extend(match limit {
+                Limit::Age(scope, age_ms) => {
+                    self.too_old(view, &scope, age_ms)?.map(|cut| (scope, cut))
+                }
+                Limit::Events(stream, most) => {
+                    too_many(view, &stream, most)?.map(|cut| (Scope::Stream(stream), cut))
+                }
+            });
+        }
+        Ok((!cuts.is_empty())
+            .then(|| Record::Deleted { not_before: Stamp::from_unix_ms(self.now_ms), cuts }))
+    }
+
+    fn too_old(
+        &mut self,
+        view: &impl View,
+        scope: &Scope,
+        age_ms: u64,
+    ) -> Result<Option<Context>, StoreError> {
+        let target = match scope.clone() {
+            Scope::Category(name) => Target::Category(name),
+            Scope::Stream(name) => Target::Stream(name),
+        };
+        let written_ms = oldest(view, target)?.map_or(self.now_ms, Stamp::unix_ms);
+        let due_ms = written_ms
+            .saturating_add(age_ms)
+            .saturating_add((age_ms / GRACE_PART).min(GRACE_MAX_MS));
+        if self.now_ms < due_ms {
+            // An older event may still come from another region.
+            self.due_ms.insert(scope.clone(), due_ms.min(self.now_ms + GRACE_MAX_MS));
+            return Ok(None);
+        }
+        cut_before(view.store(), &Snapshot::of(view), |stamp, _| {
+            stamp.unix_ms() <= self.now_ms - age_ms
+        })
+        .map(Some)
+    }
+}
+
+/// Returns the cut that leaves a stream its newest events, unless that cut is deleted already.
+///
+/// The log has the events nearly in the order of their stamps. So only those around the oldest one that stays are read
+/// and sorted. That window grows until all events before it are older, and all after it are newer.
+fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
+    let store = view.store();
+    let (snapshot, events, deleted) = view.region(|region| {
+        let snapshot =
+            Snapshot { position: region.position(), frontier: region.frontier().clone() };
+        (
+            snapshot,
+            region.stream(stream).map_or(0, |head| head.next_revision),
+            region.retention().deleted().of_stream(stream),
+        )
+    });
+    let excess = events - most;
+    if planted::is(Bug::NewestByArrival) {
+        return before_revision(view, stream, excess).map(Some);
+    }
+    for reach in std::iter::successors(Some(1), |reach| (*reach < SORTED_MAX).then_some(reach * 4))
+    {
+        let revisions = excess.saturating_sub(reach)..events.min(excess + reach);
+        let mut window = keys(store, stream, revisions.clone())?;
+        let (Some(&(.., first)), Some(&(.., last))) = (window.first(), window.last()) else {
+            break;
+        };
+        window.sort_unstable();
+        let (stamp, dot, _) = &window[(excess - revisions.start) as usize];
+        let mut cut =
+            cut_before(store, &snapshot, |at, origin| (at, origin) < (*stamp, &dot.origin))?;
+        cut.advance(&dot.origin, Seq(dot.seq.0 - 1));
+        if (revisions.start == 0 || cut.covers(&cut_at(store, &snapshot, first)?))
+            && (revisions.end == events || cut_at(store, &snapshot, last)?.covers(&cut))
+        {
+            return Ok((!deleted.covers(&cut)).then_some(cut));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns stamp, dot and position of some events of a stream.
+fn keys(
+    store: &Store,
+    stream: &str,
+    mut revisions: Range<u64>,
+) -> Result<Vec<(Stamp, Dot, u64)>, StoreError> {
+    let mut keys = Vec::new();
+    while !revisions.is_empty() {
+        let events = (revisions.end - revisions.start).min(64) as usize;
+        let page =
+            store.read_stream(stream, revisions.start, Direction::Forward, events, usize::MAX)?;
+        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
+        keys.extend(page.iter().map(|one| (one.stamp(), one.dot(), one.position)));
+    }
+    Ok(keys)
+}
+
+/// Returns a cut that holds the events of a stream before `revision`, and no others of it.
+pub fn before_revision(
+    view: &impl View,
+    stream: &str,
+    revision: u64,
+) -> Result<Context, StoreError> {
+    let last = keys(view.store(), stream, revision.saturating_sub(1)..revision)?.pop();
+    cut_at(view.store(), &Snapshot::of(view), last.map_or(0, |(.., position)| position + 1))
+}
