@@ -58,6 +58,7 @@ mod plain;
 mod producer;
 mod progress;
 mod read;
+mod retention;
 mod retry;
 mod session;
 mod streams;
@@ -74,6 +75,7 @@ pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::ProducerTag;
 pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
 pub use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
+pub use anabranch_core::retention::{Rule, Scope};
 pub use anabranch_core::{Context, Dot, EventId, Origin, ProducerId, ReadOrder as Order, Stamp};
 pub use anabranch_proto::convert::Expected as Expect;
 /// Wire messages, which some calls return unchanged.

@@ -56,7 +56,7 @@ const JSON: &str = "application/json";
 
 /// Condition on a stream, as written on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Expected(Expect);
+pub struct Expected(pub Expect);
 
 impl FromStr for Expected {
     type Err = String;

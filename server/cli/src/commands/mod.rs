@@ -6,6 +6,7 @@ mod certs;
 mod classes;
 mod conflicts;
 mod connect;
+mod delete;
 mod export;
 mod groups;
 mod health;
@@ -16,6 +17,7 @@ mod members;
 mod print;
 mod read;
 mod regions;
+mod retention;
 mod schemas;
 mod serve;
 mod status;
@@ -69,6 +71,9 @@ enum Command {
     #[command(subcommand)]
     Transactions(transactions::Command),
     Streams(streams::Args),
+    Delete(delete::Args),
+    #[command(subcommand)]
+    Retention(retention::Command),
     #[command(subcommand)]
     Aggregate(aggregate::Command),
     #[command(subcommand)]
@@ -170,6 +175,8 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Schemas(command) => schemas::run(command).await,
         Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,
+        Command::Delete(args) => delete::run(args).await,
+        Command::Retention(command) => retention::run(command).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,
         Command::Classes(command) => classes::run(command).await,

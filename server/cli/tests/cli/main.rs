@@ -5,6 +5,7 @@ mod bad_days;
 mod classes;
 mod client_cases;
 mod conflicts;
+mod deleting;
 mod export;
 mod groups;
 mod health;

@@ -1,0 +1,67 @@
+//! Deleting events: docs/deleting.md.
+
+use anabranch_core::refusal::Invalid;
+use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED};
+use anabranch_proto::v1;
+use anabranch_proto::v1::retention_client::RetentionClient;
+
+use crate::append::Append;
+use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::error::ReadError;
+use crate::event::event;
+
+impl Client {
+    /// Deletes the events of a stream that the region holds. This is an append, so it can have an expectation. The stream
+    /// then begins with an event of type `$stream-deleted`, and its revisions go on.
+    pub fn delete(&self, stream: impl Into<String>) -> Append {
+        self.append(stream, event(DELETED))
+    }
+
+    /// Does as [`delete`](Self::delete). Later appends get [`Refusal::Tombstoned`](crate::Refusal::Tombstoned).
+    pub fn tombstone(&self, stream: impl Into<String>) -> Append {
+        self.append(stream, event(TOMBSTONED))
+    }
+
+    /// Deletes the events of a stream before a revision of the client's own region.
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] if there is no such revision, or the category has aggregates. After any other error, repeat it.
+    pub async fn truncate(&self, stream: &str, before: u64) -> Result<(), ReadError> {
+        let request = &v1::TruncateRequest {
+            stream: stream.to_owned(),
+            before,
+            session_token: self.session().to_send(),
+        };
+        let ask = |channel| async { RetentionClient::new(channel).truncate(request.clone()).await };
+        Ok(self.session().merge_answer(&self.ask(self.asking(false), ask).await?.session_token)?)
+    }
+
+    /// Replaces the rule of a stream or a category. The default rule keeps all events.
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] if the category has aggregates. After any other error, repeat it.
+    pub async fn set_retention(&self, scope: Scope, rule: Rule) -> Result<(), ReadError> {
+        let request = &v1::SetRuleRequest {
+            rule: Some((scope, rule).into()),
+            session_token: self.session().to_send(),
+        };
+        let ask = |channel| async { RetentionClient::new(channel).set_rule(request.clone()).await };
+        Ok(self.session().merge_answer(&self.ask(self.asking(true), ask).await?.session_token)?)
+    }
+
+    /// Returns the rules of retention that apply.
+    pub async fn retention(&self) -> Result<Vec<(Scope, Rule)>, ReadError> {
+        let request = &v1::ListRulesRequest { session_token: self.session().to_send() };
+        let ask = |channel| async {
+            RetentionClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .list_rules(request.clone())
+                .await
+        };
+        let rules =
+            self.ask(self.asking(true), ask).await?.rules.into_iter().map(TryInto::try_into);
+        rules
+            .collect::<Result<_, _>>()
+            .map_err(|Invalid { field, problem, .. }| ReadError::Invalid { field, problem })
+    }
+}

@@ -1,0 +1,46 @@
+//! `anabranch delete`.
+
+use anyhow::Result;
+
+use super::Exit;
+use super::append::{Expected, tell};
+use super::connect::{Connect, explain};
+use super::print::clean;
+
+/// Delete the events of a stream, in every region
+///
+/// This cannot be undone. docs/deleting.md has an introduction.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Stream to delete, for example `cart-42`
+    stream: String,
+    /// Delete only the events before this revision
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["tombstone", "expect"])]
+    before: Option<u64>,
+    /// Also refuse all later appends to the stream
+    #[arg(long)]
+    tombstone: bool,
+    /// Condition on the stream, as for `append`
+    #[arg(long, value_name = "WHAT", default_value = "exists")]
+    expect: Expected,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Deletes the events.
+pub async fn run(Args { stream, before, tombstone, expect, connect }: Args) -> Result<Exit> {
+    let client = connect.client().await?;
+    let before = if let Some(before) = before {
+        client.truncate(&stream, before).await.map_err(explain)?;
+        before
+    } else {
+        let delete = if tombstone { client.tombstone(&stream) } else { client.delete(&stream) };
+        match delete.expect(expect.0).await {
+            Ok(marker) => marker.revision_of(&stream).unwrap_or_default(),
+            failed => return tell(&stream, failed, false),
+        }
+    };
+    let closed = if tombstone { ", and closed for good" } else { "" };
+    println!("{} is deleted before revision {before}{closed}", clean(&stream));
+    Ok(Exit::Done)
+}

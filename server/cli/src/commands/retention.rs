@@ -1,0 +1,83 @@
+//! `anabranch retention`.
+
+use anabranch_client::{Rule, Scope};
+use anabranch_server::config::Span;
+use anyhow::Result;
+
+use super::connect::{Connect, explain};
+use super::print::clean;
+use super::{Exit, WrongUsage};
+
+/// Let old events be deleted by themselves
+///
+/// docs/deleting.md has an introduction.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Replace the rule of a stream or a category. Within seconds, events beyond it are deleted for good
+    Set {
+        #[command(flatten)]
+        streams: Streams,
+        /// Number of the newest events that each stream keeps
+        #[arg(long, value_name = "N", required_unless_present = "max_age")]
+        max_events: Option<u64>,
+        /// Age at which an event is deleted, for example 12h or 30d
+        #[arg(long, value_name = "AGE")]
+        max_age: Option<Span>,
+    },
+    /// Remove a rule. Deleted events do not come back
+    Clear(Streams),
+    /// Show the rules
+    List(Connect),
+}
+
+/// Streams of a rule, and the nodes to ask
+#[derive(Debug, clap::Args)]
+pub struct Streams {
+    /// One stream
+    #[arg(long, required_unless_present = "category", conflicts_with = "category")]
+    stream: Option<String>,
+    /// Each stream of a category
+    #[arg(long)]
+    category: Option<String>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Streams {
+    async fn set(self, rule: Rule) -> Result<()> {
+        let scope = self
+            .stream
+            .map(Scope::Stream)
+            .or(self.category.map(Scope::Category))
+            .expect("one is required");
+        self.connect.client().await?.set_retention(scope.clone(), rule).await.map_err(explain)?;
+        show(&scope, rule);
+        Ok(())
+    }
+}
+
+fn show(scope: &Scope, rule: Rule) {
+    let events = rule.max_events.map(|most| format!("max-events {most}"));
+    let age = rule.max_age_ms.map(|ms| format!("max-age {}", Span::millis(ms.get())));
+    let limits = events.into_iter().chain(age).reduce(|events, age| format!("{events}, {age}"));
+    println!("{}: {}", clean(&scope.to_string()), limits.as_deref().unwrap_or("no rule"));
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    match command {
+        Command::Set { streams, max_events, max_age } => {
+            let rule = Rule::new(max_events, max_age.map(|age| age.0.as_millis() as u64));
+            streams
+                .set(rule.map_err(|zero| WrongUsage(format!("a limit {}", zero.problem)))?)
+                .await?;
+        }
+        Command::Clear(streams) => streams.set(Rule::default()).await?,
+        Command::List(connect) => {
+            let rules = connect.client().await?.retention().await.map_err(explain)?;
+            println!("rules: {}", rules.len());
+            rules.iter().for_each(|(scope, rule)| show(scope, *rule));
+        }
+    }
+    Ok(Exit::Done)
+}

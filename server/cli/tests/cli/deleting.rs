@@ -1,0 +1,103 @@
+//! Deleting with real processes, and the commands of docs/deleting.md.
+
+use anabranch_client::{Expect, Outcome, Refusal, event};
+
+use crate::groups::client;
+use crate::lifecycle::{agree, at, try_at};
+use crate::page::shows_what_happens;
+use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+
+fn is_in_log(region: &Region, text: &str) -> bool {
+    let files = std::fs::read_dir(region.data().join("shard-0/log"))
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let mut segments = files.filter(|file| file.extension().is_some_and(|end| end == "seg"));
+    segments.any(|file| String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains(text))
+}
+
+#[tokio::test]
+async fn the_guide_is_true_and_rules_delete_by_themselves() {
+    let (_dir, eu) = one_region();
+    assert!(shows_what_happens("docs/deleting.md", &eu.endpoint) > 8);
+    let client = client("eu", &eu);
+    client.append("sensor-1", vec![event("Read"); 103]).await.unwrap();
+    client.append("tick-1", event("Ticked")).await.unwrap();
+    at(&eu, "groups create clock --category tick");
+    at(&eu, "retention set --category tick --max-age 1ms");
+    eventually("the oldest readings go", || {
+        at(&eu, "read --stream sensor-1").lines().count() == 100
+    });
+    eventually("the tick goes", || !at(&eu, "read --category tick").contains("Ticked"));
+    let refused = client.group("clock").reset(anabranch_client::From::Time(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("older than what category tick keeps"), "{refused}");
+}
+
+#[tokio::test]
+async fn deleted_bytes_leave_the_disk_and_never_reach_a_region_that_was_away() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    for region in [&mut eu, &mut us] {
+        region.stop();
+        region.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+        region.start();
+    }
+    agree(&eu);
+    asia.kill();
+    eventually("asia is parked", || try_at(&eu, "regions park asia").is_ok());
+    let in_eu = client("eu", &eu);
+    for (stream, text) in [("gone-1", "secret"), ("kept-1", "public")] {
+        let append = in_eu.append(stream, event("Noted").payload(text.repeat(20_000)));
+        append.await.unwrap();
+    }
+    eventually("us has the bytes", || is_in_log(&us, "secret"));
+    in_eu.delete("gone-1").await.unwrap();
+    for region in [&mut eu, &mut us] {
+        eventually("the bytes are gone", || !is_in_log(region, "secret"));
+        region.kill();
+        for derived in ["checkpoints", "shard-0/index"] {
+            std::fs::remove_dir_all(region.data().join(derived)).unwrap();
+        }
+        region.start();
+    }
+    asia.start();
+    eventually("asia returns", || try_at(&eu, "regions return asia").is_ok());
+    agree(&eu);
+    assert!(is_in_log(&asia, "public") && !is_in_log(&asia, "secret"));
+    let left = client("asia", &asia).read_stream("gone-1").collect().await.unwrap();
+    assert_eq!(
+        left.iter().map(|event| (event.revision, &*event.kind)).collect::<Vec<_>>(),
+        [(1, "$stream-deleted")]
+    );
+}
+
+#[tokio::test]
+async fn a_tombstone_of_a_homed_stream_holds_at_once_in_every_region() {
+    let (_dir, [eu, us]) = two_regions();
+    at(&us, "classes declare deed us --wait");
+    agree(&us);
+    let in_us = client("us", &us);
+    in_us.append("deed-1", event("Signed")).await.unwrap();
+    client("eu", &eu).tombstone("deed-1").expect(Expect::Revision(0)).await.unwrap();
+    let refused = in_us.append("deed-1", event("Signed")).await.unwrap_err();
+    assert_eq!(refused.refusal(), Some(&Refusal::Tombstoned { stream: "deed-1".into() }));
+}
+
+#[tokio::test]
+async fn a_group_gets_no_event_that_was_deleted_while_it_waited() {
+    let (_dir, eu) = one_region();
+    let client = client("eu", &eu);
+    client.append("job-1", vec![event("Queued"); 3]).await.unwrap();
+    at(&eu, "groups create workers --category job");
+    let member = client.group("workers").member();
+    let next = async || {
+        for _ in 0..30 {
+            if let Some(delivery) = member.fetch(1).await.unwrap().pop() {
+                return delivery;
+            }
+        }
+        panic!("the group has stalled");
+    };
+    let first = next().await;
+    client.delete("job-1").await.unwrap();
+    member.settle(&[(first.receipt, Outcome::Retry("once more".into()))]).await.unwrap();
+    assert_eq!(next().await.event.kind, "$stream-deleted");
+}
