@@ -52,6 +52,7 @@ sim *args:
 # Puts every known bug back, one after the other. The simulation must find each of them.
 bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1..51
+    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
 
 # Runs the criterion benches of core and log, and writes the load generator's matrix into benches/RESULTS.md.
 bench:

@@ -24,19 +24,20 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the names of all known bugs.
+/// Returns the names of the known bugs that runs from this seed on can find.
 #[cfg(feature = "planted-bugs")]
-pub fn all() -> Vec<String> {
+pub fn all(seed: u64) -> Vec<String> {
     use anabranch_core::planted::Bug;
 
     let bugs = Bug::ALL
         .iter()
-        .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug));
+        .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
+        .filter(|bug| Bug::OF_DELETION.contains(bug) == (seed >= crate::cluster::DELETING_FROM));
     bugs.map(|bug| bug.name().to_owned()).collect()
 }
 
 /// Returns no names, because this program was built without the feature `planted-bugs`.
 #[cfg(not(feature = "planted-bugs"))]
-pub fn all() -> Vec<String> {
+pub fn all(_: u64) -> Vec<String> {
     Vec::new()
 }

@@ -270,7 +270,8 @@ fn figures(tally: &Tally) {
 /// Runs the simulation with each known bug. Returns true if all bugs are found.
 fn bank(args: &Args) -> anyhow::Result<bool> {
     let mut found_all = true;
-    let names = if args.plant.is_empty() { bugs::all() } else { args.plant.clone() };
+    let names =
+        if args.plant.is_empty() { bugs::all(args.seeds.start) } else { args.plant.clone() };
     anyhow::ensure!(
         !names.is_empty(),
         "this program has no planted bugs; build it with `--features planted-bugs`"

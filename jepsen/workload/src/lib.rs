@@ -5,7 +5,7 @@
 //!  Plan::draw(seed) ─► Workload::start(.., home) ─► registers, transactors, collectors, hoppers,
 //!  Sites (whose sockets?) ─┘    one a region        producers, tellers, probers, definers,
 //!                                                   residents, spenders, changers,
-//!                                                   consumers, sinks, subscribers, surge
+//!                                                   consumers, sinks, erasers, subscribers, surge
 //!                                                              │
 //!                                              ledger ◄────────┘      harvest: converge, read, prints
 //! ```
@@ -18,6 +18,7 @@ mod collector;
 mod consumer;
 mod definer;
 mod dice;
+mod eraser;
 mod everywhere;
 pub mod harvest;
 mod home;
@@ -213,6 +214,9 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     for nth in 0..mix.consumers {
         writers.spawn(consumer::run(home.clone(), nth));
         writers.spawn(sink::run(home.clone(), nth));
+    }
+    for nth in 0..mix.erasers {
+        writers.spawn(eraser::run(home.clone(), nth));
     }
     writers.spawn(surge::run(home.clone(), surging));
     writers

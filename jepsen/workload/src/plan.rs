@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use crate::dice;
 
 /// Number of clients of each kind in every region.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Mix {
     /// Clients that make conditional appends to a few busy streams.
     pub registers: u32,
@@ -36,6 +36,8 @@ pub struct Mix {
     pub changers: u32,
     /// Members of a consumer group, and as many sinks. They have their own pace, and do not count as writers.
     pub consumers: u32,
+    /// Clients that delete events. They have their own pace, too.
+    pub erasers: u32,
 }
 
 impl Mix {
@@ -123,6 +125,7 @@ impl Plan {
             spenders: 1,
             changers: 1,
             consumers: 0,
+            erasers: 0,
         };
         let reach = match rng.random_range(0..100) {
             0..75 => Reach::Small,
@@ -163,6 +166,7 @@ impl Plan {
             spenders: 1,
             changers: 1,
             consumers: 1,
+            erasers: 0,
         };
         Self {
             seed,
@@ -175,6 +179,12 @@ impl Plan {
             reaches_in: None,
             surge: Surge { clients: mix.clients() * 9, think: Duration::from_millis(2) },
         }
+    }
+
+    /// Adds erasers, and leaves out the clients whose laws need every event.
+    pub fn deleting(self, regions: usize) -> Self {
+        let mix = Mix { registers: 1, collectors: 1, definers: 1, erasers: 1, ..Mix::default() };
+        Self { mix, subscribers: 0, ..self }.at_rate(15.0, regions)
     }
 
     /// Sets the pauses so that the whole cluster gets about `per_second` operations a second, and ten times
@@ -198,7 +208,7 @@ impl Plan {
 
     /// Returns the number of subscribers of a region. The first region has one more, which is slow.
     pub fn subscribers_of(&self, home: usize) -> u32 {
-        self.subscribers + u32::from(home == 0)
+        self.subscribers + u32::from(home == 0 && self.subscribers > 0)
     }
 
     /// Returns what subscriber `nth` of a region follows. The regions together have every kind.

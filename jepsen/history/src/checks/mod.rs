@@ -11,6 +11,7 @@ pub mod causes;
 pub mod conflicts;
 pub mod converge;
 pub mod cursor;
+pub mod deletion;
 pub mod durable;
 pub mod exactly_once;
 pub mod expected_revision;
@@ -40,7 +41,7 @@ pub use crate::verdict::{Broken, Verdict};
 /// Function that checks one law.
 pub type Check = fn(&Case<'_>) -> Verdict;
 
-/// Checkers of all laws.
+/// Checkers of all laws for a run that deletes nothing. [`deletion::all`] checks the other runs.
 pub const ALL: [Check; 27] = [
     processes::check,
     recovery::check,

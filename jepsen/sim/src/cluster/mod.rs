@@ -12,12 +12,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
-use anabranch_server::config::{Config, Log, Member, Peer, Size};
+use anabranch_server::config::{Config, Log, Member, Peer, Size, Span};
 use anyhow::Context;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{LEAN_FROM, NodeAt, Shape, region_name};
+pub use shape::{DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;
@@ -115,6 +115,11 @@ impl Cluster {
             log: Log {
                 segment_size: Size(self.shape.segment_bytes),
                 reserve_size: Size(64 * 1024),
+                compact_every: if self.shape.deletes {
+                    Span::millis(500)
+                } else {
+                    Log::default().compact_every
+                },
                 ..Log::default()
             },
             nodes: members,

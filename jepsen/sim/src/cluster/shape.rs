@@ -16,6 +16,8 @@ const NODES_MAX: usize = 12;
 /// First seed of the lean clusters. They have the same regions and faults, but at most [`LEAN_NODES_MAX`] nodes.
 /// The time of a run grows with regions times nodes, while a fault of nodes needs only one large region.
 pub const LEAN_FROM: u64 = 100_000;
+/// First seed of the runs in which events are deleted, and logs are compacted.
+pub const DELETING_FROM: u64 = 1_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -39,6 +41,8 @@ pub struct Shape {
     /// Bytes that a region may use to remember requests. In some runs there are so few that the region
     /// forgets some requests.
     pub remembered: usize,
+    /// True if clients delete events.
+    pub deletes: bool,
 }
 
 impl Shape {
@@ -63,6 +67,7 @@ impl Shape {
         Self {
             nodes,
             guests: BTreeSet::new(),
+            deletes: seed >= DELETING_FROM,
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,

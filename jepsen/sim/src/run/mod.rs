@@ -26,6 +26,8 @@ use hosts::{Judging, Shared, Stage};
 const OBSERVE_EVERY: Duration = Duration::from_millis(1_000);
 /// Interval at which the run checks whether regions serve again.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Time without new events after which no rule has more to delete: the highest age, and a sweep.
+const QUIET: Duration = Duration::from_secs(10);
 /// Longest time for subscribers to receive everything, and for the judge to read it.
 const READING: Duration = Duration::from_secs(60);
 
@@ -152,6 +154,9 @@ impl Run {
         let mut work = Work::draw(settings.seed, cluster.shape().regions());
         // Older seeds stay as they are, because the corpus names them.
         work.mix.consumers = (settings.seed >= LEAN_FROM && settings.seed.is_multiple_of(5)).into();
+        if cluster.shape().deletes {
+            work = work.deleting(cluster.shape().regions());
+        }
         for home in 0..cluster.shape().regions() {
             let sites = sites.clone();
             let ledger = ledger.clone();
@@ -250,7 +255,7 @@ impl Run {
         let rest = self.cluster.elapsed() + READING;
         self.stage.send_replace(Stage::Rest);
         self.until(rest, "all clients finish writing", |run| run.shared.lock().rested == clients)?;
-        let rested = self.cluster.elapsed();
+        let mut rested = self.cluster.elapsed();
         let settle = rested + self.settings.patience;
         while !self.nemesis.is_settled(&self.cluster) && self.cluster.elapsed() < settle {
             self.step()?;
@@ -258,6 +263,9 @@ impl Run {
         let is_done = self.nemesis.operators_are_done(&self.cluster);
         let unfinished = (!is_done).then(|| "a change of the regions did not finish".to_owned());
         self.nemesis.leave_behind(&mut self.cluster);
+        if self.cluster.shape().deletes {
+            rested += self.await_retention()?;
+        }
         let given_up = self.nemesis.given_up();
         let gone = self.nemesis.gone().clone();
         let sites: Arc<dyn Sites> = Arc::new(self.cluster.sites(&gone));
@@ -287,6 +295,20 @@ impl Run {
             agreed: agreed.is_ok().then_some(took),
             not_converged: agreed.err().into_iter().flatten().chain(unfinished).collect(),
         })
+    }
+
+    /// Waits until the rules of retention have nothing more to delete. Returns the time that this took.
+    fn await_retention(&mut self) -> anyhow::Result<Duration> {
+        let began = self.cluster.elapsed();
+        let mut last = (began, 0);
+        while self.cluster.elapsed() < (last.0 + QUIET).min(began + READING) {
+            self.step()?;
+            let events = observe::events(&self.cluster);
+            if events != last.1 {
+                last = (self.cluster.elapsed(), events);
+            }
+        }
+        Ok(self.cluster.elapsed() - began)
     }
 
     /// Lets subscribers receive the events that they still miss, and reads everything.
@@ -319,7 +341,14 @@ impl Run {
             expectations: self.expectations(),
             ..Evidence::default()
         };
-        let verdicts = checks::all(&evidence);
+        let verdicts = if self.cluster.shape().deletes {
+            checks::deletion::all(
+                &evidence,
+                &observe::logs(&self.cluster, |node| evidence.prints.contains_key(node)),
+            )
+        } else {
+            checks::all(&evidence)
+        };
         Findings {
             shape: self.cluster.shape().clone(),
             plan: self.nemesis.plan().clone(),

@@ -1,7 +1,12 @@
 //! Observes every node during the run, from outside of simulated time.
 
+use std::collections::BTreeMap;
+
+use anabranch_core::Seq;
 use anabranch_history::Ledger;
+use anabranch_history::checks::deletion::Stored;
 use anabranch_history::observation::Observation;
+use anabranch_log::index::Direction;
 use anabranch_server::node::Node;
 use bytes::Bytes;
 
@@ -36,4 +41,49 @@ fn look(node: &Node, NodeAt(region, number): NodeAt, life: u32) -> Option<Observ
         global_chain: Some(Bytes::copy_from_slice(&order.chain.0)),
         blocked_by: finality.blocked_by.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// Returns the number of events on all running nodes together.
+pub fn events(cluster: &Cluster) -> u64 {
+    let held = |node: &Node| {
+        node.shards()
+            .values()
+            .map(|shard| shard.state().region(|region| region.position()))
+            .sum::<u64>()
+    };
+    cluster.seats().filter_map(|seat| seat.with(held)).sum()
+}
+
+/// Returns the logs of the `wanted` nodes, with deleted events. Leaves out a log with a flipped bit.
+pub fn logs(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> BTreeMap<String, Vec<Stored>> {
+    let seats = cluster.seats().filter(|seat| wanted(&seat.at.to_string()));
+    seats.filter_map(|seat| Some((seat.at.to_string(), seat.with(log)??))).collect()
+}
+
+fn log(node: &Node) -> Option<Vec<Stored>> {
+    let state = node.shards().values().next()?.state();
+    let (deleted, end) =
+        state.region(|region| (region.retention().deleted().clone(), region.position()));
+    let mut log = Vec::new();
+    while (log.len() as u64) < end {
+        let slices = state
+            .store()
+            .read_positions(log.len() as u64, Direction::Forward, 512, usize::MAX)
+            .ok()?;
+        log.extend(slices.iter().flat_map(|slice| slice.events()).map(|one| {
+            let mut held = one.context().clone();
+            held.advance(one.origin(), Seq(one.seq().0 - 1));
+            let is_deleted = deleted.has(&one.event.stream, one.origin(), one.seq());
+            let is_closed = deleted.is_tombstoned(&one.event.stream);
+            Stored {
+                dot: one.dot(),
+                stamp: one.stamp(),
+                held,
+                event: one.event,
+                is_deleted,
+                is_closed,
+            }
+        }));
+    }
+    Some(log)
 }

@@ -1,0 +1,68 @@
+//! Erasers: they append, delete, truncate and close streams that all regions share, and read them again and again.
+//!
+//! They keep no ledger. The logs are checked at the end, and an eraser panics if a deleted event comes back to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anabranch_client::{Client, Dot, Rule, Scope, event};
+use anabranch_history::checks::deletion::{AGE_MS, BRIEF, FEW, MOST, TRUNCATED};
+use rand::Rng;
+
+use crate::home::Home;
+
+/// Runs client `nth` of the region until it is told to stop.
+pub(crate) async fn run(mut home: Home, nth: u32) {
+    let client = home.client("eraser", nth, true);
+    let mut rng = home.rng("eraser", nth);
+    let mut rules =
+        vec![(FEW, Rule::new(Some(MOST), None)), (BRIEF, Rule::new(None, Some(AGE_MS)))];
+    let mut replays: BTreeMap<String, Replay> = BTreeMap::new();
+    while !home.stopped() {
+        if let Some((category, Ok(rule))) = rules.last()
+            && client.set_retention(Scope::Category((*category).to_owned()), *rule).await.is_ok()
+        {
+            rules.pop();
+        }
+        let category = [FEW, FEW, BRIEF, TRUNCATED][rng.random_range(0..4)];
+        // New streams take the place of those that are closed.
+        let stream =
+            format!("{category}-{}", home.ledger.now().as_secs() / 8 + rng.random_range(0..2));
+        let filler = event("Filled").payload(vec![b'x'; rng.random_range(0..4_000)]);
+        let append = client.append(&stream, [filler.clone(), filler]);
+        match rng.random_range(0..40) {
+            0 => drop(tokio::join!(biased; client.tombstone(&stream), append)),
+            1..3 => drop(client.delete(&stream).await),
+            // These streams have aggregates.
+            3 => drop(client.delete(format!("set-{}", rng.random_range(0..3))).await),
+            4..10 if category == TRUNCATED => {
+                drop(client.truncate(&stream, rng.random_range(0..20)).await)
+            }
+            10..16 => replays.entry(stream.clone()).or_default().read(&client, &stream).await,
+            _ => drop(append.await),
+        }
+        home.pause(Duration::from_millis(rng.random_range(0..300))).await;
+    }
+}
+
+/// Events that the reads of one session have shown of a stream.
+#[derive(Default)]
+struct Replay {
+    shown: BTreeSet<Dot>,
+    gone: BTreeSet<Dot>,
+}
+
+impl Replay {
+    async fn read(&mut self, client: &Client, stream: &str) {
+        let Ok(events) = client.read_stream(stream).collect().await else { return };
+        assert!(events.iter().all(|event| !event.kind.is_empty()), "{stream} shows a stub");
+        let shown: BTreeSet<Dot> = events.into_iter().map(|event| event.dot).collect();
+        assert_eq!(
+            shown.intersection(&self.gone).next(),
+            None,
+            "a deleted event of {stream} came back"
+        );
+        self.gone.extend(self.shown.difference(&shown).cloned());
+        self.shown = shown;
+    }
+}
