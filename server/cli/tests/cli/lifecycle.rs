@@ -122,7 +122,9 @@ async fn one_region_grows_to_two_moves_its_clients_and_leaves() {
     let asia = guest(dir.path(), "asia", ("us", &us));
     at(&us, &format!("regions join asia --gossip {}", asia.gossip()));
     agree(&us);
-    assert_eq!(at(&asia, "read --stream cart-1 --order global").lines().count(), 4);
+    eventually("asia has the whole cart in its global order", || {
+        at(&asia, "read --stream cart-1 --order global").lines().count() == 4
+    });
 }
 
 #[test]
