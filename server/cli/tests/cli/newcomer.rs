@@ -70,10 +70,18 @@ const PAGES: [(&str, usize); 6] = [
 
 fn follow(dev: Dev, pages: impl Iterator<Item = (&'static str, usize)>) {
     assert_eq!(run_block(&dev.suggested, &dev.exports), 4);
+    let dir = tempfile::tempdir().unwrap();
+    let session = dir.path().join("session");
     for (page, commands) in pages {
+        // The node may be a follower, which applies an append a moment after it has answered. A
+        // person is slower than that. Only dev.md writes on both sides of a cut.
+        let mut exports = dev.exports.clone();
+        if page != "docs/dev.md" {
+            exports += &format!("export ANABRANCH_SESSION='{}'\n", session.display());
+        }
         // After `dev heal`, events may go through a third region for a moment. Homes need the direct links.
         eventually("all links are direct", || dev.direct_links() == 6);
-        assert!(run_page(page, &dev.exports) >= commands, "{page}");
+        assert!(run_page(page, &exports) >= commands, "{page}");
     }
     assert_eq!(dev.stop(), Some(0));
 }
