@@ -136,6 +136,18 @@ fn ports() -> [u16; 3] {
     std::array::from_fn(|_| free_address().port())
 }
 
+/// Starts the regions, and waits until each one has a direct link to all others.
+fn start_linked(regions: &mut [Region]) {
+    regions.iter_mut().for_each(Region::start);
+    let others = regions.len() - 1;
+    for region in regions {
+        eventually("all links are direct", || {
+            let listed = run(["regions", "list", "--config", &region.config()]);
+            text(&listed.stdout).matches(" direct").count() == others
+        });
+    }
+}
+
 pub fn one_region() -> (TempDir, Region) {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
@@ -146,7 +158,7 @@ pub fn one_region() -> (TempDir, Region) {
 
 pub fn two_regions() -> (TempDir, [Region; 2]) {
     let (dir, mut regions) = two_regions_down();
-    regions.iter_mut().for_each(Region::start);
+    start_linked(&mut regions);
     (dir, regions)
 }
 
@@ -161,7 +173,7 @@ pub fn two_linked_regions() -> (TempDir, [Region; 2], Link) {
     let ports = [ports(), ports()];
     let link = Link::between(ports.map(gossip));
     let (dir, mut regions) = regions_seeing(ports, link.ends);
-    regions.iter_mut().for_each(Region::start);
+    start_linked(&mut regions);
     (dir, regions, link)
 }
 
@@ -184,7 +196,7 @@ pub fn three_regions() -> (TempDir, [Region; 3]) {
             process: None,
         }
     });
-    regions.iter_mut().for_each(Region::start);
+    start_linked(&mut regions);
     (dir, regions)
 }
 
