@@ -1,5 +1,6 @@
 //! Consumer groups with real processes, and the commands of docs/groups.md.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -63,10 +64,15 @@ async fn outputs_are_written_once_and_in_order_through_a_kill_and_a_hand_over() 
     }
     let group = in_eu.group("copy");
     group.create().category("order").await.unwrap();
+    let is_handed_over = Cell::new(false);
     let work = async |client: &Client| {
         let group = client.group("copy");
         lag_falls_to(&group, 1_000).await;
         let handler = async |delivery: Delivery| {
+            // Some work must be left for the next home.
+            while delivery.event.revision == 49 && !is_handed_over.get() {
+                sleep(Duration::from_millis(5)).await;
+            }
             let output = event("Copied").payload(delivery.event.revision.to_string());
             let appended = client
                 .append(format!("copy-{}", delivery.event.stream), output)
@@ -82,6 +88,7 @@ async fn outputs_are_written_once_and_in_order_through_a_kill_and_a_hand_over() 
         eu.start();
         lag_falls_to(&group, 700).await;
         group.hand_over("us").await.unwrap();
+        is_handed_over.set(true);
     };
     tokio::join!(work(&in_eu), work(&in_us), faults);
 
