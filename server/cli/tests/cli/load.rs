@@ -1,10 +1,8 @@
 //! Tests of `anabranch load`.
 
 use std::process::Stdio;
-use std::thread::sleep;
-use std::time::Duration;
 
-use crate::region::{one_region, terminate};
+use crate::region::{eventually, one_region, terminate};
 use crate::{anabranch, done, run, text};
 
 #[test]
@@ -18,7 +16,10 @@ fn a_load_writes_at_its_rate_until_its_time_is_over_or_it_is_told_to_stop() {
 
     let mut endless = anabranch(["load", "--endpoint", &region.endpoint]);
     let endless = endless.stdout(Stdio::null()).spawn().unwrap();
-    sleep(Duration::from_secs(1));
+    eventually("the load runs", || {
+        let read = done(["read", "--category", "demo_cart", "--endpoint", &region.endpoint]);
+        read.matches("ItemAdded").count() > written as usize
+    });
     assert_eq!(terminate(endless), Some(0));
 }
 
