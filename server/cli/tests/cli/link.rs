@@ -6,8 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::ports::free_address;
-
 /// Interval at which an idle link checks whether it is still needed.
 const LOOKS_AFTER: Duration = Duration::from_millis(50);
 /// Size of a buffer for any UDP packet.
@@ -31,7 +29,7 @@ impl Link {
     pub fn between(nodes: [SocketAddr; 2]) -> Self {
         let state = Arc::<State>::default();
         // A packet that a node sends to its end leaves at the other end.
-        let sockets = nodes.map(|_| Arc::new(UdpSocket::bind(free_address()).unwrap()));
+        let sockets = nodes.map(|_| Arc::new(UdpSocket::bind("127.0.0.1:0").unwrap()));
         let ends = sockets.each_ref().map(|socket| socket.local_addr().unwrap());
         let way = |from: usize, to: usize| {
             let state = state.clone();

@@ -99,7 +99,7 @@ fn an_append_shows_its_steps_and_a_reader_in_another_region_links_to_it() {
 
 #[test]
 fn a_silent_collector_holds_nothing_up_and_json_lines_name_the_trace() {
-    let silent = TcpListener::bind(free_address()).unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let (dir, [mut region, _]) = two_regions_down();
     let log = dir.path().join("log");
     let mut command = anabranch::<&str>([]);
