@@ -17,12 +17,16 @@ const SOON = 60_000;
 
 const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
+// These ports lie below those that the system hands out, so no relay or connection takes one meanwhile.
+let nextPort = 22_000 + (process.pid % 100) * 20;
+
 async function freePort() {
-  const server = net.createServer().listen(0, "127.0.0.1");
-  await new Promise((done) => server.once("listening", done));
-  const { port } = server.address();
-  await new Promise((done) => server.close(done));
-  return port;
+  const port = nextPort++;
+  const isFree = await new Promise((done) => {
+    const server = net.createServer().once("error", () => done(false));
+    server.listen(port, "127.0.0.1", () => server.close(() => done(true)));
+  });
+  return isFree ? port : freePort();
 }
 
 // Passes packets on to a port, until it is cut. Each sender gets a socket of its own, so that answers find
@@ -100,6 +104,15 @@ async function untilReady(port) {
   const until = Date.now() + SOON;
   while ((await get(port, "/readyz").catch(() => 0)) !== 200) {
     assert(Date.now() < until, "the node is not ready");
+    await pause(200);
+  }
+}
+
+async function untilLinked(name) {
+  const until = Date.now() + SOON;
+  const list = () => run("regions", "list", "--config", `${work}/${name}.toml`).catch(() => "");
+  while ((await list()).match(/ direct/g)?.length !== REGIONS.length - 1) {
+    assert(Date.now() < until, `${name} lacks a direct link`);
     await pause(200);
   }
 }
@@ -249,6 +262,7 @@ async function main() {
   let browser;
   try {
     await untilReady(regions.console);
+    for (const name of REGIONS) await untilLinked(name);
     await run("conflicts", "policy", "seat", "resolver", "--endpoint", regions.at("eu"));
     await run("aggregate", "define", "examples/definitions/stock.toml", "--endpoint", regions.at("eu"));
     await write(regions, 6);
