@@ -84,8 +84,8 @@ impl World {
         // The leader of us speaks to others, too, but nobody to it.
         world.gossip(&ca, US, 1 - follower, Socket::bind());
         let until = Instant::now() + SOON;
-        while !world.is_connected(EU) {
-            assert!(Instant::now() < until, "eu has sessions");
+        while !(0..NAMES.len()).all(|nth| world.is_connected(nth)) {
+            assert!(Instant::now() < until, "all regions have sessions");
             sleep(Duration::from_millis(20)).await;
         }
         world

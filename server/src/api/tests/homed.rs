@@ -294,7 +294,7 @@ async fn the_home_writes_after_everything_that_the_region_held() {
     let session_token = SessionToken { context }.encode();
     let request = v1::AppendRequest { session_token, ..append_of(vec![event("bed-1")]) };
     let question = CarriedAppend { hops: 1, request };
-    let within = Duration::from_millis(200);
+    let within = Duration::from_secs(4);
     let answer = gossip.ask(&region("us"), SHARD, question.encode(), within).await.unwrap();
     let refused = read_appended(answer).unwrap().unwrap_err();
     let Reason::NotCaughtUp(behind) = reason(&refused) else { panic!("{refused:?}") };

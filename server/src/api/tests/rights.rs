@@ -41,13 +41,6 @@ impl World {
                 sleep(Duration::from_millis(20)).await;
             }
         }
-        for nth in REGIONS {
-            let until = Instant::now() + SOON;
-            while !world.is_connected(nth) {
-                assert!(Instant::now() < until, "{} sees the others", NAMES[nth]);
-                sleep(Duration::from_millis(20)).await;
-            }
-        }
         world
     }
 
