@@ -17,7 +17,7 @@ use anabranch_server::node::{Environment, Node};
 use anabranch_server::shard::{AppendError, Shard};
 use tokio::time::{sleep, timeout};
 
-use super::{OnMemory, SOON, leader, region};
+use super::{OnMemory, SOON, leader, region, steady_region};
 
 const STREAM: &str = "full-1";
 
@@ -104,7 +104,7 @@ impl Region {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_continues_after_full_disks_without_restarts() {
-    let (_dir, configs) = region(3);
+    let (_dir, configs) = steady_region(3);
     let disks: Vec<_> = (1..=3).map(MemoryDisk::new).collect();
     let mut nodes = Vec::new();
     for (config, disk) in configs.iter().zip(&disks) {
@@ -139,7 +139,8 @@ async fn a_region_continues_after_full_disks_without_restarts() {
     let refused = client.append(STREAM, event("Refused")).timeout(Duration::from_secs(2)).await;
     let refused = refused.unwrap_err();
     assert!(refused.is_refused() && refused.to_string().contains("disk is full"), "{refused}");
-    sleep(Duration::from_secs(2)).await;
+    // Long enough for an election.
+    sleep(configs[first].raft.election_max.0 * 3).await;
     assert_eq!(leader(&region.nodes).await, first, "it still leads");
     region.shard(first).raft().read_index(SOON).await.expect("and answers for its reads");
     region.holds_everything(first).await;
@@ -155,7 +156,7 @@ async fn a_region_continues_after_full_disks_without_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_can_stop_and_start_on_a_full_disk() {
-    let (_dir, configs) = region(3);
+    let (_dir, configs) = steady_region(3);
     let disks: Vec<_> = (1..=3).map(MemoryDisk::new).collect();
     let mut nodes = Vec::new();
     for (config, disk) in configs.iter().zip(&disks) {

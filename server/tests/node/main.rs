@@ -55,6 +55,16 @@ fn region(count: u64) -> (TempDir, Vec<Config>) {
     (dir, configs)
 }
 
+/// Does the same as [`region`], for tests that keep their first leader. A busy machine causes no election.
+fn steady_region(count: u64) -> (TempDir, Vec<Config>) {
+    let (dir, mut configs) = region(count);
+    for config in &mut configs {
+        config.raft.election_min = Span::millis(1_500);
+        config.raft.election_max = Span::millis(2_000);
+    }
+    (dir, configs)
+}
+
 /// Returns a node with free ports.
 fn member(id: u64) -> Member {
     let [api, raft, gossip] = std::array::from_fn(|_| free_address().to_string());

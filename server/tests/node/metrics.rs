@@ -12,7 +12,7 @@ use super::*;
 
 /// Returns regions `eu` with three nodes and `us` with one. All nodes have a console.
 fn two_regions() -> (TempDir, Vec<Config>, Config) {
-    let (dir, mut eu) = region(3);
+    let (dir, mut eu) = steady_region(3);
     let us = RegionName::new("us").unwrap();
     let issued = DevCa::load_or_generate(dir.path()).unwrap().issue(&us, &[]).unwrap();
     let cert = dir.path().join("us.pem");

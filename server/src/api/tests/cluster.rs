@@ -107,7 +107,12 @@ impl Cluster {
             dir: PathBuf::from("shard-0"),
             members,
             shards: 1,
-            timings: Timings::default(),
+            // The tests keep their first leader, so a busy machine must not cause an election.
+            timings: Timings {
+                election_min: Duration::from_millis(1_500),
+                election_max: Duration::from_secs(2),
+                ..Timings::default()
+            },
             drift_max: Duration::from_secs(10),
             compact_every: Duration::from_secs(600),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
