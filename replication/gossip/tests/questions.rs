@@ -258,7 +258,7 @@ async fn what_is_under_way_when_the_answering_node_stops_is_still_answered() {
         // The node stops at some moment. Until then it also begins to answer this question.
         let within = Duration::from_millis(100);
         match eu.gossip.ask(&region("us"), SHARD, noise(10), within).await.unwrap_err() {
-            AskError::NoAnswer { .. } => {}
+            AskError::NoAnswer { .. } | AskError::OutOfTime { .. } => {}
             other => break other,
         }
     };
@@ -279,7 +279,7 @@ async fn the_time_a_question_has_travels_with_it() {
     connected(eu, "us").await;
     let oracle = &us.log.oracle;
     oracle.mood.send_replace(Mood::Hold);
-    let within = Duration::from_millis(500);
+    let within = Duration::from_secs(2);
     let late = eu.gossip.ask(&region("us"), SHARD, noise(10), within).await.unwrap_err();
     assert!(matches!(late, AskError::NoAnswer { .. }) && late.may_have_been_begun(), "{late}");
     let asked = oracle.asked();

@@ -39,8 +39,10 @@ async fn each_region_gets_the_events_of_the_other_and_compares_the_clocks() {
     assert_eq!((link.state, link.connected), (LinkState::Direct, true));
     assert!(link.counts_votes);
     assert!(link.rtt.is_some() && link.bytes_in > 0 && link.bundles_in > 0);
-    let offset = link.clock_offset_ms.unwrap();
-    assert!((150..350).contains(&offset), "us is 250 ms ahead, estimated {offset}");
+    eventually(SOON, "us is estimated to be 250 ms ahead", || {
+        eu.link("us").clock_offset_ms.is_some_and(|offset| (150..350).contains(&offset))
+    })
+    .await;
 
     eu.gossip.pull(support::SHARD, None);
     eventually(SOON, "idle", || eu.link("us").state == LinkState::Idle).await;
@@ -303,6 +305,7 @@ async fn an_origin_that_the_importer_holds_rests_and_is_asked_for_again() {
     eu.log.append(5, 1);
     asia.log.append(5, 1);
     eventually(SOON, "asia goes on", || us.log.seq(&origin("asia")) == 5).await;
+    eventually(SOON, "connected", || us.link("eu").connected).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(us.log.seq(&origin("eu")), 0);
     assert_eq!(us.link("eu").sessions, 1, "holding an origin does not end the session");

@@ -250,15 +250,17 @@ pub fn tuning() -> Tuning {
 }
 
 pub fn start(plan: Plan<'_>, log: Arc<Log>, rules: LinkRules, socket: Arc<ShapedUdp>) -> Region {
-    start_with(plan, log, rules, socket, tuning())
+    start_with(plan, log, rules, socket, tuning(), Instant::now())
 }
 
-pub fn start_with(
+/// Starts a region whose clock counts from `began`.
+fn start_with(
     plan: Plan<'_>,
     log: Arc<Log>,
     rules: LinkRules,
     socket: Arc<ShapedUdp>,
     tuning: Tuning,
+    began: Instant,
 ) -> Region {
     let name = region(plan.name);
     let mut peers: Vec<PeerRegion> = Vec::new();
@@ -281,7 +283,6 @@ pub fn start_with(
         tuning,
     };
     let tls = plan.ca.identity(&name, &[]).unwrap();
-    let began = Instant::now();
     let ahead = plan.clock_ahead_ms;
     let address = quinn::AsyncUdpSocket::local_addr(&*socket).unwrap();
     let environment = Environment {
@@ -314,13 +315,14 @@ pub fn regions_with(names: &[&str], tuning: impl Fn(&str) -> Tuning) -> Vec<Regi
         })
         .collect();
     let addresses: Vec<_> = bound.iter().map(|(name, _, address, _)| (*name, *address)).collect();
+    let began = Instant::now();
     bound
         .into_iter()
         .enumerate()
         .map(|(nth, (name, rules, _, socket))| {
             let peers = addresses.iter().copied().filter(|(peer, _)| *peer != name).collect();
             let plan = Plan { ca: &ca, name, peers, clock_ahead_ms: 250 * nth as u64 };
-            start_with(plan, Log::new(name), rules, socket, tuning(name))
+            start_with(plan, Log::new(name), rules, socket, tuning(name), began)
         })
         .collect()
 }
