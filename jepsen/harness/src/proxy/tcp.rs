@@ -201,15 +201,19 @@ mod tests {
             TcpStream::connect(self.proxy.address()).await.unwrap()
         }
         async fn accept(&self) -> Option<TcpStream> {
-            Some(timeout(A_WHILE, self.node.accept()).await.ok()?.unwrap().0)
+            Some(timeout(SOON, self.node.accept()).await.ok()?.unwrap().0)
         }
     }
 
-    /// Returns the next byte, or 0 at the end of the stream. Returns `None` if nothing arrives for a while.
+    /// Returns the next byte, or 0 at the end of the stream. Returns `None` if nothing arrives.
     async fn heard(stream: &mut TcpStream) -> Option<u8> {
         let mut byte = [0];
-        let read = timeout(A_WHILE, stream.read(&mut byte)).await.ok()?;
+        let read = timeout(SOON, stream.read(&mut byte)).await.ok()?;
         Some(if read.unwrap() == 0 { 0 } else { byte[0] })
+    }
+
+    async fn is_silent(stream: &mut TcpStream) -> bool {
+        timeout(A_WHILE, heard(stream)).await.is_err()
     }
 
     #[tokio::test]
@@ -224,12 +228,14 @@ mod tests {
         rig.there.set_cut(true);
         dialled.write_all(&[3]).await.unwrap();
         accepted.write_all(&[4]).await.unwrap();
-        assert_eq!((heard(&mut accepted).await, heard(&mut dialled).await), (None, Some(4)));
+        assert_eq!(heard(&mut dialled).await, Some(4));
+        assert!(is_silent(&mut accepted).await);
         assert_eq!(rig.there.traffic(), Traffic { passed: 1, stopped: 1 });
         rig.back.set_cut(true);
         rig.there.set_cut(false);
         accepted.write_all(&[5]).await.unwrap();
-        assert_eq!((heard(&mut accepted).await, heard(&mut dialled).await), (Some(3), None));
+        assert_eq!(heard(&mut accepted).await, Some(3));
+        assert!(is_silent(&mut dialled).await);
         rig.back.set_cut(false);
         assert_eq!(heard(&mut dialled).await, Some(5));
     }
@@ -244,10 +250,10 @@ mod tests {
         rig.there.set_cut(true);
         let mut during = rig.connect().await;
         during.write_all(&[2]).await.unwrap();
-        assert_eq!(heard(&mut during).await, None, "the connection is neither reset nor closed");
-        assert!(rig.accept().await.is_none());
+        assert!(is_silent(&mut during).await, "the connection is neither reset nor closed");
+        assert!(timeout(A_WHILE, rig.node.accept()).await.is_err());
         drop(before);
-        assert_eq!(heard(&mut accepted).await, None, "the end does not arrive either");
+        assert!(is_silent(&mut accepted).await, "the end does not arrive either");
         rig.there.set_cut(false);
         assert_eq!(heard(&mut accepted).await, Some(0));
         let mut accepted = rig.accept().await.expect("the other connection");

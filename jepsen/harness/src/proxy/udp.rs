@@ -217,9 +217,12 @@ mod tests {
     }
     async fn heard(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
         let mut packet = [0; 64];
-        let heard = timeout(Duration::from_millis(300), socket.recv_from(&mut packet)).await;
+        let heard = timeout(Duration::from_secs(20), socket.recv_from(&mut packet)).await;
         let (len, from) = heard.ok()?.unwrap();
         Some((packet[..len].to_vec(), from))
+    }
+    async fn heard_at_once(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
+        timeout(Duration::from_millis(300), heard(socket)).await.ok()?
     }
 
     #[tokio::test]
@@ -241,7 +244,7 @@ mod tests {
         proxy.set_cut(true);
         one.send_to(b"lost", proxy.address()).await.unwrap();
         node.send_to(b"lost", way_of_one).await.unwrap();
-        assert_eq!((heard(&node).await, heard(&one).await), (None, None));
+        assert_eq!((heard_at_once(&node).await, heard_at_once(&one).await), (None, None));
         assert_eq!(proxy.traffic().stopped, 2);
         proxy.set_cut(false);
         one.send_to(b"again", proxy.address()).await.unwrap();
@@ -263,7 +266,7 @@ mod tests {
         let mut back = None;
         for _ in 0..10 {
             sender.send_to(b"back", proxy.address()).await.unwrap();
-            back = back.or(heard(&node).await);
+            back = back.or(heard_at_once(&node).await);
         }
         let (packet, way) = back.expect("packets arrive again");
         assert_eq!(packet, b"back");

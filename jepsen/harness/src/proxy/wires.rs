@@ -96,7 +96,11 @@ mod tests {
             accepted.write_all(&[2]).await.unwrap();
             assert_eq!(dialled.read_u8().await.unwrap(), 2);
         };
-        timeout(Duration::from_millis(300), echo).await.is_ok()
+        timeout(Duration::from_secs(20), echo).await.is_ok()
+    }
+
+    async fn is_silent(wires: &Wires, from: NodeAt, listener: &TcpListener) -> bool {
+        timeout(Duration::from_millis(300), speaks(wires, from, listener)).await.is_err()
     }
 
     #[tokio::test]
@@ -113,8 +117,8 @@ mod tests {
         assert!(speaks(&wires, (7, 0), &listeners[2]).await);
         wires.set_cut(((7, 0), (7, 1)), true);
         // The requests of the first node and the answers to the second one use this path.
-        assert!(!speaks(&wires, (7, 0), &listeners[2]).await);
-        assert!(!speaks(&wires, (7, 1), &listeners[1]).await);
+        assert!(is_silent(&wires, (7, 0), &listeners[2]).await);
+        assert!(is_silent(&wires, (7, 1), &listeners[1]).await);
         assert!(speaks(&wires, (7, 0), &listeners[4]).await);
         assert!(speaks(&wires, (7, 2), &listeners[3]).await);
         assert!(wires.traffic().stopped > 0);
