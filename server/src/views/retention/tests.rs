@@ -163,6 +163,7 @@ fn a_failed_sync_and_a_power_loss_at_any_step_of_compaction_lose_nothing() {
             site.after_power_loss(failing).iter().for_each(|command| drop(replayed.apply(command)));
             assert!(replayed == whole, "sync {failing}");
         }
+        site.disk.fail_sync(1_000);
         round(&mut compactor, &site);
         assert_eq!(site.stubs().len(), 20);
     }
