@@ -113,6 +113,14 @@ pub enum ReadError {
         /// The record that should be there.
         index: u64,
     },
+    /// The record is in the archive, which does not give it now.
+    #[error("failed to read {object} from the archive: {source}")]
+    Archive {
+        /// Name of the object.
+        object: String,
+        /// Error of the object store.
+        source: Arc<io::Error>,
+    },
     /// The disk failed.
     #[error("failed to read segment {segment}: {source}")]
     Io {
@@ -193,6 +201,9 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
+    /// Segments have moved to an archive, and the options name none.
+    #[error("old segments of this log are in an archive, but none is configured (docs/archive.md)")]
+    NoArchive,
     /// An option has a value that is not allowed.
     #[error("option {option} is {value}, which is outside {allowed:?}")]
     Options {

@@ -6,6 +6,7 @@
 //! that can always be rebuilt from the log.
 #![deny(missing_docs)]
 
+pub mod archive;
 mod cache;
 pub mod derived;
 pub mod disk;

@@ -11,6 +11,7 @@
 //! - `<first index>.off`: the place of each record in a sealed segment. Derived.
 //! - `hard-state`: the vote and the commit mark.
 //! - `reserve`: bytes reserved for a full disk. Derived.
+//! - `archive-cache/`: copies of objects of the [archive](crate::archive). Derived.
 //! - `rewrite.new`: a segment that compaction is writing.
 //! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
 
@@ -21,6 +22,8 @@ use std::sync::Arc;
 use anabranch_core::Durations;
 use bytes::Bytes;
 
+use crate::archive::cache::Cached;
+use crate::archive::pointer::Pointer;
 use crate::disk::Disk;
 use crate::error::{LogError, OpenError, ReadError};
 use crate::failure::Lack;
@@ -70,6 +73,8 @@ pub struct SegmentInfo {
     pub bytes: u64,
     /// True if no record will be added to the segment. Raft may still cut it.
     pub sealed: bool,
+    /// True if its records have moved to the archive. `bytes` is then the size that they had.
+    pub is_archived: bool,
 }
 
 /// Findings when a log was opened.
@@ -306,6 +311,24 @@ impl Log {
         self.shared.read(range, max_bytes)
     }
 
+    /// Returns the identity of a record that is in the archive, without asking the archive.
+    pub fn archived_id(&self, index: u64) -> Option<RecordId> {
+        Some(self.pointer(index)?.id_of(index))
+    }
+
+    /// Returns true if reading this record may wait for the archive.
+    pub fn is_archived(&self, index: u64) -> bool {
+        self.archive().is_some() && self.pointer(index).is_some()
+    }
+
+    pub(crate) fn pointer(&self, index: u64) -> Option<Arc<Pointer>> {
+        self.shared.state.lock().segment_of(index)?.pointer().cloned()
+    }
+
+    pub(crate) fn archive(&self) -> Option<&Cached> {
+        self.shared.archive.as_ref()
+    }
+
     /// Begins to write the sealed segment at `first` again. All its records must be committed.
     pub(crate) fn rewrite(&self, first: u64) -> std::io::Result<Rewrite> {
         Rewrite::begin(Arc::clone(&self.shared), first)
@@ -343,6 +366,7 @@ impl Log {
             end_index: view.end,
             bytes: view.bytes,
             sealed: view.sealed,
+            is_archived: view.pointer().is_some(),
         });
         info.collect()
     }

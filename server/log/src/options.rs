@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::archive::ArchiveOptions;
 use crate::error::OpenError;
 use crate::record::{PAYLOAD_MAX, RECORD_OVERHEAD};
 
@@ -22,6 +23,8 @@ pub struct LogOptions {
     pub reserve_bytes: u64,
     /// Largest payload of a record, in bytes.
     pub max_record_bytes: usize,
+    /// Place for old segments. A log that has moved some there cannot be opened without it.
+    pub archive: Option<ArchiveOptions>,
 }
 
 impl LogOptions {
@@ -33,6 +36,7 @@ impl LogOptions {
             cache_bytes: 64 * 1024 * 1024,
             queue_bytes: 64 * 1024 * 1024,
             reserve_bytes: 8 * 1024 * 1024,
+            archive: None,
             max_record_bytes: 32 * 1024 * 1024,
         }
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::archive::pointer::Pointer;
 use crate::disk::{DiskFile, OpenMode, is_out_of_files};
 use crate::error::ReadError;
 use crate::offsets::Table;
@@ -43,6 +44,9 @@ impl Part {
 
     /// Reads at least one record, and more while they fit into `max_bytes`.
     fn read(&self, shared: &Shared, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
+        if let Some(pointer) = self.view.pointer() {
+            return self.read_archived(shared, pointer, max_bytes);
+        }
         let open;
         let (file, table) = match &self.view.file {
             Some(file) => (file, None),
@@ -61,6 +65,28 @@ impl Part {
         self.read_by_scan(shared, &**file, max_bytes)
     }
 
+    fn read_archived(
+        &self,
+        shared: &Shared,
+        pointer: &Pointer,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, ReadError> {
+        let Range { start, end } = self.records;
+        if let Some(record) = pointer.kept(start).filter(|_| end == start + 1) {
+            return Ok(vec![record.clone()]);
+        }
+        let object = pointer.object_of(start);
+        let records =
+            shared.archive.as_ref().expect("checked when the log was opened").read(object)?;
+        let mut bytes = 0;
+        let fitting =
+            records[(start - object.entries.start) as usize..].iter().take_while(|record| {
+                bytes += record.stored_bytes();
+                record.index == start || (record.index < end && bytes <= max_bytes)
+            });
+        Ok(fitting.cloned().collect())
+    }
+
     /// Returns the bytes that hold the records, according to the offsets. Marks may be among them.
     fn span(&self, table: Option<&Table>) -> Option<Range<u64>> {
         let first = self.view.id.first;
@@ -68,6 +94,7 @@ impl Part {
             Offsets::Memory(offsets) => {
                 offsets.get((index - first) as usize).copied().map(u64::from)
             }
+            Offsets::Archived(_) => None,
             Offsets::Table => table?.offset(index - first).ok(),
         };
         let start = offset_of(self.records.start)?;
@@ -163,7 +190,7 @@ impl Shared {
                 let range = range.start..range.end.min(state.tail_start);
                 Part::find(&state, &range).expect("what left the tail is in a segment")
             };
-            let _files = self.files.read();
+            let _files = part.view.pointer().is_none().then(|| self.files.read());
             if Some(self.state.lock().cuts) != seen_cuts {
                 // The segment may have been replaced since it was found.
                 continue;

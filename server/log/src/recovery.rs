@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 use anabranch_core::planted::{self, Bug};
 
+use crate::archive::cache::Cached;
+use crate::archive::pointer::Pointer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::OpenError;
 use crate::failure::{Lack, is_full};
@@ -46,6 +48,9 @@ pub(crate) fn open(
     let hard = folder.hard_state(&names, !firsts.is_empty())?;
     let mut opened = Opened { hard_state_copy_lost: hard.one_copy_lost, ..Opened::default() };
     let found = folder.segments(&firsts, hard.slot.acknowledged, &mut opened)?;
+    if options.archive.is_none() && found.views.iter().any(|view| view.pointer().is_some()) {
+        return Err(OpenError::NoArchive);
+    }
     let reserved = reserve::take(&*disk, dir, options.reserve_bytes);
     if let Err(error) = &reserved {
         tracing::warn!(
@@ -83,6 +88,10 @@ pub(crate) fn open(
     };
     let reserve = reserved.is_ok() && 0 < options.reserve_bytes;
     let shared = Arc::new(Shared {
+        archive: options
+            .archive
+            .clone()
+            .map(|archive| Cached::open(archive, Arc::clone(&disk), dir)),
         dir: dir.to_owned(),
         options,
         state: parking_lot::Mutex::new(state),
@@ -189,6 +198,16 @@ impl Folder<'_> {
         let bytes = file.len().map_err(io)?;
         let view =
             SegmentView { id, end, bytes, sealed: true, file: None, offsets: Offsets::Table };
+        if let Some(pointer) = Pointer::read(&*file, id).map_err(io)? {
+            if pointer.end != end {
+                return Err(OpenError::Hole { records: pointer.end..end });
+            }
+            return Ok(SegmentView {
+                bytes: pointer.bytes,
+                offsets: Offsets::Archived(pointer.into()),
+                ..view
+            });
+        }
         let sealed = Sealed { id, end, bytes };
         if offsets::read_header(self.disk, self.dir, first) == Some(sealed) {
             return Ok(view);

@@ -1,4 +1,4 @@
-//! Replaces the payloads of a sealed segment.
+//! Replaces the payloads of a sealed segment, or all of it by a pointer to the archive.
 //!
 //! The new file is written and synced under another name, and then takes the segment's name in one step. So a crash
 //! leaves the old segment or the new one. A table of offsets that belongs to the other one is noticed and rebuilt.
@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::archive::pointer::Pointer;
 use crate::disk::{DiskFile, OpenMode};
 use crate::offsets::{self, Sealed};
 use crate::record::{Record, put_record};
@@ -67,18 +68,41 @@ impl Rewrite {
     ///
     /// # Errors
     /// The disk failed. Readers then get either file, whole.
-    pub(crate) fn finish(mut self) -> io::Result<()> {
+    pub(crate) fn finish(self) -> io::Result<()> {
         assert_eq!(self.next_index(), self.sealed.end, "a rewrite keeps every record");
+        self.swap(|| {
+            match offsets::write(&*self.shared.disk, &self.shared.dir, &self.sealed, &self.offsets)
+            {
+                Ok(()) => Offsets::Table,
+                Err(_) => Offsets::Memory(self.offsets.clone().into()),
+            }
+        })
+    }
+
+    /// Puts a pointer in the place of the old file, instead of records.
+    pub(crate) fn finish_as(mut self, pointer: Pointer) -> io::Result<()> {
+        assert_eq!(pointer.end, self.sealed.end, "a pointer covers every record");
+        self.file.write_all_at(0, &[&pointer.encode(self.sealed.id)])?;
+        self.file.sync()?;
+        self.sealed.bytes = pointer.bytes;
+        self.swap(|| {
+            // A table that stays is never read.
+            let _ = self
+                .shared
+                .disk
+                .remove(&segment::offsets_path(&self.shared.dir, self.sealed.id.first));
+            Offsets::Archived(pointer.into())
+        })
+    }
+
+    fn swap(&self, offsets: impl FnOnce() -> Offsets) -> io::Result<()> {
         let Shared { disk, dir, .. } = &*self.shared;
         let path = segment::path(dir, self.sealed.id.first);
         // Freeing a large file takes time. While it is open, that does not happen under the lock.
         let _old = disk.open(&path, OpenMode::Read)?;
         let alone = self.shared.files.write();
         disk.rename(&dir.join(NAME), &path)?;
-        let offsets = match offsets::write(&**disk, dir, &self.sealed, &self.offsets) {
-            Ok(()) => Offsets::Table,
-            Err(_) => Offsets::Memory(std::mem::take(&mut self.offsets).into()),
-        };
+        let offsets = offsets();
         self.shared.open_segments.clear();
         let mut state = self.shared.state.lock();
         let view = state.segments.iter_mut().find(|view| view.id == self.sealed.id);

@@ -17,6 +17,8 @@ use anabranch_core::Durations;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
+use crate::archive::cache::Cached;
+use crate::archive::pointer::Pointer;
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
 use crate::failure::{Lack, Stopped};
@@ -38,6 +40,7 @@ pub(crate) struct Shared {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub options: LogOptions,
+    pub archive: Option<Cached>,
     pub state: Mutex<State>,
     /// Signals that the queue is no longer empty, or that the log is closing.
     pub work: Condvar,
@@ -158,6 +161,14 @@ pub(crate) struct SegmentView {
 pub(crate) enum Offsets {
     Memory(Arc<Vec<u32>>),
     Table,
+    /// The records are not on the disk.
+    Archived(Arc<Pointer>),
+}
+
+impl SegmentView {
+    pub(crate) fn pointer(&self) -> Option<&Arc<Pointer>> {
+        if let Offsets::Archived(pointer) = &self.offsets { Some(pointer) } else { None }
+    }
 }
 
 impl State {

@@ -134,7 +134,8 @@ impl Deleted {
         row
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    /// Appends the whole table.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.origins.len() as u64);
         self.origins.iter().for_each(|origin| origin.encode(out));
         out.put_varint(self.pages.len() as u64);
@@ -150,7 +151,8 @@ impl Deleted {
         }
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Reads what [`encode`](Self::encode) wrote.
+    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let origins = (0..reader.count("origins of deletions", Origin::ENCODED_MIN)?)
             .map(|_| Origin::decode(reader));
         let mut deleted =

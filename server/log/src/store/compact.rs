@@ -7,12 +7,16 @@ use std::io;
 use std::ops::Range;
 
 use anabranch_core::Command;
+use anabranch_core::codec::{Put, Reader};
 use anabranch_core::retention::{Deleted, Growth};
+use bytes::Bytes;
 
 use super::{Store, StoreError};
 use crate::record::{Record, RecordKind};
 use crate::rewrite::Rewrite;
 
+/// Version of the compactor's own state.
+const VERSION: u8 = 1;
 /// Bytes that one step reads.
 const STEP_BYTES: usize = 256 * 1024;
 /// A segment is written again once deleted events make up one part in so many of it.
@@ -20,14 +24,14 @@ const WORTHWHILE: u64 = 8;
 /// Number of rounds after which a segment with fewer deleted events is written again, too.
 const PATIENCE: u64 = 100;
 
-/// Reason why a segment was not compacted. It is unchanged, and the next round tries again.
+/// Reason why a segment was not compacted or moved. It is unchanged, and the next round tries again.
 #[derive(Debug, thiserror::Error)]
-pub enum CompactError {
+pub enum RewriteError {
     /// The segment or its index cannot be read.
     #[error(transparent)]
     Read(#[from] StoreError),
-    /// The new file cannot be written.
-    #[error("failed to write the compacted segment")]
+    /// The disk or the archive failed.
+    #[error("failed to write a segment again")]
     Write(#[from] io::Error),
 }
 
@@ -35,7 +39,6 @@ pub enum CompactError {
 pub struct Compactor {
     store: Store,
     deleted: Deleted,
-    round: u64,
     /// Segments that were looked at, by their first entry.
     segments: BTreeMap<u64, Segment>,
     /// Segments that this round still has to read, the next one last.
@@ -48,8 +51,8 @@ struct Segment {
     waste: u64,
     /// True if more events may have been deleted since.
     is_stale: bool,
-    /// Round in which it last had no waste.
-    clean_in: u64,
+    /// Number of rounds for which it has had waste.
+    waited: u64,
 }
 
 /// One reading of a segment. It counts the waste, and writes a new file if it has a `rewrite`.
@@ -59,18 +62,14 @@ struct Pass {
     next: u64,
     waste: u64,
     rewrite: Option<Rewrite>,
+    /// True if it writes the objects of an archived segment again.
+    replaces: bool,
 }
 
 impl Compactor {
     /// Returns a compactor that has seen no segment yet.
     pub fn new(store: Store) -> Self {
-        Self {
-            store,
-            deleted: Deleted::default(),
-            round: 0,
-            segments: BTreeMap::new(),
-            passes: Vec::new(),
-        }
+        Self { store, deleted: Deleted::default(), segments: BTreeMap::new(), passes: Vec::new() }
     }
 
     /// Returns the bytes of the deleted events that were found in sealed segments, and are still there.
@@ -83,8 +82,7 @@ impl Compactor {
     ///
     /// # Errors
     /// The index cannot be read or written. The round has no steps then.
-    pub fn begin(&mut self, deleted: Deleted) -> Result<(), CompactError> {
-        self.round += 1;
+    pub fn begin(&mut self, deleted: Deleted) -> Result<(), RewriteError> {
         self.passes.clear();
         self.store.seal_applied()?;
         let mut segments = self.store.shared.log.segments();
@@ -99,16 +97,15 @@ impl Compactor {
             let has_news = self.store.look_up(|index| index.may_hold(first, news))?;
             let segment = self.segments.entry(first).or_default();
             segment.is_stale |= has_news;
-            if segment.waste == 0 {
-                segment.clean_in = self.round;
-            }
-            if segment.is_stale || segment.is_due(info.bytes, self.round) {
+            segment.waited += u64::from(segment.waste > 0);
+            if segment.is_stale || segment.is_due(info.bytes) {
                 passes.push(Pass {
                     entries: first..info.end_index,
                     bytes: info.bytes,
                     next: first,
                     waste: 0,
                     rewrite: None,
+                    replaces: false,
                 });
             }
         }
@@ -126,10 +123,13 @@ impl Compactor {
     /// Does a small part of the round.
     ///
     /// # Errors
-    /// [`CompactError`]. The next step continues with the next segment.
-    pub fn step(&mut self) -> Result<(), CompactError> {
+    /// [`RewriteError`]. The next step continues with the next segment.
+    pub fn step(&mut self) -> Result<(), RewriteError> {
         let Some(mut pass) = self.passes.pop() else { return Ok(()) };
         let log = &self.store.shared.log;
+        if pass.replaces {
+            return self.replace_object(pass);
+        }
         let mut records =
             log.read(pass.next..pass.entries.end, STEP_BYTES).map_err(StoreError::from)?;
         pass.next = records.last().ok_or(StoreError::NoCommand { entry: pass.next })?.index + 1;
@@ -147,29 +147,80 @@ impl Compactor {
             Some(rewrite) => {
                 self.passes.push(Pass { rewrite: Some(rewrite.push(&records)?), ..pass })
             }
-            None if segment.is_due(pass.bytes, self.round) => {
-                self.passes.push(Pass {
-                    next: first,
-                    waste: 0,
-                    rewrite: Some(log.rewrite(first)?),
-                    ..pass
-                });
+            None if segment.is_due(pass.bytes) => {
+                let replaces = log.is_archived(first);
+                let rewrite = (!replaces).then(|| log.rewrite(first)).transpose()?;
+                self.passes.push(Pass { next: first, waste: 0, rewrite, replaces, ..pass });
             }
             None if is_read => segment.is_stale = false,
             None => self.passes.push(pass),
         }
         Ok(())
     }
+
+    /// Compacts the next object of a pass, unless another node has done so. If that node knew of more deletions, this may
+    /// undo its work. This node then learns of them too, and does it again.
+    fn replace_object(&mut self, pass: Pass) -> Result<(), RewriteError> {
+        let log = &self.store.shared.log;
+        let (archive, pointer) =
+            log.archive().zip(log.pointer(pass.next)).expect("a segment stays archived");
+        let object = pointer.object_of(pass.next);
+        let (_, mut records) = archive.fetch(object).map_err(StoreError::from)?;
+        if records.iter_mut().map(|record| compact(record, &self.deleted)).sum::<usize>() > 0 {
+            archive.store.replace(&object.name, object.encode(&records))?;
+        }
+        archive.forget(object);
+        if object.entries.end < pass.entries.end {
+            self.passes.push(Pass { next: object.entries.end, ..pass });
+        } else {
+            self.segments.insert(pass.entries.start, Segment::default());
+        }
+        Ok(())
+    }
+
+    /// Forgets a segment that has moved to the archive. Another node may have put it there before compacting it.
+    pub fn moved(&mut self, first_entry: u64) {
+        self.segments.remove(&first_entry);
+    }
+
+    /// Returns what was found so far, unless nothing was ever deleted. With it, a start need not read all segments again.
+    pub fn encode(&self) -> Option<Bytes> {
+        let mut out = vec![VERSION];
+        self.deleted.encode(&mut out);
+        for (first, segment) in &self.segments {
+            [*first, segment.waste, segment.is_stale.into(), segment.waited]
+                .into_iter()
+                .for_each(|number| out.put_varint(number));
+        }
+        (!self.deleted.is_empty()).then(|| out.into())
+    }
+
+    /// Continues from what [`encode`](Self::encode) returned for the same store.
+    pub fn decode(store: Store, bytes: Bytes) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        reader.byte("version").ok().filter(|version| *version == VERSION)?;
+        let mut compactor =
+            Self { deleted: Deleted::decode(&mut reader).ok()?, ..Self::new(store) };
+        while !reader.is_empty() {
+            let [first, waste, is_stale, waited] =
+                std::array::from_fn(|_| reader.varint("segment").ok());
+            compactor.segments.insert(
+                first?,
+                Segment { waste: waste?, is_stale: is_stale? > 0, waited: waited? },
+            );
+        }
+        Some(compactor)
+    }
 }
 
 impl Segment {
-    fn is_due(&self, bytes: u64, round: u64) -> bool {
-        self.waste * WORTHWHILE >= bytes || round >= self.clean_in + PATIENCE
+    fn is_due(&self, bytes: u64) -> bool {
+        self.waste * WORTHWHILE >= bytes || self.waited >= PATIENCE
     }
 }
 
 /// Replaces the deleted events of a record by stubs. Returns the bytes that they had.
-fn compact(record: &mut Record, deleted: &Deleted) -> usize {
+pub(super) fn compact(record: &mut Record, deleted: &Deleted) -> usize {
     let command =
         (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()));
     let Some(Ok(mut command)) = command else { return 0 };

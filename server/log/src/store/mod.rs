@@ -4,8 +4,11 @@
 //! holds no events of its own. It decodes commands from the log and keeps them for a while, because readers
 //! of the newest events all want the same ones.
 
+#[cfg(test)]
+mod archived;
 mod compact;
 mod fetch;
+mod moving;
 #[cfg(test)]
 mod recorded;
 mod recovery;
@@ -28,7 +31,8 @@ use crate::index::{
 };
 use crate::log::Log;
 
-pub use compact::{CompactError, Compactor};
+pub use compact::{Compactor, RewriteError};
+pub use moving::{Moved, Mover};
 pub use recovery::Recovery;
 pub use slice::{BundleRef, BundleSlice, PlacedEvent};
 
@@ -77,7 +81,7 @@ impl StoreError {
     pub fn is_damage(&self) -> bool {
         !matches!(
             self,
-            Self::Log(ReadError::Io { .. })
+            Self::Log(ReadError::Io { .. } | ReadError::Archive { .. })
                 | Self::Index(IndexError::Io { .. })
                 | Self::Folder { .. }
         )

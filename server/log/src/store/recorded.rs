@@ -110,3 +110,24 @@ fn a_recorded_log_opens_and_shows_everything() {
     let found = read_all_positions(&store, 0, Direction::Forward, usize::MAX);
     assert_eq!(found, history().known);
 }
+
+#[test]
+#[allow(clippy::disallowed_methods)] // The recordings are real files.
+fn pointers_and_objects_keep_their_bytes() {
+    let archive = Arc::default();
+    let mut node = super::archived::Node::new(&archive, &history(), 2_000);
+    node.move_all();
+    node.check();
+    let object = archive.objects().unwrap().pop_first().unwrap().1.to_vec();
+    let pointer = node.disk.content(&crate::segment::path(Path::new("log"), 1)).unwrap();
+    for (name, written) in [("object-1", object), ("pointer-1", pointer)] {
+        let file = recorded_folder().with_file_name(name);
+        if !file.exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
+            std::fs::write(&file, &written).unwrap();
+        }
+        assert!(
+            std::fs::read(file).unwrap() == written,
+            "the bytes of {name} differ from those in existing archives"
+        );
+    }
+}

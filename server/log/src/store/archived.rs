@@ -1,0 +1,156 @@
+//! Tests of logs whose old segments are in an archive.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anabranch_core::retention::Deleted;
+
+use super::tests::{LOG_ID, apply, record};
+use super::{Moved, Mover, RewriteError, Store, StoreOptions};
+use crate::archive::{ArchiveOptions, MemoryArchive};
+use crate::disk::MemoryDisk;
+use crate::testing::{History, origin};
+use crate::{Log, LogOptions, OpenError, ReadError, Record};
+
+const CACHE_BYTES: u64 = 10_000;
+
+pub(super) struct Node {
+    pub(super) disk: MemoryDisk,
+    options: LogOptions,
+    records: Vec<Record>,
+    log: Log,
+    mover: Mover,
+}
+
+impl Node {
+    pub(super) fn new(archive: &Arc<MemoryArchive>, history: &History, segment_bytes: u64) -> Self {
+        let archive = Some(ArchiveOptions { store: archive.clone(), cache_bytes: CACHE_BYTES });
+        let options = LogOptions {
+            segment_bytes,
+            cache_bytes: 0,
+            reserve_bytes: 0,
+            archive,
+            ..LogOptions::new(LOG_ID)
+        };
+        let disk = MemoryDisk::new(1);
+        let (log, mut writer, _) =
+            Log::open(Arc::new(disk.clone()), Path::new("log"), options.clone()).unwrap();
+        let records = (1..)
+            .zip(&history.entries)
+            .map(|(index, entry)| Record { term: 1 + index / 7, ..record(index, entry) });
+        let records: Vec<_> = records.collect();
+        log.append(records.clone(), Box::new(|done| done.unwrap()));
+        while writer.step() {}
+        let (store, _) = Store::open(
+            Arc::new(disk.clone()),
+            Path::new("index"),
+            log.clone(),
+            &StoreOptions::new(LOG_ID),
+            None,
+        )
+        .unwrap();
+        apply(&store, history, 1);
+        store.seal_applied().unwrap();
+        Self { disk, options, records, log, mover: Mover::new(store) }
+    }
+
+    fn step(&mut self, before_ms: u64) -> Result<Moved, RewriteError> {
+        self.mover.step(before_ms, &origin("eu"), &Deleted::default())
+    }
+
+    pub(super) fn move_all(&mut self) {
+        while self.step(u64::MAX).unwrap() != Moved::Nothing {}
+        assert!(self.log.is_archived(1));
+    }
+
+    fn after_power_loss(&self, options: LogOptions) -> Result<Log, OpenError> {
+        let disk = self.disk.fork(self.disk.sync_count());
+        disk.crash();
+        Ok(Log::open(Arc::new(disk), Path::new("log"), options)?.0)
+    }
+
+    /// Reads every record, now and after a power loss.
+    pub(super) fn check(&self) {
+        for log in [&self.log, &self.after_power_loss(self.options.clone()).unwrap()] {
+            let mut read = Vec::new();
+            while read.len() < self.records.len() {
+                read.extend(log.read(read.len() as u64 + 1..u64::MAX, 2_000).unwrap());
+            }
+            assert!(read == self.records);
+            assert!(
+                read.iter()
+                    .all(|record| log.archived_id(record.index).is_none_or(|id| id == record.id()))
+            );
+        }
+    }
+}
+
+fn node(archive: &Arc<MemoryArchive>, seed: u64, segment_bytes: u64) -> Node {
+    Node::new(archive, &History::with_entries(seed, 300), segment_bytes)
+}
+
+#[test]
+fn nodes_with_different_segments_share_one_copy() {
+    let archive = Arc::default();
+    let mut nodes = [2_000, 5_000, 8_000].map(|bytes| node(&archive, 1, bytes));
+    assert_eq!(nodes[0].step(0).unwrap(), Moved::Nothing, "no segment is old enough");
+    let whole = nodes[0].disk.used();
+    for turn in 0..60 {
+        nodes[turn / 2 % 3].step(u64::MAX).unwrap();
+    }
+    for node in &mut nodes {
+        node.move_all();
+        let before = node.disk.used();
+        node.check();
+        assert!(
+            before < whole / 2 && (1..=CACHE_BYTES).contains(&(node.disk.used() - before)),
+            "{before} of {whole}"
+        );
+    }
+    assert!(
+        archive.objects().unwrap().values().map(|object| object.len() as u64).sum::<u64>() < whole
+    );
+}
+
+#[test]
+fn a_node_keeps_its_own_records_if_the_archive_has_others_or_damaged_ones() {
+    let archive = Arc::default();
+    let mut first = node(&archive, 1, 5_000);
+    first.move_all();
+    archive.objects().unwrap().first_entry().unwrap().get_mut().truncate(100);
+    assert!(first.log.read(1..3, 0).unwrap_err().to_string().contains("is damaged"));
+    for seed in [1, 2] {
+        let mut other = node(&archive, seed, 5_000);
+        other.move_all();
+        other.check();
+    }
+}
+
+#[test]
+fn an_archive_that_is_down_stops_only_reads_of_what_is_not_cached() {
+    let archive = Arc::default();
+    let mut node = node(&archive, 1, 5_000);
+    node.move_all();
+    node.log.read(100..102, 0).unwrap();
+    archive.set_down(true);
+    assert!(node.log.read(100..102, 0).is_ok());
+    let log = node.after_power_loss(node.options.clone()).unwrap();
+    assert!(matches!(log.read(1..3, 0), Err(ReadError::Archive { .. })));
+    assert!(log.read(300..301, 0).is_ok() && log.damage().is_none());
+    assert!(matches!(node.after_power_loss(LogOptions::new(LOG_ID)), Err(OpenError::NoArchive)));
+}
+
+#[test]
+fn a_failed_sync_while_a_segment_moves_loses_nothing() {
+    for failing in 1..=4 {
+        let mut node = node(&Arc::default(), 1, 5_000);
+        node.disk.fail_sync(failing);
+        while let Ok(moved) = node.step(u64::MAX) {
+            assert_ne!(moved, Moved::Nothing);
+        }
+        node.check();
+        node.disk.fail_sync(1_000);
+        node.move_all();
+        node.check();
+    }
+}

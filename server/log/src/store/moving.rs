@@ -1,0 +1,164 @@
+//! Moves old segments to the archive, oldest first.
+//!
+//! Objects form a chain: each is named after its first entry. The node that first comes to the end of the chain creates
+//! the next object. Every node, also that one, then reads it back and compares it with its own records. Only when that
+//! is done for a whole segment does it give up its own file.
+
+use std::io;
+use std::ops::Range;
+
+use anabranch_core::Origin;
+use anabranch_core::retention::Deleted;
+
+use super::compact::compact;
+use super::{RewriteError, Store, StoreError};
+use crate::archive::cache::Cached;
+use crate::archive::object::Object;
+use crate::archive::pointer::Pointer;
+use crate::record::Record;
+
+/// Bytes of records in an object. A single record may be larger.
+const OBJECT_BYTES: usize = if cfg!(test) { 3_000 } else { 4 * 1024 * 1024 };
+/// Number of names for objects that begin at one entry. The next is used if one holds other records.
+const VARIANTS: u32 = 8;
+
+/// Result of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moved {
+    /// Nothing can move now.
+    Nothing,
+    /// A part of a segment is in the archive.
+    Part,
+    /// The segment that begins with this entry has left the disk.
+    Segment(u64),
+}
+
+/// Mover of one store's segments. Its steps must not come in the middle of a round of compaction.
+pub struct Mover {
+    store: Store,
+    /// Objects of the next segment that were compared already.
+    pointer: Pointer,
+}
+
+impl Mover {
+    /// Returns a mover that begins with the oldest segment on the disk.
+    pub fn new(store: Store) -> Self {
+        Self { store, pointer: Pointer::default() }
+    }
+
+    /// Moves one object of a segment whose events are all older than `before_ms`. `life` is the origin that the log
+    /// writes under, and `deleted` is its present table.
+    ///
+    /// # Errors
+    /// [`RewriteError`]. The segment stays on the disk.
+    pub fn step(
+        &mut self,
+        before_ms: u64,
+        life: &Origin,
+        deleted: &Deleted,
+    ) -> Result<Moved, RewriteError> {
+        let log = &self.store.shared.log;
+        let (Some(archive), Some(segment)) = (log.archive(), self.next_segment(before_ms)?) else {
+            return Ok(Moved::Nothing);
+        };
+        let next = self.pointer.end.max(segment.start);
+        let before = next.checked_sub(1).and_then(|index| log.pointer(index));
+        let (object, records) = match before.as_ref().map(|pointer| pointer.object_of(next - 1)) {
+            // It was compared as a whole, for the segment before.
+            Some(object) if next < object.entries.end => {
+                (object.clone(), self.read(next..object.entries.end)?)
+            }
+            _ => match self.share(archive, next..segment.end, life, deleted)? {
+                Some(found) => found,
+                None => return Ok(Moved::Nothing),
+            },
+        };
+        self.pointer.push(object, records.iter().filter(|record| record.index < segment.end));
+        if self.pointer.end < segment.end {
+            return Ok(Moved::Part);
+        }
+        let pointer = std::mem::take(&mut self.pointer);
+        log.rewrite(segment.start)?.finish_as(pointer)?;
+        Ok(Moved::Segment(segment.start))
+    }
+
+    /// Returns the oldest segment on the disk, if it is old enough. One applied segment always stays behind it, so that
+    /// no cut of Raft can make a pointer the end of the log.
+    fn next_segment(&self, before_ms: u64) -> Result<Option<Range<u64>>, StoreError> {
+        self.store.seal_applied()?;
+        let young =
+            self.store.look_up(|index| index.entry_of(index.position_at_time(before_ms)?))?;
+        let oldest = self.store.shared.log.segments().into_iter().find(|info| !info.is_archived);
+        let entries = oldest.map(|info| info.first_index..info.end_index);
+        Ok(entries.filter(|entries| {
+            entries.end < self.store.index().sealed_end()
+                && young.is_none_or(|young| entries.end <= young.entry)
+        }))
+    }
+
+    /// Returns an object that begins with `entries` and holds this log's records. Creates one if there is none. Returns
+    /// `None` if another node's object reaches further than this node has applied.
+    fn share(
+        &self,
+        archive: &Cached,
+        mut entries: Range<u64>,
+        life: &Origin,
+        deleted: &Deleted,
+    ) -> Result<Option<(Object, Vec<Record>)>, RewriteError> {
+        let Origin { region, incarnation, shard } = life;
+        let mut bytes_max = OBJECT_BYTES;
+        for variant in 0..VARIANTS {
+            let name =
+                format!("{region}/{incarnation}/shard-{shard}/{:020}-{variant}", entries.start);
+            let mut bytes = archive.store.get(&name)?;
+            if bytes.is_none() {
+                let records = self
+                    .store
+                    .shared
+                    .log
+                    .read(entries.clone(), bytes_max)
+                    .map_err(StoreError::from)?;
+                archive.store.create(&name, Object::of(name.clone(), &records).encode(&records))?;
+                bytes = archive.store.get(&name)?;
+            }
+            let bytes = bytes.unwrap_or_default();
+            let Some(object) = Object::found(name, bytes.clone())
+                .filter(|object| object.entries.start == entries.start)
+            else {
+                continue;
+            };
+            let Some(mut theirs) = object.decode(&bytes) else { continue };
+            if object.entries.end > self.store.index().end_entry() {
+                return Ok(None);
+            }
+            // Each node compacts at its own time.
+            let mut ours = self.read(object.entries.clone())?;
+            if ours != theirs {
+                for record in ours.iter_mut().chain(&mut theirs) {
+                    compact(record, deleted);
+                }
+            }
+            if ours == theirs {
+                return Ok(Some((object, ours)));
+            }
+            // With the same end, the next object is shared again.
+            (entries, bytes_max) = (object.entries, usize::MAX);
+        }
+        Err(io::Error::other(format!(
+            "the archive has only damaged or foreign objects for entry {}",
+            entries.start
+        ))
+        .into())
+    }
+
+    fn read(&self, mut entries: Range<u64>) -> Result<Vec<Record>, StoreError> {
+        let mut records = Vec::new();
+        while !entries.is_empty() {
+            let more = self.store.shared.log.read(entries.clone(), usize::MAX)?;
+            entries.start =
+                more.last().ok_or(StoreError::NoCommand { entry: entries.start })?.index + 1;
+            records.extend(more);
+        }
+        Ok(records)
+    }
+}
