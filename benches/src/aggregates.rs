@@ -106,6 +106,7 @@ fn fold(definition: &Definition, payloads: &[String]) -> anyhow::Result<(Duratio
             stream: "c-1",
             kind: EVENT_TYPE,
             payload: payload.as_bytes(),
+            happened: Default::default(),
         };
         state.apply(definition, &input, &stable, &mut shared)?;
         held.advance(origin, dot.seq);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::{DecodeError, Put, SliceReader, Text, varint_len};
+use crate::happened::Happened;
 use crate::id::{Dot, ProducerId, Seq};
 use crate::region::Fingerprint;
 
@@ -383,6 +384,11 @@ impl EventView {
     /// Returns the same as [`EventRef::is_stub`].
     pub fn is_stub(&self) -> bool {
         self.encoded[0] & IS_STUB != 0
+    }
+
+    /// Returns the time and region that the event names in its metadata.
+    pub fn happened(&self) -> Happened<'_> {
+        Happened::read(pairs(&self.metadata))
     }
 
     /// Returns the same as [`Event::is_of_the_store`].

@@ -30,6 +30,7 @@ pub mod digest;
 pub mod durations;
 pub mod event;
 pub mod groups;
+pub mod happened;
 pub mod id;
 pub mod import;
 pub mod limits;

@@ -5,6 +5,7 @@ use std::fmt;
 
 use anabranch_core::atlas::members;
 use anabranch_core::event::Event;
+use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
@@ -111,6 +112,10 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     at_most(metadata, "entries", limits.metadata_entries, event.metadata.len())?;
     if event.metadata.keys().any(|key| key.is_empty() || key.chars().any(char::is_control)) {
         let problem = "has a key that is empty or holds a control character";
+        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+    }
+    if event.metadata.get(TIME_KEY).is_some_and(|time| parse_time(time).is_none()) {
+        let problem = "has a `$time` that is not a number of milliseconds since 1970";
         return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
     }
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())

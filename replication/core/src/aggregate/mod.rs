@@ -52,6 +52,7 @@ pub use value::{VALUE_BYTES, Value, ValueTooLong};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::{EventId, ProducerTag};
+use crate::happened::Happened;
 use crate::id::Dot;
 use crate::planted::{self, Bug};
 use crate::rights;
@@ -77,6 +78,8 @@ pub struct Input<'a> {
     pub kind: &'a str,
     /// Payload of the event.
     pub payload: &'a [u8],
+    /// Time and region that the event names itself, for `@time` and `@region`.
+    pub happened: Happened<'a>,
 }
 
 impl Input<'_> {
@@ -98,8 +101,8 @@ impl Input<'_> {
             payload: Payload::new(self.payload),
             stream: self.stream,
             kind: self.kind,
-            region: self.dot.origin.region.as_str(),
-            unix_ms: self.stamp.unix_ms(),
+            region: self.happened.region.unwrap_or(self.dot.origin.region.as_str()),
+            unix_ms: self.happened.unix_ms.unwrap_or(self.stamp.unix_ms()),
             ordered,
         }
     }

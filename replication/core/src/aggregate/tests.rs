@@ -55,6 +55,7 @@ impl Made {
             stream: "c-1",
             kind: EVENT_TYPE,
             payload: payload.as_bytes(),
+            happened: Default::default(),
         };
         state.apply(definition, &input, stable, &mut Origins::default()).unwrap();
     }
@@ -701,7 +702,8 @@ fn lists_keep_the_order_in_which_each_region_put_its_elements() {
 
 fn event<'a>(dot: &'a Dot, held: &'a Context, kind: &'a str, payload: &'a [u8]) -> Input<'a> {
     let identity = identity(None, None, 0, dot);
-    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload }
+    let happened = Default::default();
+    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload, happened }
 }
 
 fn dot(region: &str, seq: u64) -> Dot {

@@ -159,6 +159,7 @@ impl World {
                 stream: &event.stream,
                 kind: &event.kind,
                 payload: &event.payload,
+                happened: Default::default(),
             };
             let new = || State::new(&definition);
             let state = record.stocks.entry(event.stream.to_string()).or_insert_with(new);

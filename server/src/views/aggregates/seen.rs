@@ -32,6 +32,7 @@ impl Seen {
             stream: &self.event.stream,
             kind: &self.event.kind,
             payload: &self.event.payload,
+            happened: self.event.happened(),
         }
     }
 }

@@ -51,6 +51,7 @@ impl Made {
             stream: "c-1",
             kind: self.kind,
             payload: self.payload.as_bytes(),
+            happened: Default::default(),
         }
     }
 }
@@ -286,7 +287,8 @@ fn settled_is_the_fold_of_final_events_and_tentative_that_of_all_events_held() {
 fn event<'a>(dot: &'a Dot, held: &'a Context, kind: &'a str, payload: &'a str) -> Input<'a> {
     let identity = identity(None, None, 0, dot);
     let payload = payload.as_bytes();
-    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload }
+    let happened = Default::default();
+    Input { dot, stamp: at(dot.seq.0), held, identity, stream: "c-1", kind, payload, happened }
 }
 
 fn dot(region: &str, seq: u64) -> Dot {
