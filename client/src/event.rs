@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::{Bundle, Dot, EventId, ReadOrder, Stamp};
+use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::{Bundle, Context, Dot, EventId, ReadOrder, Stamp};
 use anabranch_proto::convert::{self, ConvertError, Problem, required};
 use anabranch_proto::v1;
 use bytes::Bytes;
@@ -44,6 +45,11 @@ impl NewEvent {
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
         self
+    }
+    /// Sets the time at which the event happened, in milliseconds since the Unix epoch. Reads can select by
+    /// it. It does not change the order of events.
+    pub fn happened_ms(self, unix_ms: u64) -> Self {
+        self.metadata(TIME_KEY, unix_ms.to_string())
     }
     /// Sets an id of your own. If an event with the same id is appended to the same stream again, the
     /// result is that of the first append. If this event may have been sent before, say so with
@@ -117,6 +123,32 @@ pub struct Event {
     pub place: Place,
     /// Events that this event is concurrent with. Only set if the read asked for conflicts.
     pub concurrency: Option<Box<Concurrency>>,
+    /// Facts about the writing of the event. Only set if the read asked for sources.
+    pub source: Option<Box<Source>>,
+}
+
+/// Facts about the writing of an event that decide its effect on aggregates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Source {
+    /// Events of other origins that its region held.
+    pub context: Context,
+    /// Identity that the event shares with its retry in another region.
+    pub identity: EventId,
+    /// Stamp at which the event stands in the global order: its own, unless its region was parked.
+    pub place: Stamp,
+}
+
+impl TryFrom<v1::Source> for Source {
+    type Error = ConvertError;
+
+    fn try_from(wire: v1::Source) -> Result<Self, ConvertError> {
+        let identity = convert::event_id("source.identity", &wire.identity)?;
+        Ok(Self {
+            context: required("source.context", wire.context)?.try_into()?,
+            identity: required("source.identity", identity)?,
+            place: Stamp(wire.place),
+        })
+    }
 }
 
 /// Position of an event in the order that was read.
@@ -138,6 +170,10 @@ impl Event {
     /// Returns the wall-clock time of the stamp, in milliseconds since the Unix epoch.
     pub fn unix_ms(&self) -> u64 {
         self.stamp.unix_ms()
+    }
+    /// Returns the event's [own time](NewEvent::happened_ms), or else the time of its stamp.
+    pub fn happened_ms(&self) -> u64 {
+        self.metadata.get(TIME_KEY).and_then(|time| parse_time(time)).unwrap_or(self.unix_ms())
     }
     /// Returns the regional position, if the event was read in regional order.
     pub fn position(&self) -> Option<u64> {
@@ -187,6 +223,7 @@ pub(crate) fn of_run(
                 ReadOrder::Global => Place::Global(at),
             },
             concurrency: None,
+            source: None,
         }
     }));
     Ok(())
@@ -209,6 +246,7 @@ impl TryFrom<v1::RecordedEvent> for Event {
             stamp: Stamp(wire.stamp),
             revision: wire.revision,
             concurrency: wire.concurrency.map(Concurrency::try_from).transpose()?.map(Box::new),
+            source: wire.source.map(Source::try_from).transpose()?.map(Box::new),
             place: wire.global_position.map_or(Place::Regional(wire.position), Place::Global),
         })
     }

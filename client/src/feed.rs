@@ -52,6 +52,7 @@ pub(crate) struct Plan {
     pub(crate) filter: Option<v1::Filter>,
     pub(crate) heartbeat: Duration,
     pub(crate) with_conflicts: bool,
+    pub(crate) with_sources: bool,
     pub(crate) upcast: bool,
     /// Longest time without progress, or `None` for no limit.
     pub(crate) patience: Option<Duration>,
@@ -69,6 +70,7 @@ impl Plan {
             filter: None,
             heartbeat: Duration::from_secs(1),
             with_conflicts: false,
+            with_sources: false,
             upcast: false,
             patience,
         }
@@ -317,6 +319,7 @@ impl Feed {
             session_deadline_ms: self.client.options().session_wait.as_millis() as u32,
             heartbeat_ms: self.plan.heartbeat.as_millis() as u32,
             with_conflicts: self.plan.with_conflicts,
+            with_sources: self.plan.with_sources,
             upcast: self.plan.upcast,
             runs: true,
         }

@@ -91,7 +91,7 @@ pub use conflicts::{
     FoundConflict, PoliciesKnown, PolicySet, SetPolicyError,
 };
 pub use error::{AppendError, Doubt, Malformed, ReadError};
-pub use event::{Event, IntoEvents, NewEvent, Place, event};
+pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use producer::Producer;
 pub use read::{Events, Filter, From, Read};

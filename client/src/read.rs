@@ -52,6 +52,8 @@ impl From {
 pub struct Filter {
     types: Vec<String>,
     stream_prefixes: Vec<String>,
+    start_unix_ms: Option<u64>,
+    end_unix_ms: Option<u64>,
 }
 
 impl Filter {
@@ -72,8 +74,19 @@ impl Filter {
         self.stream_prefixes.extend(prefixes.into_iter().map(Into::into));
         self
     }
+    /// Selects events that [happened](Event::happened_ms) at or after this time. Not for consumer groups.
+    pub fn since(mut self, unix_ms: u64) -> Self {
+        self.start_unix_ms = Some(unix_ms);
+        self
+    }
+    /// Selects events that [happened](Event::happened_ms) before this time. Not for consumer groups.
+    pub fn before(mut self, unix_ms: u64) -> Self {
+        self.end_unix_ms = Some(unix_ms);
+        self
+    }
     pub(crate) fn into_wire(self) -> v1::Filter {
-        v1::Filter { types: self.types, stream_prefixes: self.stream_prefixes }
+        let Self { types, stream_prefixes, start_unix_ms, end_unix_ms } = self;
+        v1::Filter { types, stream_prefixes, start_unix_ms, end_unix_ms }
     }
 }
 
@@ -112,6 +125,11 @@ impl Read {
     /// Adds the concurrent events to each event: [`Event::concurrency`].
     pub fn with_conflicts(mut self) -> Self {
         self.plan.with_conflicts = true;
+        self
+    }
+    /// Adds [`Event::source`] to each event.
+    pub fn with_sources(mut self) -> Self {
+        self.plan.with_sources = true;
         self
     }
     /// Returns old events in their newest form, by the upcasters of their schema. The filter sees the stored types.
@@ -173,7 +191,7 @@ impl Events {
     /// Returns the cursor after the last delivered event. [`From::Cursor`] continues there, in any
     /// region.
     ///
-    /// Returns `None` before the first event, and for backward reads.
+    /// Returns `None` before the first answer, and for backward reads.
     pub fn cursor(&self) -> Option<Cursor> {
         self.at.as_ref().and_then(|at| at.cursor().cloned())
     }
@@ -196,7 +214,8 @@ impl Stream for Events {
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 Some(Ok(frame)) => frame,
             };
-            if let Some(start) = frame.start {
+            // A frame without events has only an end, which covers the events that were left out.
+            if let Some(start) = frame.start.or(frame.end) {
                 this.at = Some(crate::progress::Progress::new(Some(start)));
             }
             (this.pending, this.region) = (frame.events, frame.region);

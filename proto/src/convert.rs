@@ -345,6 +345,7 @@ pub fn recorded_event(
         position,
         global_position,
         concurrency: None,
+        source: None,
     }
 }
 

@@ -45,7 +45,7 @@ impl From<Settings> for v1::GroupSettings {
     ) -> Self {
         Self {
             category,
-            filter: Some(v1::Filter { types, stream_prefixes }),
+            filter: Some(v1::Filter { types, stream_prefixes, ..Default::default() }),
             regional: is_regional,
             timeout_ms: timeout.as_millis().try_into().unwrap_or(u32::MAX),
             attempts,

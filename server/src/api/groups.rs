@@ -166,6 +166,9 @@ impl Api {
 
     fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
         let filter = self.filter(wire.filter.unwrap_or_default())?;
+        if filter.times.is_some() {
+            return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
+        }
         let names = filter.types.iter().chain(&filter.stream_prefixes).chain([&wire.category]);
         at_most("filter", "bytes", FILTER_BYTES, names.map(String::len).sum())
             .map_err(Failed::from)?;

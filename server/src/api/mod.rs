@@ -31,6 +31,7 @@ mod refusal;
 mod retention;
 mod savepoints;
 mod serve;
+mod sources;
 mod status;
 mod streams;
 #[cfg(test)]

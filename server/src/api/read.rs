@@ -21,6 +21,7 @@ use tonic::{Response, Status};
 use super::Api;
 use super::concurrency::Annotating;
 use super::refusal::{of_read, write_lost};
+use super::sources::sources;
 use crate::admission::Account;
 use crate::gateway::seen_in;
 use crate::gateway::validate::check_name;
@@ -34,6 +35,13 @@ use crate::views::read::{
 /// Frames on their way to a caller.
 pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
 
+/// Facts that a reader wants with each event.
+#[derive(Clone, Copy)]
+struct Extras {
+    annotating: Option<Annotating>,
+    with_sources: bool,
+}
+
 impl Api {
     pub(super) async fn handle_read(
         &self,
@@ -41,9 +49,9 @@ impl Api {
         trace: Option<TraceParent>,
         request: v1::ReadRequest,
     ) -> Result<Response<Frames>, Status> {
-        let v1::ReadRequest { with_conflicts, upcast, .. } = request;
+        let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
         let mut spec = self.spec(request)?;
-        spec.runs &= !with_conflicts && !upcast;
+        spec.runs &= !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
@@ -56,7 +64,8 @@ impl Api {
         let view = Arc::clone(shard.state());
         let tuning = self.gateway.settings().reading.clone();
         let reader = Reader::open(view, spec, tuning).await.map_err(of_read)?;
-        let frames = self.frames(reader.on_account(account), shard.clone(), annotating, trace);
+        let extras = Extras { annotating, with_sources };
+        let frames = self.frames(reader.on_account(account), shard.clone(), extras, trace);
         if !upcast {
             return Ok(Response::new(frames));
         }
@@ -82,7 +91,7 @@ impl Api {
         &self,
         reader: Reader<ShardState>,
         shard: Shard,
-        annotating: Option<Annotating>,
+        extras: Extras,
         trace: Option<TraceParent>,
     ) -> Frames {
         let api = self.clone();
@@ -102,7 +111,7 @@ impl Api {
                     _ => None,
                 };
                 match next {
-                    Ok(Some(frame)) => match answer(frame, &shard, annotating).await {
+                    Ok(Some(frame)) => match answer(frame, &shard, extras).await {
                         Ok(answer) => Some((Ok(answer), Some((reader, shard)))),
                         Err(status) => Some((Err(status), None)),
                     },
@@ -190,7 +199,16 @@ impl Api {
             }
             list.into_iter().map(|name| self.name(field, name)).collect()
         };
+        let times = match (filter.start_unix_ms, filter.end_unix_ms) {
+            (None, None) => None,
+            (Some(start), Some(end)) if end <= start => {
+                let problem = "is not after the start; the end is not included";
+                return Err(invalid("filter.end_unix_ms", problem, start, end));
+            }
+            (start, end) => Some(start.unwrap_or(0)..end.unwrap_or(u64::MAX)),
+        };
         Ok(Filter {
+            times,
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })
@@ -216,13 +234,15 @@ fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
     })
 }
 
-async fn answer(
-    frame: Frame,
-    shard: &Shard,
-    annotating: Option<Annotating>,
-) -> Result<v1::ReadResponse, Status> {
-    let concurrency = match (&frame.content, annotating) {
+async fn answer(frame: Frame, shard: &Shard, extras: Extras) -> Result<v1::ReadResponse, Status> {
+    let concurrency = match (&frame.content, extras.annotating) {
         (Content::Batch(events), Some(annotating)) => annotating.concurrency(shard, events).await?,
+        _ => Vec::new(),
+    };
+    let sources = match &frame.content {
+        Content::Batch(events) if extras.with_sources => {
+            sources(events, &shard.state().region(|region| region.membership().places().clone()))
+        }
         _ => Vec::new(),
     };
     shard.state().tally().read(frame.content.events());
@@ -230,6 +250,9 @@ async fn answer(
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
             event.concurrency = concurrency;
+        }
+        for (event, source) in batch.events.iter_mut().zip(sources) {
+            event.source = Some(source);
         }
     }
     Ok(response)

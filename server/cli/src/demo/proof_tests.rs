@@ -44,6 +44,7 @@ fn event(id: EventId, dot: Dot, stream: &str) -> Event {
         revision: 0,
         place: Place::Regional(0),
         concurrency: None,
+        source: None,
     }
 }
 

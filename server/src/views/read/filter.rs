@@ -1,8 +1,10 @@
 //! The filter: the events of a target that a reader wants.
 
-use anabranch_core::EventView;
+use std::ops::Range;
+
 use anabranch_core::event::category;
 use anabranch_log::index::Wanted;
+use anabranch_log::store::PlacedEvent;
 
 use super::spec::Target;
 
@@ -13,15 +15,20 @@ pub struct Filter {
     pub types: Vec<String>,
     /// Beginnings of stream names.
     pub stream_prefixes: Vec<String>,
+    /// Times of events, in milliseconds since 1970. An event's own time counts, or else that of its stamp.
+    pub times: Option<Range<u64>>,
 }
 
 impl Filter {
-    fn matches(&self, event: &EventView) -> bool {
+    fn matches(&self, placed: &PlacedEvent) -> bool {
+        let event = &placed.event;
+        let time = || event.happened().unix_ms.unwrap_or(placed.stamp().unix_ms());
         let one_of = |list: &[String], fits: &dyn Fn(&String) -> bool| {
             list.is_empty() || list.iter().any(fits)
         };
         one_of(&self.types, &|kind| **kind == *event.kind)
             && one_of(&self.stream_prefixes, &|prefix| event.stream.starts_with(prefix.as_str()))
+            && self.times.as_ref().is_none_or(|times| times.contains(&time()))
     }
 }
 
@@ -33,13 +40,14 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn matches(&self, event: &EventView) -> bool {
+    pub(super) fn matches(&self, placed: &PlacedEvent) -> bool {
+        let event = &placed.event;
         let targeted = match &self.target {
             Target::Stream(stream) => **stream == *event.stream,
             Target::Category(name) => *name == category(&event.stream),
             Target::All => true,
         };
-        targeted && self.filter.matches(event)
+        targeted && self.filter.matches(placed)
     }
 
     /// Returns the names of which a segment must hold at least one. Returns none if every segment is of

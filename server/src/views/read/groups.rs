@@ -35,7 +35,8 @@ pub fn scan<V: View>(
 ) -> Result<Scanned, StoreError> {
     let Settings { category, types, stream_prefixes, .. } = settings.clone();
     let target = if category.is_empty() { Target::All } else { Target::Category(category) };
-    let selection = Selection { target, filter: Filter { types, stream_prefixes } };
+    let filter = Filter { types, stream_prefixes, times: None };
+    let selection = Selection { target, filter };
     let next = first_uncovered(view.store(), &Snapshot::of(view), &read)?;
     let mut walk = Scan::new(next, 0, None, read.clone(), selection);
     let mut batch = Batch::new(STEP_EVENTS, STEP_BYTES);

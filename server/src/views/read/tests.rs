@@ -93,7 +93,7 @@ fn matches(spec: &Spec, known: &Known) -> bool {
         Target::Category(name) => category(&known.stream) == name,
         Target::All => true,
     };
-    let Filter { types, stream_prefixes } = &spec.filter;
+    let Filter { types, stream_prefixes, .. } = &spec.filter;
     let typed = types.is_empty() || types.contains(&known.kind);
     let named = stream_prefixes.is_empty()
         || stream_prefixes.iter().any(|prefix| known.stream.starts_with(prefix.as_str()));

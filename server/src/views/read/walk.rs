@@ -155,7 +155,7 @@ impl Coverage {
         }
         // Shares the command, so the origin is still there when the event has moved into the frame.
         let source = event.source.clone();
-        if wanted && self.selection.matches(&event.event) {
+        if wanted && self.selection.matches(&event) {
             let back = batch.push(view, event, global_position);
             if back.is_some() {
                 return back;
@@ -174,5 +174,5 @@ pub(super) fn pass_back(
     global_position: Option<u64>,
     batch: &mut Batch,
 ) -> Option<PlacedEvent> {
-    if selection.matches(&event.event) { batch.push(view, event, global_position) } else { None }
+    if selection.matches(&event) { batch.push(view, event, global_position) } else { None }
 }
