@@ -6,28 +6,34 @@
 //!
 //! `region` is the region in which the event happened. `time` is its time, in seconds since 1970. `data`
 //! is the payload, byte for byte as written in the file. A payload that is not valid JSON is written as
-//! `data_hex` instead. `metadata` holds text pairs and is optional.
+//! `data_hex` instead. `metadata` holds text pairs and is optional. So are `ms`, the milliseconds after `time`,
+//! and `id`. An export also writes the [`Source`] of each event.
+
+mod source;
+mod table;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
+use anabranch_core::{EventId, Origin};
 use anabranch_server::hex::{from_hex, to_hex};
 
+pub use source::Source;
+use table::Table;
+
 /// Event of a history file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
     /// Region in which the event happened.
     pub region: String,
-    /// Time of the event, in seconds since 1970.
-    pub time: u64,
+    /// Time of the event, in milliseconds since 1970.
+    pub unix_ms: u64,
     /// Stream of the event.
     pub stream: String,
     /// Type of the event.
@@ -38,6 +44,24 @@ pub struct Entry {
     pub metadata: BTreeMap<String, String>,
     /// Line of the event in the file, from 1; 0 for an entry that is still to be written.
     pub line: u64,
+    /// Id of the event, if the file gives one.
+    pub id: Option<EventId>,
+    /// Source of the event, if it was exported.
+    pub source: Option<Source>,
+}
+
+impl Entry {
+    /// Returns the origin of the event, if it was exported.
+    pub fn origin(&self) -> Option<&Origin> {
+        self.source.as_ref().map(|source| &source.dot.origin)
+    }
+
+    /// Returns the bytes of its names, metadata and payload.
+    pub fn bytes(&self) -> usize {
+        let metadata: usize =
+            self.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.region.len() + self.stream.len() + self.kind.len() + metadata + self.payload.len()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,6 +69,8 @@ pub struct Entry {
 struct Line<'a> {
     region: String,
     time: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ms: Option<u16>,
     stream: String,
     r#type: String,
     #[serde(borrow, default, deserialize_with = "there")]
@@ -54,6 +80,10 @@ struct Line<'a> {
     data_hex: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<Source>,
 }
 
 /// Reads a value that is present, even if it is `null`.
@@ -81,6 +111,12 @@ pub enum HistoryError {
         line: u64,
         /// Error of the system or of zstd.
         source: io::Error,
+    },
+    /// The file is a table, which lacks the sources of events.
+    #[error("{path} is a Parquet file, which cannot be imported; export to .ndjson.zst for that")]
+    Parquet {
+        /// Path of the file.
+        path: PathBuf,
     },
     /// The line is not a valid event.
     #[error("{path}, line {line}: {problem}")]
@@ -115,8 +151,6 @@ pub struct HistoryFile {
     reader: Box<dyn BufRead + Send>,
     line: u64,
     text: Vec<u8>,
-    read: Arc<AtomicU64>,
-    size: u64,
     ended: bool,
 }
 
@@ -124,13 +158,14 @@ impl HistoryFile {
     /// Opens a file. Recognises compression by the first bytes, not by the file name.
     ///
     /// # Errors
-    /// [`HistoryError::Open`].
+    /// [`HistoryError::Open`], [`HistoryError::Parquet`].
     pub fn open(path: &Path) -> Result<Self, HistoryError> {
         let failed = |source| HistoryError::Open { path: path.to_owned(), source };
         let file = File::open(path).map_err(failed)?;
-        let size = file.metadata().map_err(failed)?.len();
-        let read = Arc::new(AtomicU64::new(0));
-        let mut plain = BufReader::new(Counted { file, read: Arc::clone(&read) });
+        let mut plain = BufReader::new(file);
+        if plain.fill_buf().map_err(failed)?.starts_with(b"PAR1") {
+            return Err(HistoryError::Parquet { path: path.to_owned() });
+        }
         let compressed = plain.fill_buf().map_err(failed)?.starts_with(&ZSTD_MAGIC);
         let reader: Box<dyn BufRead + Send> = if compressed {
             Box::new(BufReader::new(
@@ -141,16 +176,7 @@ impl HistoryFile {
         };
         let path = path.to_owned();
         let text = Vec::new();
-        Ok(Self { path, reader, line: 0, text, read, size, ended: false })
-    }
-
-    /// Returns the number of bytes read so far, for showing progress.
-    pub fn bytes_read(&self) -> u64 {
-        self.read.load(Ordering::Relaxed)
-    }
-    /// Returns the size of the file in bytes.
-    pub fn bytes_total(&self) -> u64 {
-        self.size
+        Ok(Self { path, reader, line: 0, text, ended: false })
     }
 
     /// Reads the next line that is not empty into `text`. Returns false at the end.
@@ -187,8 +213,14 @@ impl HistoryFile {
             }
             (None, None) => return Err(self.bad_line("missing field `data`".to_owned())),
         };
-        let Line { region, time, stream, r#type: kind, metadata, .. } = line;
-        Ok(Entry { region, time, stream, kind, payload, metadata, line: self.line })
+        let Line { region, time, ms, stream, r#type: kind, metadata, id, source, .. } = line;
+        let unix_ms = time.saturating_mul(1_000).saturating_add(ms.unwrap_or(0).into());
+        if ms > Some(999) || i64::try_from(unix_ms).is_err() {
+            return Err(self.bad_line("time or ms is too large".to_owned()));
+        }
+        let bad_id = || self.bad_line("id is not a UUID".to_owned());
+        let id = id.map(|text| source::parse_id(&text).ok_or_else(bad_id)).transpose()?;
+        Ok(Entry { region, unix_ms, stream, kind, payload, metadata, line: self.line, id, source })
     }
 
     fn bad_line(&self, problem: String) -> HistoryError {
@@ -216,13 +248,15 @@ impl Iterator for HistoryFile {
     }
 }
 
-/// History file that is being written. It is compressed if its name ends in `.zst`.
+/// History file that is being written. It is compressed if its name ends in `.zst`, and a table if
+/// its name ends in `.parquet`.
 pub struct HistoryWriter {
     path: PathBuf,
     writer: Sealing,
 }
 
 enum Sealing {
+    Table(Box<Table>),
     Plain(BufWriter<Box<dyn Write + Send>>),
     Zstd(zstd::stream::write::Encoder<'static, BufWriter<Box<dyn Write + Send>>>),
 }
@@ -235,6 +269,10 @@ impl HistoryWriter {
     pub fn create(path: &Path) -> Result<Self, HistoryError> {
         let failed = |source| HistoryError::Write { path: path.to_owned(), source };
         let file = File::create(path).map_err(failed)?;
+        if path.extension().is_some_and(|ending| ending == "parquet") {
+            let table = Table::new(file).map_err(io::Error::other).map_err(failed)?;
+            return Ok(Self { path: path.to_owned(), writer: Sealing::Table(Box::new(table)) });
+        }
         let plain = BufWriter::new(Box::new(file) as Box<dyn Write + Send>);
         let writer = if path.extension().is_some_and(|ending| ending == "zst") {
             Sealing::Zstd(zstd::stream::write::Encoder::new(plain, ZSTD_LEVEL).map_err(failed)?)
@@ -255,11 +293,10 @@ impl HistoryWriter {
     /// # Errors
     /// [`HistoryError::Write`].
     pub fn write(&mut self, entry: &Entry) -> Result<(), HistoryError> {
-        let mut text = render(entry);
-        text.push(b'\n');
         let written = match &mut self.writer {
-            Sealing::Plain(plain) => plain.write_all(&text),
-            Sealing::Zstd(zstd) => zstd.write_all(&text),
+            Sealing::Table(table) => table.add(entry).map_err(io::Error::other),
+            Sealing::Plain(plain) => plain.write_all(&render(entry)),
+            Sealing::Zstd(zstd) => zstd.write_all(&render(entry)),
         };
         written.map_err(|source| HistoryError::Write { path: self.path.clone(), source })
     }
@@ -270,6 +307,7 @@ impl HistoryWriter {
     /// [`HistoryError::Write`].
     pub fn finish(self) -> Result<(), HistoryError> {
         let finish = match self.writer {
+            Sealing::Table(table) => table.finish().map_err(io::Error::other),
             Sealing::Plain(mut plain) => plain.flush(),
             Sealing::Zstd(zstd) => zstd.finish().and_then(|mut plain| plain.flush()),
         };
@@ -277,7 +315,7 @@ impl HistoryWriter {
     }
 }
 
-/// Returns the line of an entry, without its line break.
+/// Returns the line of an entry, with its line break.
 fn render(entry: &Entry) -> Vec<u8> {
     // A payload with line breaks would break the format, even if it is valid JSON.
     let one_line = !entry.payload.contains(&b'\n');
@@ -287,14 +325,19 @@ fn render(entry: &Entry) -> Vec<u8> {
     let data = data.filter(|raw| one_line && raw.get().len() == entry.payload.len());
     let line = Line {
         region: entry.region.clone(),
-        time: entry.time,
+        time: entry.unix_ms / 1_000,
+        ms: Some((entry.unix_ms % 1_000) as u16).filter(|ms| *ms > 0),
         stream: entry.stream.clone(),
         r#type: entry.kind.clone(),
         data,
         data_hex: data.is_none().then(|| to_hex(&entry.payload)),
         metadata: entry.metadata.clone(),
+        id: entry.id.map(|id| id.to_string()),
+        source: entry.source.clone(),
     };
-    serde_json::to_vec(&line).expect("texts and numbers have a JSON form")
+    let mut text = serde_json::to_vec(&line).expect("texts and numbers have a JSON form");
+    text.push(b'\n');
+    text
 }
 
 /// Returns serde_json's message without its line number, which is always 1 here.
@@ -303,19 +346,6 @@ fn plain(error: &serde_json::Error) -> String {
     match text.rsplit_once(" at line ") {
         Some((problem, _)) => format!("{problem} (column {})", error.column()),
         None => text,
-    }
-}
-
-struct Counted {
-    file: File,
-    read: Arc<AtomicU64>,
-}
-
-impl Read for Counted {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buf)?;
-        self.read.fetch_add(count as u64, Ordering::Relaxed);
-        Ok(count)
     }
 }
 
@@ -337,7 +367,9 @@ mod tests {
     fn entry(payload: &'static [u8]) -> Entry {
         Entry {
             region: "eu".into(),
-            time: 5,
+            unix_ms: 5_007,
+            id: Some(EventId([7; 16])),
+            source: None,
             stream: "s-1".into(),
             kind: "K".into(),
             payload: Bytes::from_static(payload),
@@ -356,7 +388,7 @@ mod tests {
             let entries: Vec<_> = read(&path).into_iter().map(Result::unwrap).collect();
             assert_eq!(entries.iter().map(|entry| entry.line).collect::<Vec<_>>(), [1, 3]);
             assert_eq!(entries[0].payload, r#"{"added": 10}"#, "byte for byte");
-            assert_eq!((entries[0].region.as_str(), entries[0].time), ("eu", 1_312_242_084));
+            assert_eq!((entries[0].region.as_str(), entries[0].unix_ms), ("eu", 1_312_242_084_000));
             assert_eq!(
                 (entries[0].stream.as_str(), entries[0].kind.as_str()),
                 ("file-A", "FileChanged")

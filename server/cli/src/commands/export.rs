@@ -4,18 +4,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::history::{Entry, HistoryError, HistoryWriter};
+use crate::history::{Entry, HistoryError, HistoryWriter, Source};
 use crate::screen::Progress;
 use anabranch_client::{Client, Event, From, Order};
+use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::{Context, Cursor};
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use indicatif::HumanCount;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::Exit;
 use super::connect::{Connect, explain};
-use super::import::{REGION_KEY, TIME_KEY};
+use super::times::Bounds;
 
 /// Number of events between two updates of the progress.
 const SHOW_EVERY: u64 = 1_000;
@@ -27,18 +28,18 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Write events to a history file
 ///
 /// Writes all events that the region holds when the command starts. Fails if some of them could not be
-/// written. `anabranch import` reads the file.
+/// written. `anabranch import` reads the file. docs/export.md has an introduction.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File to write, compressed if its name ends in .zst; `-` writes to standard output
+    /// File to write, compressed if its name ends in .zst, or a table for queries if it ends in .parquet;
+    /// `-` writes to standard output
     file: PathBuf,
     /// regional: all events, in the order in which this region received them; global: the same file from
     /// every region, but only with final events. While a region is cut off, no new events become final
     #[arg(long, value_name = "ORDER", default_value = "regional", value_parser = super::read::order)]
     order: Order,
-    /// First event to write: start, a position, or time:MS (milliseconds since 1970)
-    #[arg(long, value_name = "WHERE", default_value = "start", value_parser = super::read::from)]
-    from: From,
+    #[command(flatten)]
+    bounds: Bounds,
     /// Print the number of events as JSON; on standard error if the events go to standard output
     #[arg(long)]
     json: bool,
@@ -86,13 +87,14 @@ async fn export(
     let status = client.status().await.map_err(explain)?;
     let held = Context::try_from(status.frontier.unwrap_or_default())?;
     let progress = Progress::new("exporting", status.position);
-    let mut from = args.from.clone();
+    let mut from = args.bounds.place().unwrap_or(From::Start);
     let mut count = 0;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
-        let mut events = client.read_all().order(args.order).from(from.clone()).events();
+        let read = client.read_all().filter(args.bounds.filter()).with_sources();
+        let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
-            if !taken(writer.write(&entry(event.map_err(explain)?)))? {
+            if !taken(writer.write(&entry(event.map_err(explain)?)?))? {
                 return Ok(None);
             }
             count += 1;
@@ -156,13 +158,14 @@ fn taken(result: Result<(), HistoryError>) -> Result<bool> {
 
 /// Converts an event to an entry. An event that was imported keeps the time and region of its first
 /// import.
-fn entry(event: Event) -> Entry {
-    let stamped = event.unix_ms() / 1_000;
-    let mut metadata = event.metadata;
-    let time = metadata.remove(TIME_KEY);
-    let time = time.and_then(|text| text.parse().ok()).unwrap_or(stamped);
-    let origin = event.dot.origin.region.to_string();
-    let region = metadata.remove(REGION_KEY).unwrap_or(origin);
-    let Event { stream, kind, payload, .. } = event;
-    Entry { region, time, stream, kind, payload, metadata, line: 0 }
+fn entry(event: Event) -> Result<Entry> {
+    let unix_ms = event.happened_ms();
+    let id = Some(event.id());
+    let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
+    metadata.remove(TIME_KEY);
+    let region = metadata.remove(REGION_KEY).unwrap_or_else(|| dot.origin.region.to_string());
+    let anabranch_client::Source { context, identity, place } =
+        *source.context("the node is older than this command, and sends no sources of events")?;
+    let source = Some(Source { dot, stamp, place, context, identity });
+    Ok(Entry { region, unix_ms, stream, kind, payload, metadata, line: 0, id, source })
 }

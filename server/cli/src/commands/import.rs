@@ -1,18 +1,21 @@
 //! `anabranch import`.
 
+mod aggregates;
+mod difference;
 mod own;
+mod replay;
+mod send;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::history::{Entry, HistoryFile};
+use crate::history::Entry;
 use crate::screen::Progress;
-use anabranch_client::{
-    Append, AppendError, Client, EventId, NewEvent, Producer, ProducerId, Refusal, event,
-};
-use anabranch_core::Limits;
+use anabranch_client::{AppendError, Client, EventId, ProducerId};
+use anabranch_core::RegionName;
+use anabranch_core::event::category;
 use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
@@ -20,15 +23,12 @@ use serde_json::json;
 use super::Exit;
 use super::connect::Connect;
 use super::print::clean;
-use own::Own;
+use own::{Fate, Own};
+use replay::{Checked, Step};
+use send::{Batch, Sender};
 
-/// Payload bytes after which a batch is sent, even if it holds few events.
-const BATCH_BYTES: usize = 512 * 1024;
+/// Longest wait for one step of an import.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Metadata key for the time at which an imported event happened, in seconds since 1970.
-pub const TIME_KEY: &str = "time";
-/// Metadata key for the region in which an imported event happened.
-pub const REGION_KEY: &str = "region";
 
 /// Append the events of a history file
 ///
@@ -43,12 +43,11 @@ pub const REGION_KEY: &str = "region";
 /// quickly. For older ones, the command searches the streams, which takes longer. To import only the new
 /// lines of a large file, use --from-line: each import prints the last line that it has read.
 ///
-/// The time and region of each line are stored as metadata `time` and `region`, if there is room for
+/// The time and region of each line are stored as metadata `$time` and `$region`, if there is room for
 /// them.
 ///
-/// An exported file also has the settings of its store: definitions of aggregates, conflict policies, and
-/// homes. They are imported, with the homes that were valid at the end of the file. The importing region
-/// gets all rights to bounded counters.
+/// An exported file also brings the ids of its events, and the aggregates, rights, homes, conflict policies and
+/// schemas of its store. The command names everything that is different here. See docs/export.md.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// File to import
@@ -56,6 +55,9 @@ pub struct Args {
     /// Import only events that happened in this region
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
+    /// Give the homes and rights of region OLD to region NEW; can be repeated
+    #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
+    map_region: Vec<(RegionName, RegionName)>,
     /// Number of events in one append
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
@@ -67,6 +69,12 @@ pub struct Args {
     json: bool,
     #[command(flatten)]
     connect: Connect,
+}
+
+fn pair(text: &str) -> Result<(RegionName, RegionName), String> {
+    let (old, new) = text.split_once('=').ok_or("write OLD=NEW, such as us=eu")?;
+    let region = |name| RegionName::new(name).map_err(|error| error.to_string());
+    Ok((region(old)?, region(new)?))
 }
 
 /// Counts of an import.
@@ -115,50 +123,43 @@ impl Tally {
     }
 }
 
+/// Messages on standard error about things that are different here.
+#[derive(Debug, Default)]
+struct Remarks {
+    has_lost: bool,
+}
+
+impl Remarks {
+    fn note(&self, text: &str) {
+        eprintln!("note: {}", clean(text));
+    }
+
+    /// Notes a number of things, unless it is 0.
+    fn count(&self, count: u64, things: &str) {
+        if count > 0 {
+            self.note(&format!("{count} {things}"));
+        }
+    }
+
+    /// Names something that could not be imported. The import goes on, and fails in the end.
+    fn lose(&mut self, thing: &str) {
+        eprintln!("error: not imported: {}", clean(thing));
+        self.has_lost = true;
+    }
+}
+
 /// Imports the file and prints how many events are new.
 pub async fn run(args: Args) -> Result<Exit> {
+    let mut own = Own::new(&args.map_region)?;
     let fingerprint = fingerprint(&args.file)?;
     let client = args.connect.client().await?;
-    let producer = client.producer_with(producer_id(&fingerprint, &args), 1, 1);
-    let mut file = HistoryFile::open(&args.file)?;
-    let progress = Progress::new("importing", file.bytes_total());
-    let mut import = Import { client, producer, tally: Tally::default(), is_new: false };
-    let mut batch = Batch::default();
-    let mut own = Own::default();
-    let importing = async {
-        while let Some(entry) = file.next() {
-            let entry = entry?;
-            if entry.line < args.from_line {
-                continue;
-            }
-            if own::stays_behind(&entry) {
-                batch.pass(entry.line);
-                continue;
-            }
-            if own.is_about_home(&entry) {
-                import.tally.homes += 1;
-                batch.pass(entry.line);
-                continue;
-            }
-            if args.region.as_ref().is_some_and(|region| *region != entry.region) {
-                import.tally.passed_over += 1;
-                batch.pass(entry.line);
-                continue;
-            }
-            batch.add(own.carry(entry));
-            if batch.events.len() >= args.batch as usize || batch.bytes >= BATCH_BYTES {
-                import.send(std::mem::take(&mut batch)).await?;
-                let done = import.tally.added + import.tally.known;
-                progress.set(file.bytes_read(), &format!("{} events", HumanCount(done)));
-            }
-        }
-        import.send(batch).await
-    };
-    let imported = importing.await;
-    drop(progress);
-    import.tally.print(args.json);
+    let file = Checked::read(&args.file, |entry| own.note(entry))?;
+    let mut sender = Sender::new(client.clone(), producer_id(&fingerprint, &args));
+    let imported = import(&args, &client, &file, &own, &mut sender).await;
+    sender.tally.print(args.json);
     match imported {
-        Ok(()) => settle(&import.client, &own).await,
+        Ok(()) if sender.remarks.has_lost => Ok(Exit::Failed),
+        Ok(()) => Ok(Exit::Done),
         Err(error) if error.downcast_ref::<AppendError>().is_some_and(AppendError::is_unknown) => {
             let error = clean(&format!("{error:#}"));
             eprintln!("error: {error}; run the same import again, it does not add events twice");
@@ -168,178 +169,75 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
 }
 
-/// Declares homes, and reports what could not be imported.
-async fn settle(client: &Client, own: &Own) -> Result<Exit> {
-    let lost = own.settle(client).await?;
-    lost.iter().for_each(|lost| eprintln!("error: not imported: {}", clean(lost)));
-    Ok(if lost.is_empty() { Exit::Done } else { Exit::Failed })
+/// Runs the steps of an import. Homes come last: until then, this region may append to every stream.
+async fn import(
+    args: &Args,
+    client: &Client,
+    file: &Checked,
+    own: &Own,
+    sender: &mut Sender,
+) -> Result<()> {
+    let unsure = append_events(args, file, own, sender).await?;
+    for schema in own.schemas().filter(|schema| args.wants_region(schema)) {
+        sender.send_alone(Step::alone(schema.clone())).await?;
+    }
+    aggregates::correct(client, file, own, &unsure, &mut sender.remarks).await?;
+    own.settle(client, &mut sender.remarks).await;
+    Ok(())
 }
 
-/// Events of consecutive lines, to be appended together.
-#[derive(Default)]
-struct Batch {
-    events: Vec<(String, NewEvent)>,
-    lines: Option<(u64, u64)>,
-    bytes: usize,
-    bare: u64,
+impl Args {
+    fn wants_region(&self, entry: &Entry) -> bool {
+        self.region.as_ref().is_none_or(|region| *region == entry.region)
+    }
 }
 
-impl Batch {
-    fn add(&mut self, entry: Entry) {
-        self.bytes += entry.payload.len() + entry.stream.len();
-        self.pass(entry.line);
-        let id = event_id(&entry);
-        let whole = has_room(&entry);
-        let mut new = event(entry.kind).payload(entry.payload).id(id);
-        for (key, value) in entry.metadata {
-            new = new.metadata(key, value);
+/// Appends the events. Returns the streams whose aggregates may have another value here.
+async fn append_events(
+    args: &Args,
+    file: &Checked,
+    own: &Own,
+    sender: &mut Sender,
+) -> Result<BTreeSet<String>> {
+    let progress = Progress::new("importing", file.entries);
+    let mut replay = file.replay()?;
+    let mut batch = Batch::default();
+    let mut unsure = BTreeSet::new();
+    let mut retries = 0;
+    let mut conflicts = 0;
+    while let Some(mut step) = replay.step()? {
+        let fate = Fate::of(&step.entry);
+        let may_differ = own::carry(&mut step.entry) || step.is_concurrent;
+        let entry = &step.entry;
+        let has_aggregate = own.definition(category(&entry.stream)).is_some();
+        if may_differ && has_aggregate && entry.source.is_some() && args.region.is_none() {
+            unsure.insert(entry.stream.clone());
         }
-        if whole {
-            new = new.metadata(TIME_KEY, entry.time.to_string());
-            new = new.metadata(REGION_KEY, entry.region);
-        } else {
-            self.bare += 1
-        }
-        self.events.push((entry.stream, new));
-    }
-
-    /// Notes a line that needs no event. It counts as handled once this batch is.
-    fn pass(&mut self, line: u64) {
-        let first = self.lines.map_or(line, |(first, _)| first);
-        self.lines = Some((first, line));
-    }
-}
-
-/// Returns true if the event's own metadata leaves room for time and region. An event that was exported
-/// from a store may have used all the room.
-fn has_room(entry: &Entry) -> bool {
-    let held: usize = entry.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
-    let added =
-        TIME_KEY.len() + entry.time.to_string().len() + REGION_KEY.len() + entry.region.len();
-    let limits = Limits::DEFAULT;
-    held + added <= limits.metadata_bytes && entry.metadata.len() + 2 <= limits.metadata_entries
-}
-
-/// Import in progress.
-struct Import {
-    client: Client,
-    producer: Producer,
-    tally: Tally,
-    /// True if no event of the last batch existed. Lines are imported in order, so no later event exists
-    /// either.
-    is_new: bool,
-}
-
-impl Import {
-    /// Sends a batch and waits for the result, because the next batch must be written after this one.
-    async fn send(&mut self, batch: Batch) -> Result<()> {
-        let Some((first, last)) = batch.lines else { return Ok(()) };
-        let sent = match batch.events.as_slice() {
-            [] => Ok(()),
-            events => self.append(events).await,
-        };
-        sent.with_context(|| format!("append the events of lines {first} to {last}"))?;
-        self.tally.bare += batch.bare;
-        self.tally.last_line = last;
-        Ok(())
-    }
-
-    async fn append(&mut self, events: &[(String, NewEvent)]) -> Result<()> {
-        let (first, rest) = events.split_first().expect("there is an event to send");
-        let append = self.producer.append(first.0.clone(), first.1.clone());
-        // An earlier attempt may have been at any time.
-        let append = if self.is_new { append } else { append.first_sent(Duration::MAX) };
-        match with(append, rest).await {
-            Ok(appended) if appended.repeated => self.tally.known += events.len() as u64,
-            Ok(_) => {
-                self.tally.added += events.len() as u64;
-                self.is_new = true;
-            }
-            Err(error) if is_to_be_split(&error) => self.append_missing(events).await?,
-            Err(error) => return Err(error.into()),
-        }
-        Ok(())
-    }
-
-    /// Appends only the events that are missing in their streams.
-    ///
-    /// If the streams of a batch have several homes, it is halved until each append goes to one home.
-    ///
-    /// This does not use the import's own producer sequences. The number of appends depends on the events
-    /// that exist, but the next attempt must use each sequence for the same events.
-    async fn append_missing(&mut self, events: &[(String, NewEvent)]) -> Result<()> {
-        let there = self.there(events).await?;
-        let is_missing = |(stream, new): &&(String, NewEvent)| {
-            !new.own_id().is_some_and(|id| there.contains(&(stream.as_str(), id)))
-        };
-        let missing: Vec<_> = events.iter().filter(is_missing).cloned().collect();
-        let mut known = there.len() as u64;
-        let mut parts = vec![missing.as_slice()];
-        while let Some(part) = parts.pop() {
-            let Some((first, rest)) = part.split_first() else { continue };
-            let append = self.client.append(first.0.clone(), first.1.clone());
-            match with(append, rest).await {
-                Ok(_) => self.tally.added += part.len() as u64,
-                // The event exists at the home of its stream, but has not arrived here yet.
-                Err(error) if is_known(&error) && rest.is_empty() => known += 1,
-                Err(error) if is_to_be_split(&error) && !rest.is_empty() => {
-                    let (left, right) = part.split_at(part.len() / 2);
-                    parts.extend([right, left]);
-                }
-                Err(error) => return Err(error.into()),
+        match fate {
+            _ if entry.line < args.from_line => {}
+            Fate::Schema | Fate::Progress | Fate::Dropped => {}
+            Fate::Home => sender.tally.homes += 1,
+            Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
+            Fate::Appended if step.is_retry => retries += 1,
+            Fate::Appended => {
+                conflicts += u64::from(step.is_concurrent);
+                batch.add(step);
             }
         }
-        self.is_new = known == 0;
-        self.tally.known += known;
-        Ok(())
-    }
-
-    /// Returns the events that exist in their streams.
-    async fn there<'a>(
-        &self,
-        events: &'a [(String, NewEvent)],
-    ) -> Result<BTreeSet<(&'a str, EventId)>> {
-        let mut wanted: BTreeMap<&str, BTreeSet<EventId>> = BTreeMap::new();
-        for (stream, new) in events {
-            wanted.entry(stream).or_default().extend(new.own_id());
+        if batch.is_full(args.batch as usize) {
+            sender.send(std::mem::take(&mut batch), replay.line_done()).await?;
+            let done = sender.tally.added + sender.tally.known;
+            progress.set(replay.line_done(), &format!("{} events", HumanCount(done)));
         }
-        let mut there = BTreeSet::new();
-        for (stream, mut ids) in wanted {
-            let mut events = self.client.read_stream(stream).backwards().events();
-            while !ids.is_empty()
-                && let Some(event) = events.next().await
-            {
-                let found = event?.own_id.and_then(|id| ids.take(&id));
-                there.extend(found.map(|id| (stream, id)));
-            }
-        }
-        Ok(there)
     }
-}
-
-/// Adds further events to an append.
-fn with(append: Append, events: &[(String, NewEvent)]) -> Append {
-    let append = append.timeout(TIMEOUT);
-    events.iter().cloned().fold(append, |append, (stream, new)| append.and(stream, new))
-}
-
-/// Returns true if the region has the event already, or may have had it and has forgotten it.
-/// The id is made of the line, so an event with the same id is the same event.
-fn is_known(error: &AppendError) -> bool {
-    match error {
-        AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",
-        AppendError::Forgotten { .. } => true,
-        _ => false,
-    }
-}
-
-/// Returns true if a part of the events may still be appended. Some exist already, or their streams have
-/// several homes.
-fn is_to_be_split(error: &AppendError) -> bool {
-    let have_several_homes = matches!(
-        error.refusal(), Some(Refusal::Invalid(wrong)) if wrong.field == "events.stream"
+    sender.send(batch, replay.line_done()).await?;
+    drop(progress);
+    sender.remarks.count(retries, "events were written by two regions, and are here once");
+    sender.remarks.count(
+        conflicts,
+        "events were concurrent with the one before them; they are not conflicts here",
     );
-    is_known(error) || have_several_homes
+    Ok(unsure)
 }
 
 /// Returns the hash of the file as it is on disk.
@@ -347,7 +245,7 @@ fn fingerprint(path: &Path) -> Result<blake3::Hash> {
     let failed = || format!("read {}", path.display());
     let file = std::fs::File::open(path).with_context(failed)?;
     if !file.metadata().with_context(failed)?.is_file() {
-        bail!("{} is not a regular file; an import must read it twice", path.display());
+        bail!("{} is not a regular file; an import must read it several times", path.display());
     }
     let mut hasher = blake3::Hasher::new();
     let mut reader = BufReader::with_capacity(1 << 20, file);
@@ -382,8 +280,13 @@ fn event_id(entry: &Entry) -> EventId {
     for part in texts.into_iter().chain([&entry.payload[..]]).chain(metadata) {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
     }
-    hasher.update(&entry.line.to_le_bytes()).update(&entry.time.to_le_bytes());
+    hasher.update(&entry.line.to_le_bytes()).update(&(entry.unix_ms / 1_000).to_le_bytes());
     EventId(half(&hasher.finalize()))
+}
+
+/// Returns a hash of the type and payload of an event.
+fn content(kind: &str, payload: &[u8]) -> blake3::Hash {
+    blake3::Hasher::new().update(kind.as_bytes()).update(&[0]).update(payload).finalize()
 }
 
 fn half(hash: &blake3::Hash) -> [u8; 16] {
@@ -399,12 +302,11 @@ mod tests {
     fn entry(line: u64, payload: &'static str) -> Entry {
         Entry {
             region: "eu".into(),
-            time: 1,
             stream: "s".into(),
             kind: "k".into(),
             payload: Bytes::from_static(payload.as_bytes()),
-            metadata: std::collections::BTreeMap::new(),
             line,
+            ..Entry::default()
         }
     }
 
@@ -433,22 +335,5 @@ mod tests {
     struct Command {
         #[command(flatten)]
         args: Args,
-    }
-
-    #[test]
-    fn metadata_that_is_full_is_left_as_it_is() {
-        let with = |bytes: usize, entries: usize| {
-            let mut entry = entry(1, "a");
-            entry.metadata = (0..entries).map(|nth| (format!("{nth:02}"), String::new())).collect();
-            let left = bytes - 2 * entries;
-            entry.metadata.insert("00".into(), "x".repeat(left));
-            entry
-        };
-        let added = "time1regioneu".len();
-        let limits = Limits::DEFAULT;
-        assert!(has_room(&with(limits.metadata_bytes - added, 10)));
-        assert!(!has_room(&with(limits.metadata_bytes - added + 1, 10)));
-        assert!(has_room(&with(1_000, limits.metadata_entries - 2)));
-        assert!(!has_room(&with(1_000, limits.metadata_entries - 1)));
     }
 }

@@ -24,6 +24,7 @@ mod status;
 mod stop;
 mod streams;
 mod subscribe;
+mod times;
 mod transactions;
 mod verify;
 

@@ -69,8 +69,10 @@ fn as_text(event: &Event) -> String {
         Err(_) => format!("({} bytes)", event.payload.len()),
     };
     let Event { stream, revision, kind, dot, .. } = event;
-    let mut line =
-        format!("{place}  {}  {stream}@{revision}  {kind}  {data}  {dot}", utc(event.unix_ms()));
+    let mut line = format!(
+        "{place}  {}  {stream}@{revision}  {kind}  {data}  {dot}",
+        utc(event.happened_ms())
+    );
     if let Some(found) = &event.concurrency {
         let with: Vec<_> = found.with.iter().map(|run| run.newest().to_string()).collect();
         line += &format!("  {}, concurrent with {}", standing(found.standing), with.join(" and "));

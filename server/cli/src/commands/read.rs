@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use super::Exit;
 use super::connect::{Connect, explain};
 use super::print::Format;
+use super::times::Bounds;
 
 /// Print the events that exist now
 #[derive(Debug, clap::Args)]
@@ -53,10 +54,8 @@ pub struct Choice {
     /// region, up to the last final event
     #[arg(long, value_name = "ORDER", default_value = "regional", value_parser = order)]
     pub order: Order,
-    /// First event to read: start, end, a position, revision:N (of a stream), or time:MS (milliseconds
-    /// since 1970)
-    #[arg(long, value_name = "WHERE", value_parser = from)]
-    pub from: Option<From>,
+    #[command(flatten)]
+    pub bounds: Bounds,
     /// Only events of this type; can be repeated
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
@@ -70,7 +69,7 @@ pub struct Choice {
 
 impl Choice {
     pub fn filter(&self) -> Filter {
-        Filter::new().types(self.types.clone()).stream_prefixes(self.prefix.clone())
+        self.bounds.filter().types(self.types.clone()).stream_prefixes(self.prefix.clone())
     }
 }
 
@@ -118,7 +117,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     if args.conflicts {
         read = read.with_conflicts();
     }
-    if let Some(from) = args.choice.from {
+    if let Some(from) = args.choice.bounds.place() {
         read = read.from(from);
     }
     let mut events = read.events();

@@ -70,7 +70,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         subscribe = subscribe.with_conflicts();
     }
     let saved = args.cursor_file.as_deref().map(saved).transpose()?.flatten();
-    if let Some(from) = saved.or(args.choice.from.clone()) {
+    if let Some(from) = saved.or(args.choice.bounds.place_forwards()) {
         subscribe = subscribe.from(from);
     }
     let mut subscription = subscribe.start();

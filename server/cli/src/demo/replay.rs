@@ -119,7 +119,7 @@ fn batch(ids: &mut Ids, entries: &[Entry], events_max: usize) -> (Batch, usize) 
         if batch.events() > 0 && (bytes > BATCH_BYTES || streams.len() > BATCH_STREAMS) {
             break;
         }
-        let mut new = event(entry.kind.clone()).metadata("time", entry.time.to_string());
+        let mut new = event(entry.kind.clone()).happened_ms(entry.unix_ms);
         for (key, value) in &entry.metadata {
             new = new.metadata(key.clone(), value.clone());
         }
@@ -157,10 +157,10 @@ mod tests {
             for entry in entries {
                 assert_eq!(entry.region, region.as_str());
                 let key = (entry.region, entry.stream);
-                let seen = of_stream.insert(key, (lane, entry.time));
+                let seen = of_stream.insert(key, (lane, entry.unix_ms));
                 if let Some((before, time)) = seen {
                     assert_eq!(before, lane, "a stream has one writer in a region");
-                    assert!(time < entry.time, "in the order of the file");
+                    assert!(time < entry.unix_ms, "in the order of the file");
                 }
             }
         }
@@ -171,12 +171,11 @@ mod tests {
     fn appends_are_bounded_in_events_and_bytes_but_never_empty() {
         let entry = |bytes: usize| Entry {
             region: "eu".into(),
-            time: 1,
             stream: "s-1".into(),
             kind: "T".into(),
             payload: vec![b'1'; bytes].into(),
             metadata: BTreeMap::new(),
-            line: 1,
+            ..Entry::default()
         };
         let mut ids = Ids::new(1, 1);
         let small = vec![entry(1); 700];

@@ -2,9 +2,15 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use anabranch_client::{Client, Filter, Operation, ProducerId, event};
+use anabranch_core::aggregate::Definition;
+use anabranch_core::declared::Declare;
+use serde_json::{Value, json};
 
-use crate::region::{Region, eventually, one_region, two_linked_regions};
+use crate::groups::client;
+use crate::lifecycle::{agree, at, refused};
+use crate::page::run_page;
+use crate::region::{Region, eventually, one_region, two_linked_regions, two_regions};
 use crate::{done, run, text};
 
 fn append(stream: &str, at: &Region) {
@@ -69,8 +75,7 @@ fn homes_and_rights_of_several_regions_are_imported_into_one() {
     at(&us, &["export", &file]);
 
     let (_dir, alone) = one_region();
-    let import = || run(["import", &file, "--endpoint", &alone.endpoint]);
-    let first = import();
+    let first = run(["import", &file, "--endpoint", &alone.endpoint]);
     let said = text(&first.stderr);
     assert_eq!(first.status.code(), Some(1), "{said}");
     assert!(
@@ -81,8 +86,9 @@ fn homes_and_rights_of_several_regions_are_imported_into_one() {
     assert!(seats.contains(r#"{"rights":{"eu":3},"value":3}"#), "{seats}");
     assert!(at(&alone, &["conflicts", "policy"]).starts_with("cart  resolver, version 1"));
 
-    at(&alone, &["classes", "declare", "name", "eu"]);
-    let again = import();
+    assert!(said.contains("seats-1: its rights cannot be passed on"), "{said}");
+
+    let again = run(["import", &file, "--map-region", "us=eu", "--endpoint", &alone.endpoint]);
     assert!(again.status.success(), "{}", text(&again.stderr));
     assert!(text(&again.stdout).starts_with("0 events added"), "{}", text(&again.stdout));
     let homes = at(&alone, &["classes", "list"]);
@@ -90,4 +96,244 @@ fn homes_and_rights_of_several_regions_are_imported_into_one() {
         homes.contains("account  homed in eu") && homes.contains("name  homed in eu"),
         "{homes}"
     );
+}
+
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
+
+/// Runs operations, which are separated by `; `, as one event.
+fn operate(region: &Region, stream: &str, operations: &str) {
+    done(
+        ["aggregate", "do", stream, "--endpoint", &region.endpoint]
+            .into_iter()
+            .chain(operations.split("; ")),
+    );
+}
+
+/// Exports from one region and imports into another. Returns the exit code, and all that the import has said.
+fn carry_over(from: &Region, to: &Region) -> (Option<i32>, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("all.ndjson.zst").display().to_string();
+    done(["export", &file, "--endpoint", &from.endpoint]);
+    let output = run(["import", &file, "--batch", "7", "--endpoint", &to.endpoint]);
+    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+}
+
+/// Sets one of every setting, and writes the events that both regions know.
+async fn write_together(eu: &Region) {
+    for name in ["stock", "seats", "account"] {
+        done([
+            "aggregate",
+            "define",
+            &format!("{EXAMPLES}/definitions/{name}.toml"),
+            "--endpoint",
+            &eu.endpoint,
+        ]);
+    }
+    let in_eu = client("eu", eu);
+    let visits = json!({
+        "category": "visit",
+        "version": 1,
+        "fields": { "count": "g-counter", "last": "max" },
+        "on": { "*": ["count += 1", "last offer @time"] },
+    });
+    in_eu.define(visits.to_string()).await.unwrap();
+    at(eu, "conflicts policy cart resolver");
+    at(eu, "classes declare name eu --wait=60");
+    at(eu, "classes hand-over name-ada us --wait=60");
+    at(eu, "append payment-1 BeforeTheSchema --meta time=noon --meta region=north");
+    for name in ["payment", "payment-2"] {
+        done([
+            "schemas",
+            "set",
+            "payment",
+            &format!("{EXAMPLES}/schemas/{name}.json"),
+            "--endpoint",
+            &eu.endpoint,
+        ]);
+    }
+    in_eu
+        .append("payment-1", event("ReceivedV2").payload(r#"{"amount":5,"currency":"EUR"}"#))
+        .await
+        .unwrap();
+    at(eu, r#"append account-1 Deposited --data {"amount":50}"#);
+    until_served(eu);
+    operate(eu, "seats-1", "left += 10; left pass 4 to us");
+    for operations in ["tags add 1; notes insert 1", "notes insert 2", "notes delete at 0"] {
+        operate(eu, "stock-1", operations);
+    }
+    // A client removes only what it has seen.
+    operate(eu, "stock-3", "tags add 1");
+    let stock = in_eu.aggregate("stock-3");
+    let seen = stock.get().await.unwrap().session_token;
+    operate(eu, "stock-3", "tags add 1");
+    let remove = Operation::remove("tags", 1);
+    stock.operate([remove]).observed(seen).await.unwrap();
+}
+
+/// Writes while the regions are cut off. `us` writes first, so the order of `eu` is not the global one.
+async fn write_apart(eu: &Region, us: &Region) {
+    operate(
+        us,
+        "stock-1",
+        "on_hand += 5; received += 5; largest_order offer 9; lowest_price offer 2",
+    );
+    operate(us, "stock-1", "name = 1; price = 1; seen_in add 1; tags add 1; for_sale enable");
+    operate(us, "stock-1", "reserved[ada] += 2; notes insert 3");
+    operate(us, "stock-2", "notes insert 1; notes insert 2; name = 1");
+    operate(us, "seats-1", "left -= 1");
+    at(us, r#"append account-1 Withdrawn --data {"amount":40}"#);
+    at(us, r#"append account-2 Deposited --data {"amount":1}"#);
+    operate(eu, "stock-1", "on_hand clear; received += 1; largest_order clear; lowest_price clear");
+    operate(eu, "stock-1", "name = 2; price = 2; seen_in add 2; tags remove 1; for_sale disable");
+    operate(eu, "stock-1", "reserved[ada] remove-key; notes insert 4");
+    operate(eu, "stock-2", "notes clear; name clear");
+    operate(eu, "seats-1", "left -= 2");
+    at(eu, r#"append account-1 Withdrawn --data {"amount":30}"#);
+    for (name, region) in [("us", us), ("eu", eu)] {
+        let producer = client(name, region).producer_with(ProducerId([7; 16]), 1, 1);
+        producer.append("visit-1", event("Retried")).await.unwrap();
+    }
+    at(us, "append visit-2 Made");
+}
+
+fn until_served(region: &Region) {
+    eventually("the four definitions are served", || {
+        at(region, "aggregate list --json").matches(r#""serving":true"#).count() == 4
+    });
+}
+
+/// Returns all that must be equal after an import, as lines.
+async fn contents(region: &Region) -> Vec<String> {
+    agree(region);
+    until_served(region);
+    eventually("the policy applies", || {
+        at(region, "conflicts policy").starts_with("cart  resolver, version 1")
+    });
+    let client = client("any", region);
+    let mut lines = vec![at(region, "schemas show payment")];
+    for stream in ["stock-1", "stock-3", "seats-1", "account-1", "account-2", "visit-1", "visit-2"]
+    {
+        for (name, value) in client.aggregate(stream).get().await.unwrap().value {
+            lines.push(format!("{stream} {name} {}", value.get("tentative").unwrap_or(&value)));
+        }
+    }
+    // This text has no ids of elements. They change if a list needs a correction.
+    lines.extend(at(region, "aggregate get stock-2").lines().skip(1).map(str::to_owned));
+    let classes = client.classes();
+    lines.push(format!("{:?}", classes.get("name").await.unwrap().unwrap().home));
+    lines.push(format!("{:?}", classes.handed_over("name", "").await.unwrap()));
+    lines.extend(events(&client).await);
+    lines
+}
+
+async fn events(client: &Client) -> Vec<String> {
+    let filter = Filter::new().stream_prefixes(["account", "payment", "$definition"]);
+    let mut lines = Vec::new();
+    for mut one in client.read_all().filter(filter).collect().await.unwrap() {
+        let time = one.happened_ms();
+        let origin = one.metadata.remove("$origin").unwrap_or(one.dot.to_string());
+        one.metadata.retain(|key, _| !key.starts_with('$'));
+        lines.push(format!(
+            "{:?}",
+            (origin, one.id(), time, one.stream, one.kind, one.metadata, one.payload)
+        ));
+    }
+    lines.sort();
+    lines
+}
+
+#[track_caller]
+fn assert_same(new: &[String], old: &[String]) {
+    assert_eq!(Vec::from_iter(new.iter().zip(old).filter(|(new, old)| new != old)), []);
+    assert_eq!(new.len(), old.len());
+}
+
+#[tokio::test]
+async fn a_store_with_everything_in_it_is_equal_after_an_import() {
+    let (_dir, [eu, us], link) = two_linked_regions();
+    agree(&eu);
+    write_together(&eu).await;
+    agree(&eu);
+    until_served(&us);
+    link.cut();
+    write_apart(&eu, &us).await;
+    link.heal();
+    let old = contents(&eu).await;
+    for line in ["stock-1 price [1,2]", "stock-1 tags [1]", "stock-3 tags [1]", "visit-1 count 1"] {
+        assert!(old.iter().any(|found| found == line), "{line}: {old:#?}");
+    }
+
+    let (_dir, [new_eu, new_us]) = two_regions();
+    agree(&new_eu);
+    let (code, said) = carry_over(&eu, &new_eu);
+    assert!(code == Some(0) && said.contains("1 events were written by two regions"), "{said}");
+    assert_same(&contents(&new_us).await, &old);
+
+    // The export of the other region has another order, and adds nothing.
+    let (code, said) = carry_over(&us, &new_eu);
+    assert!(
+        code == Some(0) && said.starts_with("0 events added") && !said.contains("correct"),
+        "{said}"
+    );
+
+    let (_dir, [third_eu, _third_us]) = two_regions();
+    agree(&third_eu);
+    let (code, said) = carry_over(&new_us, &third_eu);
+    assert_eq!(code, Some(0), "{said}");
+    assert_same(&contents(&third_eu).await, &old);
+
+    // A later import does not undo what was written since.
+    operate(&new_eu, "stock-1", "price = 3");
+    let (_, said) = carry_over(&eu, &new_eu);
+    assert!(said.contains("stock-1 is not corrected"), "{said}");
+    assert!(at(&new_eu, "aggregate get stock-1 --json").contains(r#""price":[3]"#));
+}
+
+#[test]
+fn a_value_that_no_operation_can_make_is_named() {
+    let (dir, region) = one_region();
+    let line = |dot: &str, nth: u64, stream: &str, kind: &str, data: Value| {
+        let source = json!({ "dot": dot, "stamp": nth.to_string(), "context": [], "identity": format!("{nth:032}") });
+        json!({ "region": "eu", "time": 1, "stream": stream, "type": kind, "data": data, "source": source }).to_string()
+    };
+    let definition =
+        json!({ "category": "shop", "version": 1, "fields": { "prices": "map of mv-register" } });
+    let set =
+        |value| json!({ "do": [{ "field": "prices", "key": "tea", "do": "set", "value": value }] });
+    let lines = [
+        line("eu/1/0:1", 1, "$definition-shop", Definition::EVENT_TYPE, definition),
+        line("eu/1/0:2", 2, "shop-1", "$operations", set(1)),
+        line("us/1/0:1", 3, "shop-1", "$operations", set(2)),
+    ];
+    let file = dir.path().join("shop.ndjson");
+    std::fs::write(&file, lines.join("\n")).unwrap();
+    refused(
+        &region,
+        &format!("import {}", file.display()),
+        "shop-1: no operation gives field prices its old value",
+    );
+}
+
+#[tokio::test]
+async fn the_page_shows_what_happens_and_reads_select_by_time() {
+    let (_dir, old) = one_region();
+    let (_dir, new) = one_region();
+    let exports = format!("export ANABRANCH_ENDPOINT={} NEW={}", old.endpoint, new.endpoint);
+    assert!(run_page("docs/export.md", &exports) > 5);
+    for (command, events) in [
+        ("read --all --from 2015-03-10 --to 2015-03-11", 2),
+        ("read --all --from 2015-03-10T00:00:00.001Z --to 2015-03-11", 1),
+        ("read --stream ship-1 --backwards --from 2015-03-10", 2),
+        ("read --category ship --to 2015-03-10", 1),
+        ("read --stream probe --from 2020-01-01 --limit 1", 1),
+        ("export - --to 2015-03-11", 3),
+        ("export - --to 1999-01-01", 0),
+    ] {
+        assert_eq!(at(&old, command).lines().count(), events, "{command}");
+    }
+    refused(&old, "read --all --from 2015-03-10 --to 2015-03-10", "is not after the start");
+    refused(&old, "append ship-1 Sank --meta $time=noon", "not a number of milliseconds");
+    let group = client("eu", &old).group("late");
+    let error = group.create().filter(Filter::new().since(1)).await.unwrap_err();
+    assert!(error.to_string().contains("selects by time"), "{error}");
 }

@@ -437,10 +437,13 @@ fn what_was_exported_is_imported_whole() {
     assert_eq!(exported.len(), 3);
     assert!(exported[0].contains(r#""region":"mars","time":7,"#), "{}", exported[0]);
     assert!(exported[0].contains(r#""data":null"#) && exported[1].contains(&full));
-    // On another line, the same event is a different one.
-    std::fs::write(&second, format!("\n{}", exported.join("\n"))).unwrap();
+    // An exported event is known by its id, on any line.
+    std::fs::write(&second, format!("\n{}", exported[1..].join("\n"))).unwrap();
     let said = import(&second);
-    assert!(said.starts_with("3 events added"), "{said}");
+    assert!(said.starts_with("0 events added, 2 already there"), "{said}");
+    std::fs::write(&second, exported[0].replace("null", "0")).unwrap();
+    let import = format!("import {}", second.display());
+    crate::lifecycle::refused(&region, &import, "line 1: another event of s-1 has its id");
 }
 
 #[test]

@@ -1,118 +1,151 @@
 //! Import of the store's own events into another installation.
 //!
-//! Definitions, policies and resolutions are appended unchanged. Votes about the regions of the old
-//! installation are left out. Three kinds of events need more:
-//! - **Homes** can only be changed by the home itself, with one change per append. So the import collects
-//!   the changes, and declares the final homes after all events are imported.
+//! Definitions, policies and resolutions are appended unchanged. [`Fate`] names the events that are not appended
+//! in their place. Operations lose two things, and [`aggregates`](super::aggregates) makes up for both:
 //! - **Rights** to bounded counters belonged to regions. Now one region appends everything and earns all
 //!   rights, so it does not pass any on.
 //! - **Contexts**, which say what a client had seen, name events by numbers of the old installation. Here
-//!   an operation has seen everything before it in the file.
+//!   an operation has seen everything before it.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::Entry;
 use anabranch_client::{Classes, Client, HandOver, HomeError};
-use anabranch_core::aggregate::{self, Action, Operations};
+use anabranch_core::aggregate::{self, Action, Definition, Operations};
 use anabranch_core::atlas::members;
 use anabranch_core::class::{Change, Homes, is_of_classes};
+use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::{
-    Dot, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared, rights,
+    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared, rights,
 };
-use anyhow::Result;
 
-use crate::commands::connect::explain;
+use super::{Remarks, TIMEOUT};
+use crate::commands::WrongUsage;
 
-/// Time that regions have to confirm a home before one of its streams is handed over.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
-
-/// Settings of the store that a history contains, and that cannot be imported as events.
-#[derive(Debug, Default)]
-pub struct Own {
-    homes: Homes,
-    /// Number of deletions from lists. They name elements by ids that are different here.
-    deletions: u64,
+/// Treatment of an event by the import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// Appended in its place.
+    Appended,
+    /// Change of a home. Only a home can write it, so the final homes are declared after all events.
+    Home,
+    /// Schema. It could refuse events that were written before it or beside it, so the newest one of each
+    /// category is appended after all events.
+    Schema,
+    /// Record of a group, savepoint or transaction. It names events of the old installation, and stays behind.
+    Progress,
+    /// Record that has no meaning here, such as a vote about the old regions.
+    Dropped,
 }
 
-/// Returns true for records that name regions or events of the old installation. Schemas stay behind too: they
-/// could refuse events that another region wrote at the same time.
-pub fn stays_behind(entry: &Entry) -> bool {
-    let prefixes = [prepared::PREFIX, groups::SAVEPOINT_PREFIX, anabranch_schema::STREAM_PREFIX];
-    entry.stream == members::STREAM
-        || prefixes.iter().any(|prefix| entry.stream.starts_with(prefix))
-        || groups::name_in(&entry.stream).is_some()
+impl Fate {
+    pub fn of(entry: &Entry) -> Self {
+        match entry.stream.as_str() {
+            members::STREAM => Self::Dropped,
+            stream if is_of_classes(stream) => Self::Home,
+            stream if stream.starts_with(anabranch_schema::STREAM_PREFIX) => Self::Schema,
+            stream if stream.starts_with(prepared::PREFIX) => Self::Progress,
+            stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,
+            stream if groups::name_in(stream).is_some() => Self::Progress,
+            _ => Self::Appended,
+        }
+    }
+}
+
+/// Settings of the store, as they are at the end of a history.
+#[derive(Debug, Default)]
+pub struct Own {
+    /// Regions that take over the homes and rights of old ones.
+    regions: BTreeMap<String, RegionName>,
+    homes: Homes,
+    definitions: Declarations<Definition>,
+    /// Newest schema in each stream of schemas.
+    schemas: BTreeMap<String, Entry>,
+    /// Number of events with [`Fate::Progress`].
+    progress: u64,
+    /// Number of deletions from lists in lines without a source. Their elements have other ids here.
+    deletions: usize,
 }
 
 impl Own {
-    /// Collects a change of a home. Returns false if the event is not one, and must be appended.
-    pub fn is_about_home(&mut self, entry: &Entry) -> bool {
-        let is_about_home = is_of_classes(&entry.stream);
-        if is_about_home {
-            self.note_home(entry);
-        }
-        is_about_home
-    }
-
-    /// Returns the event in the form in which it is appended here.
-    pub fn carry(&mut self, mut entry: Entry) -> Entry {
-        if [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&entry.kind.as_str())
-            && let Ok(operations) = Operations::from_json(&entry.payload)
-        {
-            entry.payload = self.rewrite(operations).to_json().into();
-        }
-        entry
-    }
-
-    /// Notes a change of a home. A change that had no effect then has no effect now.
-    fn note_home(&mut self, entry: &Entry) {
-        let change = Change::read(&entry.stream, &entry.kind, &entry.payload);
-        if let (Ok(change), Ok(region)) = (change, RegionName::new(&entry.region)) {
-            let origin = Origin { region, incarnation: Incarnation(0), shard: ShardId(0) };
-            let by = Dot { origin, seq: Seq(entry.line) };
-            self.homes.take(&change, &by, Stamp::from_unix_ms(entry.time.saturating_mul(1_000)));
-        }
-    }
-
-    fn rewrite(&mut self, mut operations: Operations) -> Operations {
-        operations.observed = None;
-        for operation in &mut operations.operations {
-            match operation.action {
-                // The event keeps its place in the stream, but adds nothing.
-                Action::Pass { .. } | Action::Inherit { .. } => operation.action = Action::Earn(0),
-                Action::Delete(_) => self.deletions += 1,
-                _ => {}
+    /// Begins with pairs of an old region and the new one.
+    pub fn new(pairs: &[(RegionName, RegionName)]) -> Result<Self, WrongUsage> {
+        let mut own = Self::default();
+        for (old, new) in pairs {
+            if own.regions.insert(old.to_string(), new.clone()).is_some() {
+                return Err(WrongUsage(format!("--map-region names {old} twice")));
             }
         }
-        operations
+        Ok(own)
     }
 
-    /// Declares the final homes of the history. Returns a message for each thing that could not be
-    /// imported.
+    /// Notes the next event of the file. A setting that had no effect then has no effect now.
+    pub fn note(&mut self, entry: &Entry) {
+        let Entry { stream, kind, payload, .. } = entry;
+        match Fate::of(entry) {
+            Fate::Home => {
+                if let Ok(change) = Change::read(stream, kind, payload)
+                    && let Some((stamp, by)) = written(entry)
+                {
+                    self.homes.take(&change, &by, stamp);
+                }
+            }
+            Fate::Schema => {
+                if self.schemas.get(stream).is_none_or(|old| written(old) <= written(entry)) {
+                    self.schemas.insert(stream.clone(), entry.clone());
+                }
+            }
+            Fate::Progress => self.progress += 1,
+            Fate::Appended if kind == Definition::EVENT_TYPE => {
+                if let Some((stamp, by)) = written(entry) {
+                    let _ = self.definitions.take(by, stamp, stream, kind, payload);
+                }
+            }
+            Fate::Appended if entry.source.is_none() => {
+                self.deletions +=
+                    actions(entry).filter(|one| matches!(one, Action::Delete(_))).count();
+            }
+            Fate::Appended | Fate::Dropped => {}
+        }
+    }
+
+    /// Returns the region that gets the homes and rights of an old one.
+    pub fn region_for<'a>(&'a self, old: &'a str) -> &'a str {
+        self.regions.get(old).map_or(old, RegionName::as_str)
+    }
+
+    pub fn definition(&self, category: &str) -> Option<&Definition> {
+        self.definitions.of(category).map(|declared| &*declared.declaration)
+    }
+
+    pub fn schemas(&self) -> impl Iterator<Item = &Entry> {
+        self.schemas.values()
+    }
+
+    /// Declares the final homes, and names what stays behind.
     ///
-    /// A category that already has a home here keeps it, so this can be repeated.
-    pub async fn settle(&self, client: &Client) -> Result<Vec<String>> {
-        let mut lost = Vec::new();
+    /// A category or stream that already has a home here keeps it, so this can be repeated.
+    pub async fn settle(&self, client: &Client, remarks: &mut Remarks) {
+        remarks.count(
+            self.progress,
+            "records of consumer groups, savepoints and prepared transactions stay behind",
+        );
         if self.deletions > 0 {
             let deletions = self.deletions;
-            lost.push(format!(
-                "{deletions} deletions from lists: elements have other ids here, so the deleted \
+            remarks.lose(&format!(
+                "{deletions} deletions from lists: their lines have no source, so the deleted \
                  elements are back"
             ));
         }
-        let classes = client.classes();
         for (category, declared) in self.homes.categories() {
-            if classes.get(category).await.map_err(explain)?.is_some() {
-                continue;
-            }
-            let home = declared.home.region.as_str();
-            if let Err(error) = self.declare(&classes, category, home).await {
-                lost.push(format!(
-                    "the home {home} of category {category}: {error}. To declare a home, run \
-                     `anabranch classes declare {category} REGION`"
-                ));
+            let home = self.region_for(declared.home.region.as_str());
+            if let Err(error) = self.declare(&client.classes(), category, home, remarks).await {
+                remarks.lose(&format!(
+                    "the home {home} of category {category}: {error}. To choose another region, use \
+                     --map-region"
+));
             }
         }
-        Ok(lost)
     }
 
     async fn declare(
@@ -120,44 +153,106 @@ impl Own {
         classes: &Classes,
         category: &str,
         home: &str,
+        remarks: &Remarks,
     ) -> Result<(), HomeError> {
-        classes.declare(category, home).await?;
-        eprintln!("{category} is homed in {home}");
-        let mut moved = self.homes.moved_of(category, "").peekable();
+        match classes.get(category).await.map_err(HomeError::Refused)? {
+            Some(known) if known.home.region != home => {
+                remarks.note(&format!("{category} keeps its home {}", known.home.region));
+                return Ok(());
+            }
+            Some(_) => {}
+            None => {
+                classes.declare(category, home).await?;
+                remarks.note(&format!("{category} is homed in {home}"));
+            }
+        }
+        let mut done = BTreeSet::new();
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let page = classes.handed_over(category, after).await.map_err(HomeError::Refused)?;
+            done.extend(page.streams.into_iter().map(|(stream, _)| stream));
+            next = page.next;
+        }
+        let mut moved = self
+            .homes
+            .moved_of(category, "")
+            .filter(|(stream, _)| !done.contains(*stream))
+            .peekable();
         if moved.peek().is_some() {
-            let waited = classes.await_all(category, CONFIRMED_WITHIN).await;
-            waited.map_err(HomeError::Refused)?;
+            classes.await_all(category, TIMEOUT).await.map_err(HomeError::Refused)?;
         }
         for (stream, home) in moved {
-            classes.hand_over(HandOver::stream(stream, home.region.as_str())).await?;
-            eprintln!("{stream} is homed in {}", home.region);
+            let home = self.region_for(home.region.as_str());
+            classes.hand_over(HandOver::stream(stream, home)).await?;
+            remarks.note(&format!("{stream} is homed in {home}"));
         }
         Ok(())
     }
 }
 
+/// Returns the stamp and dot of an event. Without a source, they are made of its time, region and line.
+fn written(entry: &Entry) -> Option<(Stamp, Dot)> {
+    if let Some(source) = &entry.source {
+        return Some((source.stamp, source.dot.clone()));
+    }
+    let region = RegionName::new(&entry.region).ok()?;
+    let origin = Origin { region, incarnation: Incarnation(0), shard: ShardId(0) };
+    Some((Stamp::from_unix_ms(entry.unix_ms), Dot { origin, seq: Seq(entry.line) }))
+}
+
+fn operations(entry: &Entry) -> Option<Operations> {
+    let has_some = [aggregate::EVENT_TYPE, rights::EVENT_TYPE].contains(&entry.kind.as_str());
+    has_some.then(|| Operations::from_json(&entry.payload).ok())?
+}
+
+fn actions(entry: &Entry) -> impl Iterator<Item = Action> {
+    operations(entry).unwrap_or_default().operations.into_iter().map(|operation| operation.action)
+}
+
+/// Returns the id for an event that inserts into a list. Elements are named after the identity of their event,
+/// which is its id here. So they keep their names, and later operations find them.
+pub fn id_for_lists(entry: &Entry) -> Option<EventId> {
+    let identity = entry.source.as_ref()?.identity;
+    actions(entry).any(|action| matches!(action, Action::Insert { .. })).then_some(identity)
+}
+
+/// Gives the event the form in which it is appended here. Returns true if it may have another effect here.
+pub fn carry(entry: &mut Entry) -> bool {
+    let Some(old) = operations(entry) else { return false };
+    let mut new = Operations { observed: None, ..old.clone() };
+    for operation in &mut new.operations {
+        if matches!(operation.action, Action::Pass { .. } | Action::Inherit { .. }) {
+            // The event keeps its place in the stream, but adds nothing.
+            operation.action = Action::Earn(0);
+        }
+    }
+    if new != old {
+        entry.payload = new.to_json().into();
+    }
+    new != old || entry.kind == rights::EVENT_TYPE
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     fn entry(region: &str, stream: &str, kind: &str, payload: &str) -> Entry {
         Entry {
             region: region.into(),
-            time: 1_800_000_000,
+            unix_ms: 1_800_000_000_000,
             stream: stream.into(),
             kind: kind.into(),
             payload: payload.to_owned().into(),
-            metadata: BTreeMap::new(),
             line: 1,
+            ..Entry::default()
         }
     }
 
     fn carried(own: &mut Own, kind: &str, payload: &str) -> String {
-        let entry = entry("eu", "seats-1", kind, payload);
-        assert!(!own.is_about_home(&entry));
-        String::from_utf8(own.carry(entry).payload.to_vec()).unwrap()
+        let mut entry = entry("eu", "seats-1", kind, payload);
+        own.note(&entry);
+        carry(&mut entry);
+        String::from_utf8(entry.payload.to_vec()).unwrap()
     }
 
     #[test]
@@ -187,7 +282,7 @@ mod tests {
         ];
         for (region, category, kind, payload) in changes {
             let entry = entry(region, &format!("$class-{category}"), kind, payload);
-            assert!(own.is_about_home(&entry));
+            own.note(&entry);
         }
         let homes = own.homes.categories();
         let homes: Vec<_> = homes.map(|(name, of)| (name, of.home.region.as_str())).collect();

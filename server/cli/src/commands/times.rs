@@ -1,0 +1,79 @@
+//! The flags `--from` and `--to`.
+
+use anabranch_client::{Filter, From};
+use chrono::{DateTime, NaiveDate, NaiveTime};
+
+/// Start and end of a read
+#[derive(Debug, clap::Args)]
+pub struct Bounds {
+    /// First event: start, end, a position, revision:N (of a stream), or time:MS (time of the append, in
+    /// milliseconds since 1970). With a date as for --to: only events that happened then or later
+    #[arg(long, value_name = "WHERE", value_parser = start)]
+    from: Option<Start>,
+    /// Only events that happened before this: 2015-03-11 (0:00 UTC), or 2015-03-11T08:30:00+01:00
+    #[arg(long, value_name = "DATE", value_parser = date)]
+    to: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Start {
+    Place(From),
+    Date(u64),
+}
+
+impl Bounds {
+    /// Returns the place to begin at. A date is no place: an event of any date can be anywhere in the log.
+    pub fn place(&self) -> Option<From> {
+        match &self.from {
+            Some(Start::Place(from)) => Some(from.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the place at which a subscription begins.
+    pub fn place_forwards(&self) -> Option<From> {
+        self.from.is_some().then(|| self.place().unwrap_or(From::Start))
+    }
+
+    /// Returns the filter for the dates.
+    pub fn filter(&self) -> Filter {
+        let filter = self.to.map_or(Filter::new(), |end| Filter::new().before(end));
+        match self.from {
+            Some(Start::Date(start)) => filter.since(start),
+            _ => filter,
+        }
+    }
+}
+
+fn start(text: &str) -> Result<Start, String> {
+    if text.contains('-') {
+        date(text).map(Start::Date)
+    } else {
+        super::read::from(text).map(Start::Place)
+    }
+}
+
+/// Reads a date, or a time as in RFC 3339. Returns milliseconds since 1970.
+fn date(text: &str) -> Result<u64, String> {
+    let day = text.parse::<NaiveDate>().map(|day| day.and_time(NaiveTime::MIN).and_utc());
+    let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
+    let unix_ms = time.ok().and_then(|time| time.timestamp_millis().try_into().ok());
+    unix_ms.ok_or_else(|| {
+        "write a date from 1970 on, such as 2015-03-11 or 2015-03-11T08:30:00Z".to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_are_in_utc_unless_they_name_a_zone() {
+        assert_eq!(start("2015"), Ok(Start::Place(From::Position(2015))));
+        assert_eq!(start("2015-03-10"), Ok(Start::Date(1_425_945_600_000)));
+        assert_eq!(date("2015-03-10T01:00:00.5+01:00"), Ok(1_425_945_600_500));
+        for bad in ["2015-02-29", "1969-12-31", "2015-03", "2015-03-10T01:00:00", ""] {
+            assert!(date(bad).is_err(), "{bad}");
+        }
+    }
+}

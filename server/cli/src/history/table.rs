@@ -1,0 +1,139 @@
+//! Events as a table in a Parquet file, for tools that query history.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parquet::basic::{Compression, ZstdLevel};
+use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
+use parquet::errors::Result;
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
+use parquet::schema::parser::parse_message_type;
+use serde_json::value::RawValue;
+
+use super::Entry;
+
+/// Columns, in the order in which [`Table::write_rows`] writes them.
+const SCHEMA: &str = "message event {
+    required int64 line;
+    required int64 time (TIMESTAMP(MILLIS, true));
+    required binary region (STRING);
+    required binary stream (STRING);
+    required binary type (STRING);
+    optional binary id (STRING);
+    optional binary dot (STRING);
+    required binary metadata (JSON);
+    optional binary data (JSON);
+    optional binary data_bytes;
+}";
+/// Bytes of memory at which the waiting rows are written as one row group.
+const GROUP_BYTES: usize = if cfg!(test) { 2 * ROW_BYTES } else { 64 * 1024 * 1024 };
+/// Bytes of memory that a row takes besides its texts, about.
+const ROW_BYTES: usize = 1024;
+/// Bytes of memory that a pair of metadata takes besides its texts, about.
+const PAIR_BYTES: usize = 128;
+
+/// Parquet file that is being written.
+pub(super) struct Table {
+    file: SerializedFileWriter<File>,
+    rows: Vec<Entry>,
+    bytes: usize,
+    lines: u64,
+}
+
+impl Table {
+    pub(super) fn new(file: File) -> Result<Self> {
+        let schema = Arc::new(parse_message_type(SCHEMA)?);
+        let zstd = Compression::ZSTD(ZstdLevel::default());
+        let properties = Arc::new(WriterProperties::builder().set_compression(zstd).build());
+        let file = SerializedFileWriter::new(file, schema, properties)?;
+        Ok(Self { file, rows: Vec::new(), bytes: 0, lines: 0 })
+    }
+
+    pub(super) fn add(&mut self, entry: &Entry) -> Result<()> {
+        self.lines += 1;
+        self.bytes += ROW_BYTES + PAIR_BYTES * entry.metadata.len() + entry.bytes();
+        self.rows.push(Entry { line: self.lines, ..entry.clone() });
+        if self.bytes >= GROUP_BYTES { self.write_rows() } else { Ok(()) }
+    }
+
+    pub(super) fn finish(mut self) -> Result<()> {
+        if !self.rows.is_empty() {
+            self.write_rows()?;
+        }
+        self.file.close().map(drop)
+    }
+
+    fn write_rows(&mut self) -> Result<()> {
+        let numbers: [fn(&Entry) -> u64; 2] = [|row| row.line, |row| row.unix_ms];
+        let texts: [fn(&Entry) -> Option<Bytes>; 8] = [
+            |row| Some(row.region.clone().into()),
+            |row| Some(row.stream.clone().into()),
+            |row| Some(row.kind.clone().into()),
+            |row| Some(row.id?.to_string().into()),
+            |row| Some(row.source.as_ref()?.dot.to_string().into()),
+            |row| Some(serde_json::json!(row.metadata).to_string().into()),
+            |row| is_json(&row.payload).then(|| row.payload.clone()),
+            |row| (!is_json(&row.payload)).then(|| row.payload.clone()),
+        ];
+        let rows = std::mem::take(&mut self.rows);
+        self.bytes = 0;
+        let mut group = self.file.next_row_group()?;
+        for number in numbers {
+            write_column::<Int64Type>(&mut group, rows.iter().map(|row| Some(number(row) as i64)))?;
+        }
+        for text in texts {
+            let cells = rows.iter().map(|row| text(row).map(ByteArray::from));
+            write_column::<ByteArrayType>(&mut group, cells)?;
+        }
+        group.close().map(drop)
+    }
+}
+
+fn is_json(payload: &[u8]) -> bool {
+    serde_json::from_slice::<&RawValue>(payload).is_ok()
+}
+
+fn write_column<T: DataType>(
+    group: &mut SerializedRowGroupWriter<'_, File>,
+    cells: impl Iterator<Item = Option<T::T>>,
+) -> Result<()> {
+    let mut present = Vec::new();
+    let cells = cells.inspect(|cell| present.push(i16::from(cell.is_some())));
+    let values: Vec<_> = cells.flatten().collect();
+    let mut column = group.next_column()?.expect("the schema has a column for each field");
+    column.typed::<T>().write_batch(&values, Some(&present), None)?;
+    column.close()
+}
+
+#[cfg(test)]
+mod tests {
+    use parquet::file::reader::{FileReader, SerializedFileReader};
+    use parquet::record::RowAccessor;
+
+    use super::*;
+
+    #[test]
+    fn rows_are_read_back_from_several_groups() {
+        let file = tempfile::tempfile().unwrap();
+        let mut table = Table::new(file.try_clone().unwrap()).unwrap();
+        for payload in ["{}", "no JSON", "3"] {
+            let stream = "s-1".to_owned();
+            table
+                .add(&Entry { unix_ms: 1_500, stream, payload: payload.into(), ..Entry::default() })
+                .unwrap();
+        }
+        table.finish().unwrap();
+        let reader = SerializedFileReader::new(file).unwrap();
+        assert_eq!(reader.num_row_groups(), 2);
+        let rows: Vec<_> = reader.into_iter().map(Result::unwrap).collect();
+        let data: Vec<_> =
+            rows.iter().map(|row| row.get_string(8).ok().map(String::as_str)).collect();
+        assert_eq!(data, [Some("{}"), None, Some("3")]);
+        assert_eq!(rows[1].get_bytes(9).unwrap().data(), b"no JSON");
+        assert_eq!(rows[2].get_long(0).unwrap(), 3);
+        assert_eq!(rows[2].get_timestamp_millis(1).unwrap(), 1_500);
+        assert_eq!(rows[2].get_string(3).unwrap(), "s-1");
+    }
+}
