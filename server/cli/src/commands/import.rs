@@ -215,7 +215,7 @@ async fn append_events(
         }
         match fate {
             _ if entry.line < args.from_line => {}
-            Fate::Schema | Fate::Progress | Fate::Dropped => {}
+            Fate::Schema | Fate::Progress | Fate::Rule | Fate::Tombstone | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
             Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
             Fate::Appended if step.is_retry => retries += 1,

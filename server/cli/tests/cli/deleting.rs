@@ -101,3 +101,32 @@ async fn a_group_gets_no_event_that_was_deleted_while_it_waited() {
     member.settle(&[(first.receipt, Outcome::Retry("once more".into()))]).await.unwrap();
     assert_eq!(next().await.event.kind, "$stream-deleted");
 }
+
+#[tokio::test]
+async fn an_import_deletes_nothing_and_keeps_streams_closed() {
+    let (dir, old) = one_region();
+    let (_dir, new) = one_region();
+    for command in [
+        "append a-1 Old",
+        "delete a-1",
+        "append a-1 Newer",
+        "append a-2 Old",
+        "delete a-2 --tombstone",
+        "retention set --category a --max-events 5",
+    ] {
+        at(&old, command);
+    }
+    at(&new, "append a-1 Own");
+    let file = dir.path().join("all.ndjson").display().to_string();
+    at(&old, &format!("export {file}"));
+    let client = client("eu", &new);
+    for _ in 0..2 {
+        at(&new, &format!("import {file}"));
+        let events = client.read_category("a").collect().await.unwrap();
+        assert_eq!(
+            events.iter().map(|event| &event.kind).collect::<Vec<_>>(),
+            ["Own", "Newer", "$stream-tombstoned"]
+        );
+    }
+    assert_eq!(client.retention().await.unwrap(), []);
+}

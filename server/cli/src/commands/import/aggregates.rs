@@ -17,7 +17,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Map, Value as Json};
 use tokio::time::{Instant, sleep};
 
-use super::own::Own;
+use super::own::{Fate, Own};
 use super::replay::{Checked, Step};
 use super::{Remarks, TIMEOUT, difference};
 use crate::commands::connect::explain;
@@ -167,7 +167,10 @@ impl<'a> Fold<'a> {
 
     fn take(&mut self, step: &Step, stable: &Context, origins: &mut Origins) {
         let entry = &step.entry;
-        let Some(source) = &entry.source else { return };
+        let Some(source) = entry.source.as_ref().filter(|_| Fate::of(entry) == Fate::Appended)
+        else {
+            return;
+        };
         let input = Input {
             dot: &source.dot,
             stamp: source.stamp,

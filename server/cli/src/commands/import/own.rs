@@ -10,13 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::Entry;
-use anabranch_client::{Classes, Client, HandOver, HomeError};
+use anabranch_client::{Classes, Client, Expect, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Definition, Operations};
 use anabranch_core::atlas::members;
 use anabranch_core::class::{Change, Homes, is_of_classes};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::{
-    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared, rights,
+    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared,
+    retention, rights,
 };
 
 use super::{Remarks, TIMEOUT};
@@ -34,7 +35,11 @@ pub enum Fate {
     Schema,
     /// Record of a group, savepoint or transaction. It names events of the old installation, and stays behind.
     Progress,
-    /// Record that has no meaning here, such as a vote about the old regions.
+    /// Rule of retention. It is only named, because an import never deletes.
+    Rule,
+    /// Tombstone. It is appended after all events, if it deletes none.
+    Tombstone,
+    /// Record that has no meaning here, such as a vote about the old regions, or a deletion.
     Dropped,
 }
 
@@ -47,6 +52,15 @@ impl Fate {
             stream if stream.starts_with(prepared::PREFIX) => Self::Progress,
             stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,
             stream if groups::name_in(stream).is_some() => Self::Progress,
+            stream if stream.starts_with(retention::PREFIX) => {
+                if entry.kind == retention::RULE_SET {
+                    Self::Rule
+                } else {
+                    Self::Dropped
+                }
+            }
+            _ if entry.kind == retention::DELETED => Self::Dropped,
+            _ if entry.kind == retention::TOMBSTONED => Self::Tombstone,
             _ => Self::Appended,
         }
     }
@@ -63,6 +77,10 @@ pub struct Own {
     schemas: BTreeMap<String, Entry>,
     /// Number of events with [`Fate::Progress`].
     progress: u64,
+    /// Number of events with [`Fate::Rule`].
+    rules: u64,
+    /// Streams that were closed.
+    tombstones: BTreeSet<String>,
     /// Number of deletions from lists in lines without a source. Their elements have other ids here.
     deletions: usize,
 }
@@ -95,6 +113,8 @@ impl Own {
                     self.schemas.insert(stream.clone(), entry.clone());
                 }
             }
+            Fate::Rule => self.rules += 1,
+            Fate::Tombstone => drop(self.tombstones.insert(stream.clone())),
             Fate::Progress => self.progress += 1,
             Fate::Appended if kind == Definition::EVENT_TYPE => {
                 if let Some((stamp, by)) = written(entry) {
@@ -122,7 +142,7 @@ impl Own {
         self.schemas.values()
     }
 
-    /// Declares the final homes, and names what stays behind.
+    /// Closes streams, declares the final homes, and names what stays behind.
     ///
     /// A category or stream that already has a home here keeps it, so this can be repeated.
     pub async fn settle(&self, client: &Client, remarks: &mut Remarks) {
@@ -130,6 +150,12 @@ impl Own {
             self.progress,
             "records of consumer groups, savepoints and prepared transactions stay behind",
         );
+        remarks.count(self.rules, "changes of retention stay behind; set the rules again, because an import never deletes");
+        for stream in &self.tombstones {
+            if let Err(error) = close(client, stream).await {
+                remarks.lose(&format!("the tombstone of {stream}: {error}"));
+            }
+        }
         if self.deletions > 0 {
             let deletions = self.deletions;
             remarks.lose(&format!(
@@ -188,6 +214,15 @@ impl Own {
         }
         Ok(())
     }
+}
+
+/// Closes a stream that has no events, unless an earlier import has done so.
+async fn close(client: &Client, stream: &str) -> anyhow::Result<()> {
+    let last = client.read_stream(stream).backwards().limit(1).collect().await?.pop();
+    if last.is_none_or(|last| last.kind != retention::TOMBSTONED) {
+        client.tombstone(stream).expect(Expect::NoStream).await?;
+    }
+    Ok(())
 }
 
 /// Returns the stamp and dot of an event. Without a source, they are made of its time, region and line.
