@@ -79,7 +79,14 @@ pub async fn run(args: Args) -> Result<Exit> {
     let asked = asked(&args.connect).await?;
     let deadline = Instant::now() + Duration::from_secs(args.wait);
     let report = loop {
-        let held = look(&asked, &[]).await?;
+        let held = match look(&asked, &[]).await {
+            // A link between regions may be about to come back.
+            Err(_) if asked[0].region.is_some() && Instant::now() < deadline => {
+                sleep(LOOK_EVERY).await;
+                continue;
+            }
+            held => held?,
+        };
         match compare(&held) {
             Ok(Agreement::Partial { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
             Ok(agreement) => break Report::agree(&held, agreement),

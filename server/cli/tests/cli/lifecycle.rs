@@ -50,7 +50,6 @@ pub fn refused(region: &Region, command: &str, words: &str) {
 }
 
 pub fn agree(region: &Region) {
-    // The command fails at once while a link is not up yet.
     eventually("all regions hold the same events", || {
         run(["verify", "--wait", "10", "--endpoint", &region.endpoint])
             .stdout

@@ -53,11 +53,7 @@ impl Fate {
             stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,
             stream if groups::name_in(stream).is_some() => Self::Progress,
             stream if stream.starts_with(retention::PREFIX) => {
-                if entry.kind == retention::RULE_SET {
-                    Self::Rule
-                } else {
-                    Self::Dropped
-                }
+                if entry.kind == retention::RULE_SET { Self::Rule } else { Self::Dropped }
             }
             _ if entry.kind == retention::DELETED => Self::Dropped,
             _ if entry.kind == retention::TOMBSTONED => Self::Tombstone,
