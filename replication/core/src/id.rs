@@ -73,6 +73,8 @@ pub struct Incarnation(pub u128);
 impl Incarnation {
     /// Last bytes of the incarnation of a guest. Those of a founder are random.
     const GUEST: u64 = u64::from_be_bytes(*b"\0\0\0guest");
+    /// Last bytes of the incarnation of a log that restores an installation.
+    const RESTORER: u64 = u64::from_be_bytes(*b"restorer");
 
     /// Returns the incarnation for a log that counts only once the members have admitted it. Such a log
     /// is never taken for a founder's, even if it has a founder's name.
@@ -82,6 +84,15 @@ impl Incarnation {
     /// Returns true if [`of_guest`](Self::of_guest) has made it.
     pub fn is_of_guest(self) -> bool {
         self.0 as u64 == Self::GUEST
+    }
+    /// Returns the incarnation for a log that was made from a backup after all regions were lost. Such a
+    /// log admits itself.
+    pub fn of_restorer(random: u64) -> Self {
+        Self(u128::from(random) << 64 | u128::from(Self::RESTORER))
+    }
+    /// Returns true if [`of_restorer`](Self::of_restorer) has made it.
+    pub fn is_of_restorer(self) -> bool {
+        self.0 as u64 == Self::RESTORER
     }
 }
 

@@ -68,6 +68,15 @@ pub enum Held {
         /// Region that offered them.
         via: RegionName,
     },
+    /// The origin has restored the installation from a backup. This ends when the log holds exactly the events
+    /// of that backup.
+    #[error(
+        "{origin} was restored from a backup, and this region does not hold the same events yet"
+    )]
+    Restored {
+        /// Origin whose events were offered.
+        origin: Origin,
+    },
     /// The region is not a member, or it has another incarnation than the one that this region
     /// knows.
     #[error("{origin} is not a member region, or has another incarnation than the one known here")]
@@ -204,7 +213,12 @@ impl Importer {
     pub fn offer_from(&mut self, region: &Region, via: &RegionName, bundle: Bundle) -> Offered {
         self.follow_members(region);
         let origin = bundle.origin().clone();
-        if !self.admits(region, &origin) {
+        if region.awaits_restorer(&origin) {
+            let is_next = bundle.first() == Seq(1) && bundle.header().context == *region.frontier();
+            if !is_next && !self.queues.contains_key(&origin) {
+                return Offered::Held(Held::Restored { origin });
+            }
+        } else if !self.admits(region, &origin) {
             return Offered::Held(Held::NotMember { origin });
         }
         if !self.may_take(region, &origin, via) {
@@ -295,7 +309,7 @@ impl Importer {
     pub fn may_take(&self, region: &Region, origin: &Origin, via: &RegionName) -> bool {
         let members = region.membership();
         if !members.is_present(origin) {
-            return false;
+            return region.awaits_restorer(origin);
         }
         if members.has(&origin.region) || planted::is(Bug::ParkedGivesItself) {
             return true;

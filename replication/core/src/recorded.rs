@@ -175,6 +175,12 @@ fn every_kind_of_change_keeps_its_bytes() {
         ("change-invite-again", Change::Invite { region: region(), gossip: Vec::new() }),
         ("change-with-reason", Change::Park { life: origin("eu"), why: "no power".into() }),
         ("change-standby", Change::StandBy { region: region() }),
+        (
+            "change-restore",
+            Change::Restore {
+                life: crate::sample::life("eu", crate::Incarnation::of_restorer(7).0),
+            },
+        ),
         ("change-promote", Change::Promote { region: region() }),
     ] {
         let vote =

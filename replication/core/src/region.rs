@@ -31,6 +31,7 @@ pub(crate) mod fingerprint;
 mod membership;
 mod renewal;
 mod requests;
+mod restore;
 mod streams;
 
 pub use checkpoint::Snapshot;
@@ -296,7 +297,9 @@ impl Region {
         let mut frontier = self.frontier.clone();
         for placed in bundles {
             let bundle = &placed.bundle;
-            self.check_member(bundle.origin(), &mut lives)?;
+            if !self.awaits_restorer(bundle.origin()) {
+                self.check_member(bundle.origin(), &mut lives)?;
+            }
             let head = heads.get(bundle.origin()).copied();
             self.check_follows(bundle, head.unwrap_or_else(|| self.head(bundle.origin())))?;
             if !frontier.covers(&bundle.header().context) && !planted::is(Bug::ContextIgnored) {
@@ -547,6 +550,7 @@ impl Region {
                 && known.incarnation != origin.incarnation
         };
         *origin != identity.origin
+            && !self.is_restoring()
             && !self.is_own(&origin.region)
             && origin.shard == identity.origin.shard
             && self.members.is_present(origin)

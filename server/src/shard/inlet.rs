@@ -244,7 +244,10 @@ fn told(held: &Held) -> String {
     let runbook = match held {
         Held::Clock { .. } => "clock",
         Held::Parked { .. } => "region-silent",
-        Held::Fork { .. } | Held::Forgetful { .. } | Held::NotMember { .. } => "region-set-back",
+        Held::Fork { .. }
+        | Held::Forgetful { .. }
+        | Held::NotMember { .. }
+        | Held::Restored { .. } => "region-set-back",
     };
     format!("{held} (docs/runbooks/{runbook}.md)")
 }
@@ -325,8 +328,8 @@ impl InletSink {
                 origin,
                 reason: format!("events from {from} on are missing"),
             }),
-            // The next look at the regions that may give these events chooses another one.
-            Some(Offered::Held(held @ Held::Parked { .. })) => {
+            // These pass by themselves: another region is chosen to give the events, or the earlier ones arrive.
+            Some(Offered::Held(held @ (Held::Parked { .. } | Held::Restored { .. }))) => {
                 Err(OfferError::Held { origin, reason: held.to_string() })
             }
             Some(Offered::Held(held)) => {

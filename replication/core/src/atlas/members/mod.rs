@@ -86,6 +86,7 @@ impl Life {
         match self {
             Self::First(region) => {
                 *region == origin.region
+                    && !origin.incarnation.is_of_restorer()
                     && (!origin.incarnation.is_of_guest() || planted::is(Bug::NewLifeIsFounder))
             }
             Self::Named(named) => named == origin,
@@ -371,6 +372,7 @@ impl Members {
                     && heir != region
             }
             Change::StandBy { .. } | Change::Promote { .. } => self.has(region),
+            Change::Restore { life } => life.incarnation.is_of_restorer(),
         }
     }
 
@@ -417,15 +419,20 @@ impl Members {
         let mut agreed = BTreeMap::new();
         let (what, voters, alone) = match vote {
             Vote::Proposed { what, .. } => (what, self.members.clone(), None),
-            Vote::Alone { ballot, what, why, .. }
-                if self.has(region) && self.members.len() == 2 =>
-            {
+            Vote::Alone { ballot, what, why, .. } if self.may_decide_alone(by, what) => {
                 agreed.insert((ballot.clone(), region.clone()), by.clone());
                 (what, vec![region.clone()], Some(why.clone()))
             }
             _ => return None,
         };
         Some(Decided { what: what.clone(), by: by.clone(), stamp, alone, voters, agreed })
+    }
+
+    fn may_decide_alone(&self, by: &Dot, what: &Change) -> bool {
+        match what {
+            Change::Restore { life } => by.origin == *life && by.seq == Seq(1),
+            _ => self.has(&by.origin.region) && self.members.len() == 2,
+        }
     }
 
     /// Makes a change. One that is not allowed any more has a number, but no effect.
@@ -491,7 +498,24 @@ impl Members {
             }
             Change::StandBy { .. } => entry.is_standby = true,
             Change::Promote { .. } => entry.is_standby = false,
+            Change::Restore { life } => self.restore(life, stamp),
         }
+    }
+
+    /// Seals all regions, and then gives the name of one to `life`.
+    fn restore(&mut self, life: &Origin, stamp: Stamp) {
+        let own = &life.region;
+        let open = self.statuses().filter(|(_, status)| *status != Status::Sealed);
+        let open: Vec<_> = open.map(|(region, _)| region.clone()).collect();
+        for region in open {
+            self.enact(&Change::Seal { region, heir: own.clone(), why: String::new() }, stamp);
+        }
+        self.enact(&Change::Invite { region: own.clone(), gossip: Vec::new() }, stamp);
+        // This is not an admission: no event can come late, so all keep their places.
+        let joined = Some((self.change() + 1, Context::new()));
+        let entry =
+            Entry { life: Life::Named(life.clone()), joined, ..Entry::new(own, Status::Member) };
+        self.regions.insert(own.clone(), entry);
     }
 }
 

@@ -78,6 +78,12 @@ pub enum Change {
         /// Name of the region.
         region: RegionName,
     },
+    /// All regions were lost. A life that was made from a backup becomes the only member. All other regions
+    /// are sealed, and it is their heir.
+    Restore {
+        /// Life that becomes the only member. It decides this alone, with its first event.
+        life: Origin,
+    },
 }
 
 impl Change {
@@ -89,7 +95,9 @@ impl Change {
     /// Returns the region that the change is about.
     pub fn region(&self) -> &RegionName {
         match self {
-            Self::Park { life, .. } | Self::Admit { life, .. } => &life.region,
+            Self::Park { life, .. } | Self::Admit { life, .. } | Self::Restore { life } => {
+                &life.region
+            }
             Self::Invite { region, .. }
             | Self::Seal { region, .. }
             | Self::StandBy { region }
@@ -121,6 +129,7 @@ impl Change {
                 json["heir"] = heir.as_str().into();
             }
             Self::StandBy { region } => json["standby"] = region.as_str().into(),
+            Self::Restore { life } => json["restore"] = life_to_text(life).into(),
             Self::Promote { region } => json["promote"] = region.as_str().into(),
         }
     }
@@ -151,6 +160,7 @@ impl Change {
                 }
                 "standby" => Self::StandBy { region: name(json, key)? },
                 "promote" => Self::Promote { region: name(json, key)? },
+                "restore" => Self::Restore { life: life(key)? },
                 _ => continue,
             };
             if wish.replace(found).is_some() {
@@ -183,6 +193,7 @@ impl fmt::Display for Change {
             }
             Self::Seal { heir, .. } => write!(f, "{region} is sealed, and {heir} is its heir"),
             Self::StandBy { .. } => write!(f, "{region} is on standby"),
+            Self::Restore { .. } => write!(f, "{region} is restored, and is the only member"),
             Self::Promote { .. } => write!(f, "{region} accepts appends"),
         }
     }
@@ -223,7 +234,8 @@ pub enum Vote {
         /// Ballot of the proposal.
         ballot: Ballot,
     },
-    /// One of two members decides, because its operator says that the other one is lost.
+    /// One of two members decides, because its operator says that the other one is lost. Also the vote for
+    /// [`Change::Restore`].
     Alone {
         /// Number of the change.
         change: u32,
