@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "anabranch/v1/transactions.proto",
         "anabranch/internal/v1/raft.proto",
         "anabranch/internal/v1/carried.proto",
+        "anabranch/internal/v1/backup.proto",
         "keda/externalscaler.proto",
     ];
     for file in files {

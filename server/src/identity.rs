@@ -253,6 +253,12 @@ impl DataFolder {
         }
     }
 
+    /// Removes the identity and the lock of a folder in which no node has run.
+    pub(crate) fn disown(&self) -> io::Result<()> {
+        self.disk.remove(Path::new(IDENTITY_FILE))?;
+        self.disk.remove(Path::new(LOCK_FILE))
+    }
+
     /// Replaces the file. Writes the new content beside it, then renames it, and syncs each step.
     fn write(&self, written: &Written) -> Result<(), FolderError> {
         let file = Path::new(IDENTITY_FILE);

@@ -7,6 +7,7 @@
 mod certificates;
 mod drain;
 mod error;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,6 +29,7 @@ use tonic::service::Routes;
 
 pub use certificates::Certificates;
 pub use error::StartError;
+pub use restore::{Restore, RestoreError, Scope};
 
 use crate::api::{self, Api};
 use crate::config::ValidConfig;

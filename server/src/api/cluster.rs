@@ -137,7 +137,7 @@ impl Api {
         }
     }
 
-    fn shard_at(&self, wire: u32) -> Result<&Shard, Status> {
+    pub(super) fn shard_at(&self, wire: u32) -> Result<&Shard, Status> {
         Ok(self.gateway.shards().get(shard("shard", wire)?)?)
     }
 

@@ -10,6 +10,7 @@
 mod aggregates;
 mod append;
 mod append_many;
+mod backup;
 mod classes;
 mod cluster;
 mod concurrency;

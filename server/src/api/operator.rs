@@ -3,6 +3,7 @@
 //! A caller there has shown a certificate of the region. A change of the members needs that, because it can
 //! end a region.
 
+use anabranch_proto::internal::backup_server::BackupServer;
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_server::{Cluster, ClusterServer};
 use tonic::service::Routes;
@@ -15,11 +16,12 @@ use crate::gateway::WeakGateway;
 impl Api {
     /// Returns the services for the region's operators, which are served beside Raft.
     pub fn operator(&self) -> Routes {
-        Routes::new(ClusterServer::new(Operator { gateway: self.gateway.downgrade() }))
+        let operator = || Operator { gateway: self.gateway.downgrade() };
+        Routes::new(ClusterServer::new(operator())).add_service(BackupServer::new(operator()))
     }
 }
 
-struct Operator {
+pub(super) struct Operator {
     /// The node's gateway. Raft's connections live a moment longer than the node, so they must not keep its
     /// folder and ports.
     gateway: WeakGateway,
@@ -60,7 +62,7 @@ impl Cluster for Operator {
 }
 
 impl Operator {
-    fn api(&self) -> Result<Api, Status> {
+    pub(super) fn api(&self) -> Result<Api, Status> {
         let gateway = self.gateway.upgrade();
         gateway.map(Api::new).ok_or_else(|| not_leader("the node has stopped", None))
     }

@@ -25,6 +25,10 @@ impl Identity {
     pub fn of_cluster(self, cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), ..self }
     }
+    /// Returns the name of the cluster.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
     /// Returns the name of the region.
     pub fn region(&self) -> &RegionName {
         &self.region

@@ -28,6 +28,7 @@ mod network;
 mod passage;
 mod pipeline;
 mod propose;
+pub(crate) mod restore;
 mod service;
 mod status;
 mod storage;

@@ -138,7 +138,7 @@ impl Reader {
     }
 }
 
-fn log_id(RecordId { index, term, leader }: RecordId) -> LogId {
+pub(super) fn log_id(RecordId { index, term, leader }: RecordId) -> LogId {
     LogId::new(LeaderId { term, node_id: leader }, index - 1)
 }
 

@@ -146,6 +146,19 @@ impl Shard {
     pub fn last_index(&self) -> u64 {
         self.inner.log.last().map_or(0, |last| last.index)
     }
+    /// Reads entries of the log from `first` on, like [`Log::read`](anabranch_log::Log::read). Returns only
+    /// entries that are applied, and so committed. Waits for the disk.
+    ///
+    /// # Errors
+    /// The first entry cannot be read.
+    pub fn read_applied(
+        &self,
+        first: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<anabranch_log::Record>, anabranch_log::ReadError> {
+        let end = self.state().applied().borrow().index + 1;
+        if first < end { self.inner.log.read(first..end, max_bytes) } else { Ok(Vec::new()) }
+    }
     /// Returns the origins whose bundles are held back now, each with the reason. Only the leader knows them.
     pub fn held(&self) -> Vec<(Origin, String)> {
         self.inner.inlet.held()
@@ -154,9 +167,11 @@ impl Shard {
     /// regions do not take in yet what it writes. `None` if all is well.
     pub fn trouble(&self) -> Option<String> {
         let name = self.raft().identity().region();
-        let is_new = self
-            .state()
-            .region(|region| region.status().is_none() && region.membership().was_admitted(name));
+        let is_new = self.state().region(|region| {
+            region.status().is_none()
+                && !region.is_restoring()
+                && region.membership().was_admitted(name)
+        });
         self.inner.inlet.trouble().or_else(|| is_new.then(|| format!(
             "this region was set back or rebuilt, and accepts no appends yet; run `anabranch regions renew {name}` \
              in another region (docs/runbooks/region-set-back.md)"

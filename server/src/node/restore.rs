@@ -1,0 +1,233 @@
+//! Makes a data folder from the entries of a backup (docs/adr/0025-backups.md).
+//!
+//! The log grows under another name, and is renamed when it is whole. A restore that fails removes what it
+//! wrote. One that is killed leaves an identity without a log, and no node starts with that.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
+use anabranch_log::{Done, Log, LogError, OpenError, Record, RecordKind};
+use tokio::sync::oneshot;
+
+use super::{SHARDS, shard_config};
+use crate::config::ValidConfig;
+use crate::env::{OsSeeds, RealStorage, Seeds, Storage};
+use crate::identity::{DataFolder, FolderError, Owner};
+use crate::raft::restore::{hard_state, nodes_in, take_over};
+
+const SHARD: ShardId = ShardId(0);
+const _: () = assert!(SHARDS == 1, "a backup holds one log");
+/// Name of the shard's folder until its log is whole.
+const UNFINISHED: &str = "restoring";
+
+/// Part of an installation that is restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scope {
+    /// One more node of a region that runs
+    Node,
+    /// The first node of a lost region, while other regions run
+    Region,
+    /// The first node after all regions were lost
+    Installation,
+}
+
+/// Reason why no data folder was made.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The folder holds files.
+    #[error("data folder {path} is not empty")]
+    NotEmpty {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// The log knows a node with this id. A new node would take that node's vote for its own.
+    #[error(
+        "node id {node} was used in this region before; give the new node an id that was never used"
+    )]
+    UsedId {
+        /// The id.
+        node: u64,
+    },
+    /// Only one node may begin the new life of a region.
+    #[error(
+        "node {first} has the lowest id, so it begins the region; restore the others with `--as node`"
+    )]
+    NotFirst {
+        /// Node that may do so.
+        first: u64,
+    },
+    /// No region could admit the restored one.
+    #[error(
+        "the configuration names no other region; restore the only region with `--as installation`"
+    )]
+    NoOtherRegion,
+    /// The entries end before the first command.
+    #[error("the backup ends before its region was born")]
+    Unborn,
+    /// An entry cannot be read.
+    #[error("failed to read an entry of the backup")]
+    Entry(#[from] DecodeError),
+    /// The identity cannot be written.
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    /// The log cannot be created.
+    #[error("failed to create the log")]
+    Open(#[from] OpenError),
+    /// The log cannot be written.
+    #[error("failed to write the log")]
+    Write(#[from] LogError),
+    /// The operating system reported an error.
+    #[error("failed to use the data folder")]
+    Io(#[from] io::Error),
+}
+
+/// A data folder that is being restored. Dropping it before [`finish`](Self::finish) empties the folder again.
+pub struct Restore {
+    config: ValidConfig,
+    scope: Scope,
+    log: Log,
+    /// Outcome of the newest write. The caller fetches more entries meanwhile.
+    written: Option<oneshot::Receiver<Result<(), LogError>>>,
+    claim: Claim,
+}
+
+/// A locked folder that was empty before.
+struct Claim {
+    folder: DataFolder,
+    is_kept: bool,
+}
+
+impl Restore {
+    /// Locks the data folder of `config`, which must be empty or missing.
+    ///
+    /// # Errors
+    /// [`RestoreError`], as for all steps.
+    pub fn begin(config: ValidConfig, scope: Scope) -> Result<Self, RestoreError> {
+        check(&config, scope)?;
+        let disk = RealStorage.disk(&config.data_dir);
+        let owner = Owner {
+            cluster: config.cluster.clone(),
+            region: config.region.clone(),
+            node: config.node,
+        };
+        let folder = DataFolder::open(&config.data_dir, disk.clone(), &owner, &OsSeeds)?;
+        let claim = Claim { folder, is_kept: false };
+        let options = shard_config(&config, SHARD).log;
+        let (log, writer, _) = Log::open(disk, &Path::new(UNFINISHED).join("log"), options)?;
+        RealStorage.drive(writer)?;
+        log.refuse_when_full();
+        Ok(Self { config, scope, log, written: None, claim })
+    }
+
+    /// Adds the next entries of the backup.
+    pub async fn append(&mut self, records: Vec<Record>) -> Result<(), RestoreError> {
+        let of_kind = |kind| records.iter().filter(move |record| record.kind == kind);
+        for record in of_kind(RecordKind::Membership) {
+            if let Some(node) = nodes_in(record)?.into_iter().find(|id| self.is_new_node(*id)) {
+                return Err(RestoreError::UsedId { node });
+            }
+        }
+        if let Some(first) = of_kind(RecordKind::Command).next()
+            && self.claim.folder.incarnation(SHARD)?.is_none()
+            && let Command::Genesis { origin, .. } = Command::decode(first.payload.clone())?
+        {
+            self.claim.folder.record(SHARD, origin.incarnation)?;
+        }
+        self.write(|log, done| log.append(records, done)).await
+    }
+
+    /// Ends the log, and makes the folder durable. A node can start with it then.
+    pub async fn finish(mut self) -> Result<(), RestoreError> {
+        self.claim.folder.incarnation(SHARD)?.ok_or(RestoreError::Unborn)?;
+        let last = |log: &Log| log.last().ok_or(RestoreError::Unborn);
+        if let Some(incarnation) = self.new_life() {
+            let id = self.config.node.0;
+            let node = self.config.voters[&id].clone();
+            let records =
+                take_over(last(&self.log)?, id, node, Command::Renew { incarnation }.encode());
+            self.write(|log, done| log.append(records, done)).await?;
+        }
+        let last = last(&self.log)?;
+        let state = hard_state(last);
+        self.log.save_committed(last.index, state.committed)?;
+        self.write(|log, done| log.save_vote(state.vote, done)).await?;
+        self.await_written().await?;
+        self.log.close();
+        let disk = RealStorage.disk(&self.config.data_dir);
+        disk.rename(Path::new(UNFINISHED), &shard_config(&self.config, SHARD).dir)?;
+        self.claim.is_kept = true;
+        Ok(disk.sync_dir(Path::new(""))?)
+    }
+
+    fn is_new_node(&self, id: u64) -> bool {
+        match self.scope {
+            Scope::Node => id == self.config.node.0,
+            Scope::Region | Scope::Installation => self.config.voters.contains_key(&id),
+        }
+    }
+
+    /// Draws the incarnation of a restored region. The old one may have given out numbers after the backup.
+    fn new_life(&self) -> Option<Incarnation> {
+        match self.scope {
+            Scope::Node => None,
+            Scope::Region => Some(Incarnation::of_guest(OsSeeds.next_u64())),
+            Scope::Installation => Some(Incarnation::of_restorer(OsSeeds.next_u64())),
+        }
+    }
+
+    /// Begins a change of the log, once the one before it is durable.
+    async fn write(&mut self, change: impl FnOnce(&Log, Done)) -> Result<(), RestoreError> {
+        self.await_written().await?;
+        let (done, written) = oneshot::channel();
+        change(&self.log, Box::new(move |result| drop(done.send(result))));
+        self.written = Some(written);
+        Ok(())
+    }
+
+    async fn await_written(&mut self) -> Result<(), LogError> {
+        let Some(written) = self.written.take() else { return Ok(()) };
+        written.await.unwrap_or(Err(LogError::Closed))
+    }
+}
+
+impl Drop for Restore {
+    /// Ends the log's writer before the claim removes its files.
+    fn drop(&mut self) {
+        self.log.close();
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if self.is_kept {
+            return;
+        }
+        // The caller reports the error that led here. The next restore refuses a folder with remains.
+        let _ = fs::remove_dir_all(self.folder.path().join(UNFINISHED));
+        let _ = self.folder.disown();
+    }
+}
+
+fn check(config: &ValidConfig, scope: Scope) -> Result<(), RestoreError> {
+    if !is_empty(&config.data_dir)? {
+        return Err(RestoreError::NotEmpty { path: config.data_dir.clone() });
+    }
+    let first = *config.voters.keys().next().expect("a valid configuration names its own node");
+    if scope != Scope::Node && first != config.node.0 {
+        return Err(RestoreError::NotFirst { first });
+    }
+    if scope == Scope::Region && config.peers.is_empty() {
+        return Err(RestoreError::NoOtherRegion);
+    }
+    Ok(())
+}
+
+/// Returns true if a folder is missing or empty. An empty volume may have `lost+found`.
+fn is_empty(folder: &Path) -> io::Result<bool> {
+    if !folder.try_exists()? {
+        return Ok(true);
+    }
+    Ok(fs::read_dir(folder)?
+        .all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")))
+}
