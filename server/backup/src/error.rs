@@ -1,0 +1,66 @@
+//! Reasons why a backup cannot be written or read.
+
+use anabranch_core::DecodeError;
+
+use crate::Owner;
+
+/// Reason why a backup cannot be written or read. Everything that the backup held before is still there.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The address names an unknown kind of store.
+    #[error("{scheme}:// is not supported; name a folder, s3://, gs:// or az://")]
+    Scheme {
+        /// Start of the address.
+        scheme: String,
+    },
+    /// The folder cannot be created or found.
+    #[error("failed to open the folder of the backup")]
+    Folder(#[from] std::io::Error),
+    /// The store reported an error. Its text includes its causes.
+    #[error("the store of the backup failed: {0}")]
+    Store(object_store::Error),
+    /// A file is not there.
+    #[error("file {file} of the backup is missing")]
+    Missing {
+        /// Path of the file within the backup.
+        file: String,
+    },
+    /// A file has other bytes than those that were written.
+    #[error("file {file} of the backup is damaged: its hash does not match")]
+    Damaged {
+        /// Path of the file within the backup.
+        file: String,
+    },
+    /// A file has the right hash, but an unknown format.
+    #[error("this release cannot read the format of the backup")]
+    Format(#[from] DecodeError),
+    /// The backup belongs to another cluster or region.
+    #[error("the backup belongs to {found}, not to {expected}")]
+    Foreign {
+        /// Owner of the backup.
+        found: Owner,
+        /// Owner that was asked for.
+        expected: Owner,
+    },
+    /// The log is shorter than the backup, or has gone another way.
+    #[error(
+        "the log does not continue the backup: entry {index} is missing or different. If the region was \
+         rebuilt, or restored to an earlier time, make a backup in a new place"
+    )]
+    Diverged {
+        /// Entry that shows it.
+        index: u64,
+    },
+    /// Another process has replaced the manifest during the copy.
+    #[error("another backup has written to the same place meanwhile")]
+    Overtaken,
+    /// The log cannot be read.
+    #[error("failed to read the log of the region")]
+    Source(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl From<object_store::Error> for Error {
+    fn from(error: object_store::Error) -> Self {
+        Self::Store(error)
+    }
+}

@@ -1,0 +1,24 @@
+//! Backups: copies of a region's log in a folder or an object store (docs/adr/0025-backups.md).
+//!
+//! ```text
+//! manifest                             owner, anchors, and the list of chunks; replaced as a whole
+//! chunks/<first entry>-<hash>.chunk    committed Raft entries; never changed
+//! ```
+//!
+//! Every prefix of a log is a state that the region has had. The manifest is written after the chunks that it
+//! names. So a backup is consistent whenever the copy stops.
+#![deny(missing_docs)]
+
+mod chunk;
+mod copy;
+mod error;
+mod manifest;
+mod place;
+#[cfg(test)]
+mod tests;
+
+pub use chunk::{Chunk, newest_stamp};
+pub use copy::{Copied, Source, check_continues, copy};
+pub use error::Error;
+pub use manifest::{Manifest, Owner};
+pub use place::Place;

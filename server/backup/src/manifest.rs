@@ -1,0 +1,163 @@
+//! The manifest: the one file that says what a backup holds.
+
+use std::fmt;
+
+use anabranch_core::codec::{Put, Reader};
+use anabranch_core::{Command, DecodeError, RegionName, Stamp};
+use anabranch_log::Record;
+use bytes::Bytes;
+
+use crate::Error;
+use crate::chunk::{Chunk, command_in, expect};
+
+pub(crate) const FILE: &str = "manifest";
+const VERSION: u8 = 1;
+
+/// Owner of a log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Owner {
+    /// Name of the cluster.
+    pub cluster: String,
+    /// Name of the region.
+    pub region: RegionName,
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "region {} of cluster {}", self.region, self.cluster)
+    }
+}
+
+/// Entry by which a log is recognised. The default stands for no entry.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Anchor {
+    pub(crate) index: u64,
+    hash: [u8; 32],
+}
+
+impl Anchor {
+    /// Hashes the parts of an entry that never change. Chain hashes stand for events, which may be deleted.
+    pub(crate) fn of(record: &Record) -> Self {
+        let mut parts = Vec::new();
+        parts.put_u64(record.term);
+        parts.put_u64(record.leader);
+        match command_in(record).filter(|command| !command.bundles().is_empty()) {
+            Some(command) => {
+                command.bundles().iter().for_each(|placed| parts.put(&placed.bundle.chain().0))
+            }
+            None => parts.put(&record.payload),
+        }
+        Self { index: record.index, hash: blake3::hash(&parts).into() }
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { index: reader.varint("index of an anchor")?, hash: reader.array("anchor")? })
+    }
+}
+
+/// Content of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Manifest {
+    /// Owner of the log.
+    pub owner: Owner,
+    /// Stamp of the newest event; [`Stamp::ZERO`] if there is none.
+    pub newest: Stamp,
+    /// Chunks in order, from entry 1 on and without gaps.
+    pub chunks: Vec<Chunk>,
+    /// The entry that began the newest life, the last entry with events, and the last entry. The last one alone
+    /// is not enough: a log that was rebuilt or set back uses the same terms again.
+    pub(crate) anchors: [Anchor; 3],
+}
+
+impl Manifest {
+    pub(crate) fn new(owner: Owner) -> Self {
+        Self { owner, newest: Stamp::ZERO, chunks: Vec::new(), anchors: Default::default() }
+    }
+
+    /// Returns the index after the last entry.
+    pub fn end(&self) -> u64 {
+        self.chunks.last().map_or(1, |chunk| chunk.entries.end)
+    }
+
+    /// Returns the size of all chunks.
+    pub fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.bytes).sum()
+    }
+
+    /// Checks that the backup belongs to this owner.
+    ///
+    /// # Errors
+    /// [`Error::Foreign`].
+    pub fn check_owner(&self, expected: &Owner) -> Result<(), Error> {
+        if self.owner == *expected {
+            return Ok(());
+        }
+        Err(Error::Foreign { found: self.owner.clone(), expected: expected.clone() })
+    }
+
+    /// Adds the chunk that holds these records.
+    pub(crate) fn push(&mut self, chunk: Chunk, records: &[Record]) {
+        assert_eq!(chunk.entries.start, self.end(), "a backup has no gaps");
+        self.chunks.push(chunk);
+        let mut life = None;
+        let mut events = None;
+        for record in records {
+            let Some(command) = command_in(record) else { continue };
+            if matches!(command, Command::Genesis { .. } | Command::Renew { .. }) {
+                life = Some(record);
+            }
+            for placed in command.bundles() {
+                self.newest = self.newest.max(placed.bundle.stamp());
+                events = Some(record);
+            }
+        }
+        for (anchor, newer) in self.anchors.iter_mut().zip([life, events, records.last()]) {
+            *anchor = newer.map_or(*anchor, Anchor::of);
+        }
+    }
+
+    /// Encodes the manifest, followed by the hash of these bytes.
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = vec![VERSION];
+        out.put_slice_with_len(self.owner.cluster.as_bytes());
+        self.owner.region.encode(&mut out);
+        out.put_u64(self.newest.0);
+        for anchor in &self.anchors {
+            out.put_varint(anchor.index);
+            out.put(&anchor.hash);
+        }
+        out.put_varint(self.chunks.len() as u64);
+        for chunk in &self.chunks {
+            out.put_varint(chunk.entries.end);
+            out.put_varint(chunk.bytes);
+            out.put(chunk.hash.as_bytes());
+        }
+        let hash = blake3::hash(&out);
+        out.put(hash.as_bytes());
+        out.into()
+    }
+
+    pub(crate) fn decode(mut file: Bytes) -> Result<Self, Error> {
+        let hash = file.split_off(file.len().saturating_sub(blake3::OUT_LEN));
+        if blake3::hash(&file) != *hash {
+            return Err(Error::Damaged { file: FILE.to_owned() });
+        }
+        let mut reader = Reader::new(file);
+        expect(&mut reader, "version of the manifest", VERSION.into())?;
+        let cluster = reader.text("cluster")?.to_string();
+        let mut manifest = Self::new(Owner { cluster, region: RegionName::decode(&mut reader)? });
+        manifest.newest = Stamp(reader.u64("newest stamp")?);
+        for anchor in &mut manifest.anchors {
+            *anchor = Anchor::decode(&mut reader)?;
+        }
+        for _ in 0..reader.count("chunks", blake3::OUT_LEN)? {
+            manifest.chunks.push(Chunk {
+                entries: manifest.end()..reader.varint("end of a chunk")?,
+                bytes: reader.varint("size of a chunk")?,
+                hash: reader.array("hash of a chunk")?.into(),
+            });
+        }
+        reader.finish("manifest")?;
+        Ok(manifest)
+    }
+}

@@ -1,0 +1,111 @@
+//! The place of a backup: a folder, or a prefix in an object store.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+
+use anabranch_log::Record;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+
+use crate::{Chunk, Error, Manifest, manifest};
+
+/// Number of chunks that are fetched at the same time.
+const READ_AHEAD: usize = 4;
+/// Largest manifest that is read. It has room for six million chunks.
+const MANIFEST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+
+/// Place of the backup of one region.
+#[derive(Debug)]
+pub struct Place {
+    store: Box<dyn ObjectStore>,
+    prefix: String,
+}
+
+impl Place {
+    /// Opens a folder, or `s3://`, `gs://` or `az://` with a bucket and a prefix. Credentials and options come from
+    /// the environment.
+    ///
+    /// # Errors
+    /// [`Error::Scheme`], [`Error::Folder`], or [`Error::Store`] if the options are wrong.
+    pub fn open(address: &str) -> Result<Self, Error> {
+        let Some((scheme, rest)) = address.split_once("://") else {
+            let store = LocalFileSystem::new_with_prefix(std::fs::canonicalize(address)?)?;
+            return Ok(Self { store: Box::new(store.with_fsync(true)), prefix: String::new() });
+        };
+        // This fails only if a provider is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let store: Box<dyn ObjectStore> = match scheme {
+            "s3" => Box::new(AmazonS3Builder::from_env().with_bucket_name(bucket).build()?),
+            "gs" => {
+                Box::new(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).build()?)
+            }
+            "az" => {
+                Box::new(MicrosoftAzureBuilder::from_env().with_container_name(bucket).build()?)
+            }
+            _ => return Err(Error::Scheme { scheme: scheme.to_owned() }),
+        };
+        Ok(Self { store, prefix: prefix.to_owned() })
+    }
+
+    /// Opens a place, and creates it if it is a missing folder. Only the owner may access that folder.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn create(address: &str) -> Result<Self, Error> {
+        if !address.contains("://") {
+            DirBuilder::new().recursive(true).mode(0o700).create(address)?;
+        }
+        Self::open(address)
+    }
+
+    /// Reads and checks the manifest.
+    ///
+    /// # Errors
+    /// [`Error::Missing`], [`Error::Damaged`], [`Error::Format`] or [`Error::Store`].
+    pub async fn manifest(&self) -> Result<Manifest, Error> {
+        Manifest::decode(self.get(manifest::FILE, MANIFEST_BYTES_MAX).await?)
+    }
+
+    /// Reads and checks chunks, and yields the entries of each in order.
+    ///
+    /// # Errors
+    /// As [`manifest`](Self::manifest), for each chunk. The stream continues after an error.
+    pub fn read<'a>(&'a self, chunks: &'a [Chunk]) -> BoxStream<'a, Result<Vec<Record>, Error>> {
+        stream::iter(chunks).map(|chunk| self.read_chunk(chunk)).buffered(READ_AHEAD).boxed()
+    }
+
+    async fn read_chunk(&self, chunk: &Chunk) -> Result<Vec<Record>, Error> {
+        let file = chunk.file();
+        let bytes = self.get(&file, chunk.bytes).await?;
+        if blake3::hash(&bytes) != chunk.hash {
+            return Err(Error::Damaged { file });
+        }
+        Ok(chunk.decode(bytes)?)
+    }
+
+    async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {
+        let file = file.to_owned();
+        match self.store.get(&self.path(&file)).await {
+            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing { file }),
+            Ok(found) if found.meta.size > bytes_max => Err(Error::Damaged { file }),
+            found => Ok(found?.bytes().await?),
+        }
+    }
+
+    /// Writes a file as a whole or not at all. It is durable when this returns.
+    pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
+        self.store.put(&self.path(file), bytes.into()).await?;
+        Ok(())
+    }
+
+    fn path(&self, file: &str) -> Path {
+        format!("{}/{file}", self.prefix).into()
+    }
+}

@@ -1,0 +1,158 @@
+//! Tests with a log in memory, and a backup in a folder.
+
+use std::fs;
+use std::path::Path;
+
+use anabranch_core::bundle::BundleHeader;
+use anabranch_core::{
+    Chain, Command, Context, Event, Incarnation, Origin, Request, Seq, ShardId, Stamp,
+};
+use anabranch_log::{Record, RecordKind};
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use tempfile::TempDir;
+
+use super::*;
+
+/// Log that gives two entries at a time.
+struct Log {
+    owner: Owner,
+    records: Vec<Record>,
+    unreadable_from: u64,
+}
+
+impl Log {
+    /// Returns a log with every kind of entry. Entry 2 begins the life, and entry 3 has the payload.
+    fn new(life: u64, payload: &'static str) -> Self {
+        let owner = Owner { cluster: "shop".into(), region: "eu".parse().unwrap() };
+        let header = BundleHeader {
+            origin: Origin {
+                region: owner.region.clone(),
+                incarnation: Incarnation(1),
+                shard: ShardId(0),
+            },
+            first: Seq(1),
+            events: 1,
+            stamp: Stamp(77),
+            context: Context::new(),
+            prev: Chain::START,
+        };
+        let event = Event {
+            stream: "cart-1".into(),
+            id: None,
+            kind: "Added".into(),
+            metadata: [].into(),
+            payload: payload.into(),
+        };
+        let request = Request { producer: None, events: vec![event] };
+        let mut log = Self { owner, records: Vec::new(), unreadable_from: u64::MAX };
+        log.push(RecordKind::Membership, "members".into());
+        log.push(
+            RecordKind::Command,
+            Command::Renew { incarnation: Incarnation::of_guest(life) }.encode(),
+        );
+        log.push(RecordKind::Command, Command::local(0, vec![0], header, &[request]).1);
+        log.grow(1)
+    }
+
+    fn push(&mut self, kind: RecordKind, payload: Bytes) {
+        self.records.push(Record { index: self.end(), term: 3, leader: 2, kind, payload });
+    }
+
+    fn grow(mut self, entries: usize) -> Self {
+        (0..entries).for_each(|_| self.push(RecordKind::Blank, Bytes::new()));
+        self
+    }
+}
+
+impl Source for Log {
+    fn owner(&self) -> &Owner {
+        &self.owner
+    }
+    fn end(&self) -> u64 {
+        self.records.len() as u64 + 1
+    }
+    async fn read(&self, first: u64, _: usize) -> Result<Vec<Record>, Error> {
+        if first >= self.unreadable_from {
+            return Err(Error::Source("the node has stopped".into()));
+        }
+        Ok(self.records.iter().skip(first as usize - 1).take(2).cloned().collect())
+    }
+}
+
+async fn backed_up() -> (TempDir, Place, Log) {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    let log = Log::new(1, "one");
+    copy(&log, &place).await.unwrap();
+    (folder, place, log)
+}
+
+async fn read(place: &Place) -> Result<Vec<Record>, Error> {
+    place.read(&place.manifest().await?.chunks).try_concat().await
+}
+
+#[tokio::test]
+async fn an_interrupted_copy_leaves_a_whole_backup_and_the_next_one_adds_the_rest() {
+    let (_folder, place, log) = backed_up().await;
+    assert_eq!(copy(&log, &place).await.unwrap().bytes, 0);
+    let mut log = log.grow(2 * copy::SAVE_EVERY + 9);
+    log.unreadable_from = log.end() - 1;
+    assert!(matches!(copy(&log, &place).await, Err(Error::Source(_))));
+    assert_eq!(read(&place).await.unwrap(), log.records[..log.records.len() - 9]);
+    log.unreadable_from = u64::MAX;
+    copy(&log, &place).await.unwrap();
+    assert_eq!(read(&place).await.unwrap(), log.records);
+}
+
+#[tokio::test]
+async fn only_the_same_log_continues_a_backup() {
+    let (_folder, place, mut log) = backed_up().await;
+    let mut shorter = Log::new(1, "one");
+    shorter.records.pop();
+    let mut other_term = Log::new(1, "one");
+    other_term.records[3].term += 1;
+    let other_life = Log::new(2, "one").grow(5);
+    let other_event = Log::new(1, "two").grow(5);
+    for (other, at) in [(other_life, 2), (other_event, 3), (shorter, 4), (other_term, 4)] {
+        assert!(
+            matches!(copy(&other, &place).await, Err(Error::Diverged { index }) if index == at)
+        );
+    }
+    log.owner.cluster = "bank".into();
+    assert!(matches!(copy(&log, &place).await, Err(Error::Foreign { .. })));
+    assert_eq!(read(&place).await.unwrap(), log.records);
+}
+
+#[tokio::test]
+async fn every_missing_file_and_every_changed_byte_is_found() {
+    let (folder, place, _) = backed_up().await;
+    let chunks = place.manifest().await.unwrap().chunks;
+    for name in chunks.iter().map(Chunk::file).chain([manifest::FILE.to_owned()]) {
+        let path = folder.path().join(&name);
+        let whole = fs::read(&path).unwrap();
+        let flipped =
+            (0..whole.len()).map(|at| [&whole[..at], &[whole[at] ^ 1], &whole[at + 1..]].concat());
+        for bytes in flipped.chain([Vec::new(), whole.repeat(2)]) {
+            fs::write(&path, bytes).unwrap();
+            assert!(matches!(read(&place).await, Err(Error::Damaged { file }) if file == name));
+        }
+        fs::remove_file(&path).unwrap();
+        assert!(matches!(read(&place).await, Err(Error::Missing { file }) if file == name));
+        fs::write(&path, whole).unwrap();
+    }
+}
+
+/// Existing backups hold these bytes (docs/adr/0015-formats.md).
+#[tokio::test]
+async fn the_recorded_backup_is_read_and_written_alike() {
+    let (folder, _, log) = backed_up().await;
+    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/recorded/1");
+    if !Path::new(recorded).exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
+        copy(&log, &Place::create(recorded).unwrap()).await.unwrap();
+    }
+    assert_eq!(read(&Place::open(recorded).unwrap()).await.unwrap(), log.records);
+    // The manifest has the hashes of all other files.
+    let manifest = |folder: &Path| fs::read(folder.join(manifest::FILE)).unwrap();
+    assert_eq!(manifest(folder.path()), manifest(Path::new(recorded)));
+}
