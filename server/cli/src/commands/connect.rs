@@ -184,7 +184,8 @@ fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
     ClusterClient::new(channel).max_decoding_message_size(64 * 1024 * 1024)
 }
 
-async fn channel(url: &str, tls: Option<ClientTlsConfig>, within: Duration) -> Result<Channel> {
+/// Connects to a node whose calls take up to `within`, for any of its services.
+pub async fn channel(url: &str, tls: Option<ClientTlsConfig>, within: Duration) -> Result<Channel> {
     let address = Endpoint::from_shared(url.to_owned()).with_context(|| url.to_owned())?;
     let mut address = address.timeout(within + ANSWER_MARGIN);
     if let Some(tls) = tls {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::{Channel, ClientTlsConfig};
 
 use super::Exit;
-use super::connect::{Connect, answered, connect};
+use super::connect::{Connect, answered, channel, connect};
 use super::status;
 
 /// Show or change the voting nodes of a region
@@ -175,6 +175,17 @@ impl Region {
         within: Duration,
     ) -> Result<ClusterClient<Channel>> {
         connect(at, Some(self.tls.clone()), within).await
+    }
+
+    /// Does the same as [`connect`](Self::connect), for any service at the Raft port.
+    pub(super) async fn channel(&self, at: &str, within: Duration) -> Result<Channel> {
+        channel(at, Some(self.tls.clone()), within).await
+    }
+
+    /// Returns the address of the node with this id.
+    pub(super) fn address_of(&self, id: u64) -> Result<String> {
+        let node = self.nodes.iter().find(|node| node.id == id);
+        Ok(self.url(node.with_context(|| format!("node {id} is not in the configuration file"))?))
     }
 
     /// Returns the Raft address of a node, as it can be reached from here.

@@ -2,6 +2,7 @@
 
 mod aggregate;
 mod append;
+mod backup;
 mod certs;
 mod classes;
 mod conflicts;
@@ -18,6 +19,7 @@ mod print;
 mod read;
 mod regions;
 mod retention;
+mod restore;
 mod schemas;
 mod serve;
 mod status;
@@ -87,6 +89,9 @@ enum Command {
     Status(status::Args),
     Health(health::Args),
     Verify(verify::Args),
+    #[command(subcommand)]
+    Backup(backup::Command),
+    Restore(restore::Args),
     Members(members::Args),
     #[command(subcommand)]
     Regions(regions::Command),
@@ -187,6 +192,8 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Status(args) => status::run(args).await,
         Command::Health(args) => health::run(args).await,
         Command::Verify(args) => verify::run(args).await,
+        Command::Backup(command) => backup::run(command).await,
+        Command::Restore(args) => restore::run(args).await,
         Command::Members(args) => members::run(args).await,
         Command::Regions(command) => regions::run(command).await,
         Command::Certs(command) => certs::run(command),

@@ -24,6 +24,8 @@ fn help_names_every_command_and_the_exit_codes() {
         "export",
         "load",
         "status",
+        "backup",
+        "restore",
         "health",
         "verify",
         "members",

@@ -1,0 +1,115 @@
+//! `anabranch restore`.
+
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use anabranch_backup::{Manifest, Owner, Place, check_continues, newest_stamp};
+use anabranch_core::{NodeId, Stamp};
+use anabranch_server::config::{Config, Overrides};
+use anabranch_server::node::{Restore, RestoreError, Scope};
+use anabranch_server::utc::utc;
+use anyhow::{Context, Result, ensure};
+use futures_util::TryStreamExt;
+
+use super::backup::{RemoteLog, content};
+use super::members::Region;
+use super::{Exit, WrongUsage};
+
+/// Make the data folder of a new node from a backup
+///
+/// The folder must be empty, and the node needs an id that its region has never used. A restored region or
+/// installation continues under a new incarnation. docs/backup.md has all steps.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
+    place: String,
+    /// Part that was lost
+    #[arg(long = "as", value_name = "PART")]
+    scope: Scope,
+    /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z; only for an installation
+    #[arg(long = "until", value_name = "TIME", value_parser = unix_ms)]
+    until_ms: Option<u64>,
+    /// Configuration file of the new node
+    #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
+    config: PathBuf,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+fn unix_ms(text: &str) -> Result<u64> {
+    let time = humantime::parse_rfc3339(text)
+        .context("expected a time in UTC, such as 2026-03-10T14:30:00Z")?;
+    Ok(time.duration_since(UNIX_EPOCH)?.as_millis().try_into()?)
+}
+
+/// Restores the data folder, and says what to do next.
+pub async fn run(args: Args) -> Result<Exit> {
+    if args.until_ms.is_some() && args.scope != Scope::Installation {
+        let problem = "--until needs `--as installation`: a node or a region would fetch the later events again";
+        return Err(WrongUsage(problem.to_owned()).into());
+    }
+    let mut config = Config::read(&args.config)?;
+    args.overrides.apply(&mut config);
+    let config = config.validate()?;
+    let node = config.node();
+    let region = config.region().clone();
+    let place = Place::open(&args.place)?;
+    let manifest = place.manifest().await?;
+    manifest
+        .check_owner(&Owner { cluster: config.cluster().to_owned(), region: region.clone() })?;
+    if args.scope == Scope::Node {
+        check_may_join(&args.config, node, &manifest).await?;
+    }
+    let mut restore = Restore::begin(config, args.scope)?;
+    let newest = fill(&mut restore, &place, &manifest, args.until_ms.unwrap_or(u64::MAX)).await?;
+    restore.finish().await?;
+    println!("restored {}", content(&manifest.owner, newest));
+    match args.scope {
+        Scope::Node => println!("start node {node}, and name it in `anabranch members --voters`"),
+        Scope::Region => println!(
+            "start node {node}, and run `anabranch regions renew {region}` in another region"
+        ),
+        Scope::Installation => {
+            println!("start node {node}; it seals all other regions, and accepts appends")
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Checks the backup against the running region. Raft compares terms only, so it could miss another history.
+async fn check_may_join(config: &Path, NodeId(node): NodeId, manifest: &Manifest) -> Result<()> {
+    let region = Region::read(config)?;
+    let (_, status) = region.leader().await.context("`--as node` needs a region that runs")?;
+    // The backup does not know the nodes that have joined since.
+    ensure!(status.nodes.iter().all(|member| member.node != node), RestoreError::UsedId { node });
+    Ok(check_continues(&RemoteLog::of_leader(&region).await?, manifest).await?)
+}
+
+/// Writes all entries before the first one with an event after `until_ms`. Returns the stamp of the newest event.
+async fn fill(
+    restore: &mut Restore,
+    place: &Place,
+    manifest: &Manifest,
+    until_ms: u64,
+) -> Result<Stamp> {
+    let mut newest = Stamp::ZERO;
+    let mut chunks = place.read(&manifest.chunks);
+    while let Some(mut records) = chunks.try_next().await? {
+        for (nth, record) in records.iter().enumerate() {
+            let Some(stamp) = newest_stamp(record) else { continue };
+            if stamp.unix_ms() > until_ms {
+                ensure!(
+                    newest > Stamp::ZERO,
+                    "the events of the backup begin later, at {}",
+                    utc(stamp.unix_ms())
+                );
+                records.truncate(nth);
+                restore.append(records).await?;
+                return Ok(newest);
+            }
+            newest = newest.max(stamp);
+        }
+        restore.append(records).await?;
+    }
+    Ok(newest)
+}
