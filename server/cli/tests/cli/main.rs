@@ -1,6 +1,7 @@
 //! Tests of the binary, as users run it.
 
 mod aggregate;
+mod backup;
 mod bad_days;
 mod classes;
 mod client_cases;

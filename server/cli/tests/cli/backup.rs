@@ -1,0 +1,226 @@
+//! Drills of docs/backup.md: back up, destroy, restore, and compare.
+
+use std::fs;
+use std::path::Path;
+
+use anabranch_client::{ReadError, event};
+use anabranch_server::utc::utc;
+
+use crate::anabranch;
+use crate::groups::client;
+use crate::lifecycle::{agree, at, refused, try_at};
+use crate::page::{blocks, run_block};
+use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+
+/// Runs the block of the page whose first command has these words, at a region.
+fn follow(words: &str, region: &Region, place: &str) {
+    let block = blocks("docs/backup.md")
+        .into_iter()
+        .find(|block| block.lines().next().unwrap().contains(words));
+    let config = region.config();
+    let endpoint = &region.endpoint;
+    let exports =
+        format!("export ANABRANCH_CONFIG={config} ANABRANCH_ENDPOINT={endpoint} BACKUP={place}");
+    run_block(&block.expect(words), &exports);
+}
+
+fn place_in(dir: &Path) -> String {
+    dir.join("backup").display().to_string()
+}
+
+fn destroy(region: &mut Region) {
+    region.kill();
+    fs::remove_dir_all(region.data()).unwrap();
+}
+
+fn edit_config(region: &Region, edit: impl FnOnce(String) -> String) {
+    fs::write(region.config(), edit(fs::read_to_string(region.config()).unwrap())).unwrap();
+}
+
+/// Gives node 1 another id.
+fn renumber(region: &Region, id: u64) {
+    edit_config(region, |config| config.replace(" = 1\n", &format!(" = {id}\n")));
+}
+
+/// Returns all events with their ids, times and positions. Revisions belong to the regional order, so the global
+/// order is shown without them.
+fn events(region: &Region, order: &str) -> Result<String, String> {
+    let lines = try_at(region, &format!("read --all --order {order}"))?;
+    if order == "regional" {
+        return Ok(lines);
+    }
+    Ok(lines.split('@').map(|rest| rest.trim_start_matches(char::is_numeric)).collect())
+}
+
+/// Waits until the region shows these events first.
+fn begins_with(region: &Region, order: &str, saved: &str) {
+    eventually(&format!("the {order} order is back"), || {
+        events(region, order).is_ok_and(|now| now.starts_with(saved))
+    });
+}
+
+#[tokio::test]
+async fn a_region_is_backed_up_under_load_destroyed_and_restored() {
+    let (dir, [_asia, mut eu, us]) = three_regions();
+    let place = place_in(dir.path());
+    let writers = [client("eu", &eu), client("us", &us)];
+    let mut saved = String::new();
+    let mut written = 0;
+    for _ in 0..3 {
+        saved = at(&eu, "read --all");
+        let mut backup =
+            anabranch(["backup", "create", &place, "--config", &eu.config()]).spawn().unwrap();
+        while backup.try_wait().unwrap().is_none() {
+            writers[written % 2].append("cart-1", event("Added")).await.unwrap();
+            written += 1;
+        }
+        assert!(backup.wait().unwrap().success());
+    }
+    at(&eu, "append cart-1 AfterTheBackup");
+    agree(&us);
+    let global = events(&us, "global").unwrap();
+
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    follow("--as region", &eu, &place);
+    eu.spawn(anabranch::<&str>([]));
+    follow("regions renew eu", &us, &place);
+    eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
+    agree(&us);
+    begins_with(&eu, "regional", &saved);
+    begins_with(&eu, "global", &global);
+    assert_eq!(at(&eu, "read --stream cart-1").lines().count(), written + 1);
+    follow("backup create", &eu, &place);
+}
+
+#[test]
+fn a_restored_region_writes_nothing_by_itself_and_brings_events_that_only_its_backup_has() {
+    let (dir, [mut eu, mut us]) = two_regions();
+    let place = place_in(dir.path());
+    us.kill();
+    at(&eu, "append order-7 Paid");
+    follow("backup create", &eu, &place);
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    follow("--as region", &eu, &place);
+    eu.spawn(anabranch::<&str>([]));
+    eventually("eu refuses", || {
+        try_at(&eu, "append order-7 Shipped").unwrap_err().contains("eu accepts no appends")
+    });
+    us.start();
+    eventually("us has the event", || at(&us, "read --stream order-7").contains("Paid"));
+}
+
+#[tokio::test]
+async fn all_regions_are_lost_and_come_back_from_one_backup() {
+    let (dir, [mut eu, mut us]) = two_regions();
+    let place = place_in(dir.path());
+    eventually("us hears eu", || try_at(&us, "classes declare user us --wait").is_ok());
+    at(&us, "append user-1 Named --expect none");
+    agree(&us);
+    let saved = ["regional", "global"].map(|order| events(&eu, order).unwrap());
+    follow("backup create", &eu, &place);
+    let before = client("eu", &eu);
+    let lost = before.append("order-7", event("Paid")).await.unwrap();
+    destroy(&mut eu);
+    destroy(&mut us);
+
+    renumber(&eu, 2);
+    follow("--as installation", &eu, &place);
+    eu.start();
+    begins_with(&eu, "regional", &saved[0]);
+    let new = client("eu", &eu).append("order-7", event("Cancelled")).await.unwrap();
+    assert_ne!(new.first.origin, lost.first.origin);
+    let read = before.read_stream("order-7").collect().await;
+    assert!(
+        matches!(&read, Err(ReadError::WriteLost(told)) if told.first == lost.first),
+        "{read:?}"
+    );
+
+    us.configure("guest = true");
+    us.spawn(anabranch::<&str>([]));
+    follow("regions renew us", &eu, &place);
+    at(&eu, "append user-1 Renamed --expect 0");
+    eventually("us accepts appends", || try_at(&us, "append probe Probed").is_ok());
+    agree(&eu);
+    begins_with(&us, "global", &saved[1]);
+}
+
+#[tokio::test]
+async fn the_only_region_goes_back_in_time_and_gets_a_second_node() {
+    let (dir, mut eu) = one_region();
+    let place = place_in(dir.path());
+    let writer = client("eu", &eu);
+    let good_ms = writer.append("cart-1", event("Good")).await.unwrap().stamp.unix_ms();
+    let mut saved = at(&eu, "read --all");
+    while writer.append("cart-1", event("Bad")).await.unwrap().stamp.unix_ms() == good_ms {
+        saved = at(&eu, "read --all");
+    }
+    at(&eu, &format!("backup create {place} --from-node 1"));
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    at(&eu, &format!("restore {place} --as installation --until {}", utc(good_ms)));
+    eu.start();
+    begins_with(&eu, "regional", &saved);
+    assert_eq!(at(&eu, "read --stream cart-1").lines().count(), saved.matches("cart-1@").count());
+    refused(&eu, &format!("backup create {place}"), "does not continue the backup");
+
+    let mut second = second_node(dir.path(), &eu);
+    refused(&second, &format!("restore {place} --as installation"), "node 2 has the lowest id");
+    refused(&second, &format!("restore {place} --as node"), "does not continue the backup");
+    let place = format!("{place}-new");
+    follow("backup create", &eu, &place);
+    at(&eu, "append cart-1 AfterTheBackup");
+    let all = at(&eu, "read --all");
+    follow("--as node", &second, &place);
+    second.spawn(anabranch::<&str>([]));
+    eventually("node 3 votes", || try_at(&second, "members --voters 2,3").is_ok());
+    begins_with(&second, "regional", &all);
+}
+
+/// Configures node 3 of the region of `first`, whose certificates are in `dir`.
+fn second_node(dir: &Path, first: &Region) -> Region {
+    let own = dir.join("second");
+    fs::create_dir(&own).unwrap();
+    for file in ["ca.pem", "eu.pem", "eu-key.pem"] {
+        fs::copy(dir.join(file), own.join(file)).unwrap();
+    }
+    let second = Region::new(&own, "eu", &[]);
+    renumber(&second, 3);
+    second.configure("join = true");
+    let first = fs::read_to_string(first.config()).unwrap();
+    edit_config(&second, |config| config + &first[first.find("[[nodes]]").unwrap()..]);
+    second
+}
+
+#[test]
+fn a_restore_that_is_refused_changes_nothing() {
+    let (dir, mut eu) = one_region();
+    let place = place_in(dir.path());
+    let restore = format!("restore {place} --as installation");
+    follow("backup create", &eu, &place);
+    refused(&eu, &restore, "is not empty");
+    at(&eu, "append cart-1 Added");
+    follow("backup create", &eu, &place);
+    destroy(&mut eu);
+    let check = |command: &str, words: &str| {
+        refused(&eu, command, words);
+        assert_eq!(fs::read_dir(eu.data()).unwrap().count(), 0, "{command}");
+    };
+    check(&restore, "node id 1 was used");
+    renumber(&eu, 2);
+    check(&format!("{restore} --cluster other"), "belongs to region eu of cluster test");
+    check(&format!("{restore} --until 2001-01-01T00:00:00Z"), "begin later");
+    check(&format!("restore {place} --as region"), "names no other region");
+
+    let chunks = fs::read_dir(format!("{place}/chunks")).unwrap();
+    let last = chunks.map(|file| file.unwrap().path()).max().unwrap();
+    let mut bytes = fs::read(&last).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&last, bytes).unwrap();
+    check(&restore, "is damaged");
+    check(&format!("backup verify {place}"), "is damaged");
+    fs::remove_file(last).unwrap();
+    check(&restore, "is missing");
+    check(&format!("backup verify {place}"), "is missing");
+}
