@@ -6,6 +6,7 @@
 
 pub mod absence;
 pub mod aggregates;
+pub mod backup;
 pub mod baseline;
 pub mod catch_up;
 pub mod compare;

@@ -1,8 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, aggregates, compare, disasters, floors, groups, instructions, load, overload, served,
-    subscribers, suite,
+    absence, aggregates, backup, compare, disasters, floors, groups, instructions, load, overload,
+    served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -32,6 +32,8 @@ enum What {
     Seal(absence::AbsenceArgs),
     /// Measures what a region that is away costs the others, as events accumulate.
     Away(absence::AbsenceArgs),
+    /// Measures backup, verification and restore beside `cp`, and the time until a restored store appends.
+    Backup(backup::BackupArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
     Groups(groups::GroupsArgs),
     /// Measures very many subscriptions, of which half stop reading.
@@ -69,6 +71,7 @@ fn main() -> anyhow::Result<()> {
             What::Disasters(args) => disasters::run(&args).await,
             What::Seal(args) => absence::seal(&args).await,
             What::Away(args) => absence::away(&args).await,
+            What::Backup(args) => backup::run(&args).await,
             What::Groups(args) => groups::run(&args).await,
             What::Subscribers(args) => subscribers::run(&args).await,
             What::Overload(args) => overload::run(args).await,
