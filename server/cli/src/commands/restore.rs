@@ -1,7 +1,6 @@
 //! `anabranch restore`.
 
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use anabranch_backup::{Manifest, Owner, Place, check_continues, newest_stamp};
 use anabranch_core::{NodeId, Stamp};
@@ -27,19 +26,13 @@ pub struct Args {
     #[arg(long = "as", value_name = "PART")]
     scope: Scope,
     /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z; only for an installation
-    #[arg(long = "until", value_name = "TIME", value_parser = unix_ms)]
+    #[arg(long = "until", value_name = "TIME", value_parser = super::times::date)]
     until_ms: Option<u64>,
     /// Configuration file of the new node
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
     #[command(flatten)]
     overrides: Overrides,
-}
-
-fn unix_ms(text: &str) -> Result<u64> {
-    let time = humantime::parse_rfc3339(text)
-        .context("expected a time in UTC, such as 2026-03-10T14:30:00Z")?;
-    Ok(time.duration_since(UNIX_EPOCH)?.as_millis().try_into()?)
 }
 
 /// Restores the data folder, and says what to do next.

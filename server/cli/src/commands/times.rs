@@ -54,7 +54,7 @@ fn start(text: &str) -> Result<Start, String> {
 }
 
 /// Reads a date, or a time as in RFC 3339. Returns milliseconds since 1970.
-fn date(text: &str) -> Result<u64, String> {
+pub fn date(text: &str) -> Result<u64, String> {
     let day = text.parse::<NaiveDate>().map(|day| day.and_time(NaiveTime::MIN).and_utc());
     let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
     let unix_ms = time.ok().and_then(|time| time.timestamp_millis().try_into().ok());
