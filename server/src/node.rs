@@ -18,6 +18,7 @@ use std::time::Duration;
 use anabranch_core::{Incarnation, ShardId};
 use anabranch_gossip::{Gossip, GossipConfig, ReadOn, Served, Tuning, WallClock};
 use anabranch_log::LogOptions;
+use anabranch_log::archive::ArchiveOptions;
 use anabranch_log::derived::Opened;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -381,9 +382,18 @@ async fn open_shards(
     folder: &DataFolder,
     parts: ShardParts,
 ) -> Result<BTreeMap<ShardId, Shard>, StartError> {
+    let archive = config.archive.as_ref().map(|archive| {
+        parts
+            .storage
+            .archive(&archive.to)
+            .map(|store| ArchiveOptions { store, cache_bytes: archive.cache_size.0 })
+    });
+    let archive = archive.transpose().map_err(StartError::Archive)?;
     let mut shards = BTreeMap::new();
     for id in (0..SHARDS).map(ShardId) {
-        let opened = Shard::open(shard_config(config, id), parts.clone()).await;
+        let mut config = shard_config(config, id);
+        config.log.archive.clone_from(&archive);
+        let opened = Shard::open(config, parts.clone()).await;
         let checked = match opened {
             Ok(shard) => {
                 let checked = check_life(folder, &shard, &parts.identity);
@@ -443,6 +453,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         timings: config.timings,
         drift_max: config.drift_max,
         remembered: config.remembered,
+        archive_after: config.archive.as_ref().map(|archive| archive.after.0),
         compact_every: config.log.compact_every.0,
         log,
     }

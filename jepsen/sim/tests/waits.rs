@@ -39,6 +39,7 @@ impl Trial {
     fn start() -> Self {
         let way = Duration::from_millis(20);
         let shape = Shape {
+            archives: false,
             deletes: false,
             guests: Default::default(),
             nodes: vec![3, 1, 1],

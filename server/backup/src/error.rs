@@ -14,10 +14,10 @@ pub enum Error {
         scheme: String,
     },
     /// The folder cannot be created or found.
-    #[error("failed to open the folder of the backup")]
+    #[error("failed to open the folder")]
     Folder(#[from] std::io::Error),
     /// The store reported an error. Its text includes its causes.
-    #[error("the store of the backup failed: {0}")]
+    #[error("the store failed: {0}")]
     Store(object_store::Error),
     /// A file is not there.
     #[error("file {file} of the backup is missing")]

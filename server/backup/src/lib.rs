@@ -7,8 +7,11 @@
 //!
 //! Every prefix of a log is a state that the region has had. The manifest is written after the chunks that it
 //! names. So a backup is consistent whenever the copy stops.
+//!
+//! This is the only crate that knows object stores. So it also connects a log to its archive.
 #![deny(missing_docs)]
 
+mod archive;
 mod chunk;
 mod copy;
 mod error;
@@ -17,6 +20,7 @@ mod place;
 #[cfg(test)]
 mod tests;
 
+pub use archive::RealArchive;
 pub use chunk::{Chunk, newest_stamp};
 pub use copy::{Copied, Source, check_continues, copy};
 pub use error::Error;

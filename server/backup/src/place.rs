@@ -11,7 +11,7 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
 use crate::{Chunk, Error, Manifest, manifest};
 
@@ -90,7 +90,7 @@ impl Place {
         Ok(chunk.decode(bytes)?)
     }
 
-    async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {
+    pub(crate) async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {
         let file = file.to_owned();
         match self.store.get(&self.path(&file)).await {
             Err(object_store::Error::NotFound { .. }) => Err(Error::Missing { file }),
@@ -103,6 +103,14 @@ impl Place {
     pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
         self.store.put(&self.path(file), bytes.into()).await?;
         Ok(())
+    }
+
+    /// Does as [`put`](Self::put), but leaves a file as it is if it exists.
+    pub(crate) async fn put_if_absent(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
+        match self.store.put_opts(&self.path(file), bytes.into(), PutMode::Create.into()).await {
+            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn path(&self, file: &str) -> Path {

@@ -60,6 +60,7 @@ impl Api {
             regions,
             outside,
             log_bytes: shard.log_bytes(),
+            archived_bytes: shard.archived_bytes(),
             deleted_bytes: shard.deleted_bytes(),
             log_syncs: shard.log_syncs(),
             unix_ms: self.gateway.clock().unix_ms(),

@@ -53,6 +53,9 @@ pub struct Config {
     pub clock: Clock,
     /// Sizes of the event log.
     pub log: Log,
+    /// Object store for old segments. Without it, they stay on the disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archive>,
     /// Limits on requests. They can only be lowered.
     pub limits: RequestLimits,
     /// Limits on the memory that callers can use.
@@ -144,6 +147,24 @@ pub struct Log {
     pub reserve_size: Size,
     /// Pause between two searches for deleted events on the disk.
     pub compact_every: Span,
+}
+
+/// Object store for old segments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
+pub struct Archive {
+    /// Absolute path of a folder, or `s3://`, `gs://` or `az://` with a bucket and a prefix.
+    pub to: String,
+    /// Age at which a segment moves there.
+    pub after: Span,
+    /// Space on the disk for parts that were read lately.
+    pub cache_size: Size,
+}
+
+impl Default for Archive {
+    fn default() -> Self {
+        Self { to: String::new(), after: Span::millis(7 * 86_400_000), cache_size: Size::mib(1024) }
+    }
 }
 
 /// Limits on requests.
@@ -247,6 +268,7 @@ impl Config {
             reserve_size: Size::mib(8),
             compact_every: Span::millis(600_000),
         },
+        archive: None,
         limits: RequestLimits {
             payload_size: Size(Limits::DEFAULT.payload_bytes as u64),
             name_size: Size(Limits::DEFAULT.name_bytes as u64),

@@ -15,7 +15,8 @@ use std::path::Path;
 
 pub use error::ConfigError;
 pub use file::{
-    Admission, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits, Route, Tls,
+    Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits,
+    Route, Tls,
 };
 pub use overrides::Overrides;
 pub use units::{InvalidUnit, Size, Span};

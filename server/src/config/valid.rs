@@ -10,7 +10,7 @@ use anabranch_core::{Limits, NodeId, RegionName};
 use anabranch_gossip::PeerRegion;
 
 use super::error::ConfigError;
-use super::file::{Config, Log, Member, Raft, RequestLimits, Route};
+use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route};
 use super::units::{Size, Span};
 use crate::env::is_address;
 use crate::raft::{Node, Timings};
@@ -37,6 +37,7 @@ pub struct ValidConfig {
     pub(crate) timings: Timings,
     pub(crate) drift_max: Duration,
     pub(crate) log: Log,
+    pub(crate) archive: Option<Archive>,
     pub(crate) limits: Limits,
     pub(crate) admission_bytes: usize,
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
@@ -183,6 +184,7 @@ impl Config {
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,
             log: log(self.log)?,
+            archive: self.archive.map(archive).transpose()?,
             data_dir: self.data_dir,
             region,
         })
@@ -454,6 +456,17 @@ fn admission(config: &Config) -> Result<usize, ConfigError> {
         return Err(ConfigError::invalid("admission.bytes", bytes, allowed));
     }
     Ok(bytes.bytes())
+}
+
+fn archive(archive: Archive) -> Result<Archive, ConfigError> {
+    if archive.to.starts_with('/') || archive.to.contains("://") {
+        return Ok(archive);
+    }
+    Err(ConfigError::invalid(
+        "archive.to",
+        format!("{:?}", archive.to),
+        "must be an absolute path, or an address such as s3://bucket/prefix",
+    ))
 }
 
 fn log(log: Log) -> Result<Log, ConfigError> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anabranch_log::Writer;
+use anabranch_log::archive::Archive;
 use anabranch_log::derived::states::{MemoryStates, SledStates, States};
 use anabranch_log::derived::{Checkpoints, FileCheckpoints, OpenError, Opened};
 use anabranch_log::disk::{Disk, RealDisk};
@@ -25,6 +26,12 @@ pub trait Storage: Send + Sync + 'static {
     /// The store of states could neither be opened nor moved aside. A store without room on the disk is not
     /// an error: states are derived, and then stay in memory.
     fn checkpoints(&self, data_dir: &Path) -> Result<(Arc<dyn Checkpoints>, Opened), OpenError>;
+    /// Returns the object store at an address. Does not ask it anything yet.
+    ///
+    /// # Errors
+    /// The address or the options are wrong.
+    fn archive(&self, address: &str) -> io::Result<Arc<dyn Archive>>;
+
     /// Drives a log's writer until the log is closed.
     ///
     /// # Errors
@@ -46,6 +53,10 @@ impl Storage for RealStorage {
         let checkpoints = FileCheckpoints::new(self.disk(data_dir), CHECKPOINTS, states);
         Ok((Arc::new(checkpoints), opened))
     }
+    fn archive(&self, address: &str) -> io::Result<Arc<dyn Archive>> {
+        Ok(Arc::new(anabranch_backup::RealArchive::open(address)?))
+    }
+
     fn drive(&self, writer: Writer) -> io::Result<()> {
         let began = Instant::now();
         writer.measure_syncs(Arc::new(move || began.elapsed()));

@@ -13,6 +13,9 @@ pub enum StartError {
     /// Spans cannot be sent.
     #[error("failed to set up traces; check the variables OTEL_…")]
     Traces(#[from] crate::traces::ExportError),
+    /// The address of the archive, or its options, are wrong.
+    #[error("archive.to cannot be used (docs/archive.md)")]
+    Archive(#[source] std::io::Error),
     /// The node cannot listen on an address.
     #[error("failed to listen for {what} on {address}")]
     Listen {

@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::time::Duration;
 
 use anabranch_log::{Done, Log, LogError, ReadError, Record, RecordId, RecordKind};
@@ -23,10 +23,13 @@ use super::fatal::Fatal;
 use super::machine::no_snapshots;
 use super::passage::Passages;
 use super::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote, index_of};
+use crate::env::blocking;
 
 /// Bytes of entries in one message to a follower, and in one read of the log. A single entry may be larger.
 /// Even with the largest entry, a message stays below 16 MiB.
 pub(super) const READ_BYTES: usize = 4 * 1024 * 1024;
+/// Pause after the archive has failed.
+const ARCHIVE_AGAIN: Duration = Duration::from_secs(1);
 
 /// Pause before a read is tried again that failed because too many files were open.
 const OPEN_AGAIN: Duration = Duration::from_millis(500);
@@ -87,13 +90,24 @@ impl Reader {
     }
 
     /// Reads the entries of a range in openraft's numbers, which must lie within the log. If too many files
-    /// are open, it waits until that has passed, because openraft would stop at the first error.
+    /// are open or the archive fails, it waits until that has passed. openraft would stop at the first error.
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
         let records = loop {
-            match self.log.read(range.start + 1..range.end + 1, max_bytes) {
+            let wanted = range.start + 1..range.end + 1;
+            let read = if self.log.is_archived(wanted.start) {
+                let log = self.log.clone();
+                blocking(move || log.read(wanted, max_bytes)).await
+            } else {
+                self.log.read(wanted, max_bytes)
+            };
+            match read {
+                Err(error @ ReadError::Archive { .. }) => {
+                    tracing::warn!(%error, "a node that catches up or replays its log waits for the archive");
+                    tokio::time::sleep(ARCHIVE_AGAIN).await;
+                }
                 Ok(records) => break records,
                 // The log was cut back after the range was determined. openraft accepts an early end.
                 Err(ReadError::BeyondEnd { .. }) => return Ok(Vec::new()),
@@ -200,8 +214,36 @@ impl RaftLogReader<TypeConfig> for Reader {
         Box::pin(entries)
     }
 
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
+        Ids(self.clone()).get_key_log_ids(range).await
+    }
+
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         vote_from(self.log.hard_state().vote).map_err(|error| self.stop("read the vote", &error))
+    }
+}
+
+/// Reader of entries without their payloads. At a start, openraft searches the whole log for changes of the leader. That
+/// must work without the archive.
+struct Ids(Reader);
+
+impl RaftLogReader<TypeConfig> for Ids {
+    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<Entry>>
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let mut entries = Vec::new();
+        for index in self.0.clamp(range) {
+            match self.0.log.archived_id(index + 1) {
+                Some(id) => entries.push(Entry { log_id: log_id(id), payload: Payload::Blank }),
+                None => entries.extend(self.0.read(index..index + 1, 0).await?),
+            }
+        }
+        Ok(entries)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.0.read_vote().await
     }
 }
 

@@ -27,6 +27,7 @@ mod room;
 pub mod state;
 mod tally;
 mod throttle;
+mod upkeep;
 mod wishes;
 
 pub use append::{AppendError, Appended};
@@ -117,9 +118,26 @@ impl Shard {
     }
     /// Returns the size in bytes of the shard's log on this node's disk.
     pub fn log_bytes(&self) -> u64 {
-        self.inner.log.segments().iter().map(|segment| segment.bytes).sum()
+        self.inner
+            .log
+            .segments()
+            .iter()
+            .filter(|segment| !segment.is_archived)
+            .map(|segment| segment.bytes)
+            .sum()
     }
-    /// Returns the part of these bytes that compaction has found to be deleted events, and has yet to free.
+
+    /// Returns the size that the segments in the archive had when they left this node's disk.
+    pub fn archived_bytes(&self) -> u64 {
+        self.inner
+            .log
+            .segments()
+            .iter()
+            .filter(|segment| segment.is_archived)
+            .map(|segment| segment.bytes)
+            .sum()
+    }
+    /// Returns the bytes of deleted events that compaction has found, and has yet to free.
     pub fn deleted_bytes(&self) -> u64 {
         self.state().tally().deleted_bytes.load(std::sync::atomic::Ordering::Relaxed)
     }

@@ -20,8 +20,9 @@ use super::inlet::Inlet;
 use super::lead::Lead;
 use super::machine::{Checkpointer, Loaded, RegionMachine, load};
 use super::state::ShardState;
+use super::upkeep::Upkeep;
 use super::wishes::Wishes;
-use super::{Inner, Shard, absent, order, retention, room};
+use super::{Inner, Shard, absent, order, room};
 use crate::env::{Clock, Net, Seeds, Storage};
 use crate::raft::{GroupConfig, Identity, RaftGroup, RaftTls, StartError, Timings};
 use crate::views::aggregates::Aggregates;
@@ -54,6 +55,8 @@ pub struct ShardConfig {
     pub remembered: usize,
     /// Pause between two rounds of compaction.
     pub compact_every: Duration,
+    /// Age at which segments move to the archive, if the log has one.
+    pub archive_after: Option<Duration>,
     /// Settings of the log.
     pub log: LogOptions,
 }
@@ -250,7 +253,15 @@ impl Shard {
         tasks.spawn(room::keep(log.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
-        tasks.spawn(retention::compact(Arc::clone(&state), config.compact_every, stop.subscribe()));
+        let upkeep = Upkeep {
+            shard: config.shard,
+            state: Arc::clone(&state),
+            checkpoints: parts.checkpoints,
+            clock: Arc::clone(&parts.clock),
+            every: config.compact_every,
+            archive_after: config.archive_after,
+        };
+        tasks.spawn(upkeep.run(stop.subscribe()));
         let tasks = Mutex::new(tasks);
         let inner = Inner {
             id: config.shard,

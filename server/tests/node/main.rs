@@ -149,6 +149,10 @@ async fn a_drained_leader_hands_over_and_comes_back_with_everything() {
 struct OnMemory(MemoryDisk);
 
 impl Storage for OnMemory {
+    fn archive(&self, _: &str) -> std::io::Result<Arc<dyn anabranch_log::archive::Archive>> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
     fn disk(&self, _: &Path) -> Arc<dyn Disk> {
         Arc::new(self.0.clone())
     }

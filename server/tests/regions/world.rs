@@ -130,6 +130,7 @@ impl World {
             shards: 1,
             timings: Timings::default(),
             drift_max: Duration::from_millis(500),
+            archive_after: None,
             compact_every: Duration::from_secs(600),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             // Small, so that a test has sealed segments and index files.

@@ -10,9 +10,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use anabranch_log::archive::MemoryArchive;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
-use anabranch_server::config::{Config, Log, Member, Peer, Size, Span};
+use anabranch_server::config::{Archive, Config, Log, Member, Peer, Size, Span};
 use anyhow::Context;
 use turmoil::{Builder, Sim};
 
@@ -67,12 +68,13 @@ impl Cluster {
             .udp_capacity(SOCKET_ROOM)
             .build();
         let weather = Weather::new();
+        let archive = Arc::default();
         let mut seats = Vec::new();
         for (region, nodes) in shape.nodes.iter().enumerate() {
             let seat = |node| {
                 let at = NodeAt(region, node);
                 let ip = sim.lookup(at.to_string());
-                let storage = storage(seed, at, shape.sync);
+                let storage = storage(seed, at, shape.sync, Arc::clone(&archive));
                 let weather = weather.clone();
                 let journal = journal.clone();
                 Arc::new(Seat::new(SeatParts { at, ip, storage, seed, weather, journal }))
@@ -122,6 +124,11 @@ impl Cluster {
                 },
                 ..Log::default()
             },
+            archive: self.shape.archives.then(|| Archive {
+                to: "/archive".into(),
+                after: Span::millis(2_000),
+                cache_size: Size(256 * 1024),
+            }),
             nodes: members,
             guest: self.shape.guests.contains(&region),
             join: node >= self.shape.nodes[region],
@@ -318,10 +325,11 @@ fn client_name(region: usize) -> String {
     format!("c{}", region + 1)
 }
 
-fn storage(seed: u64, at: NodeAt, sync: Duration) -> SimStorage {
+fn storage(seed: u64, at: NodeAt, sync: Duration, archive: Arc<MemoryArchive>) -> SimStorage {
     use rand::RngCore;
     let disk_seed = seeds::rng(seed, &format!("disk of {at}")).next_u64();
     SimStorage {
+        archive,
         disk: MemoryDisk::new(disk_seed),
         states: MemoryStates::new(),
         pace: DiskPace::new(sync, seeds::rng(seed, &format!("pace of {at}"))),

@@ -43,6 +43,8 @@ pub struct Shape {
     pub remembered: usize,
     /// True if clients delete events.
     pub deletes: bool,
+    /// True if old segments move to an archive.
+    pub archives: bool,
 }
 
 impl Shape {
@@ -67,6 +69,7 @@ impl Shape {
         Self {
             nodes,
             guests: BTreeSet::new(),
+            archives: seed >= DELETING_FROM && seed.is_multiple_of(2),
             deletes: seed >= DELETING_FROM,
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),

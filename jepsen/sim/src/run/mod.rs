@@ -209,9 +209,13 @@ impl Run {
 
     /// Lets the clients work while faults happen.
     fn work(&mut self) -> anyhow::Result<()> {
+        let archive = Arc::clone(&self.cluster.seat(NodeAt(0, 0)).storage.archive);
         while self.cluster.elapsed() < self.settings.lasts {
+            // It fails for three seconds in every ten.
+            archive.set_down(self.cluster.elapsed().as_secs() % 10 >= 7);
             self.step()?;
         }
+        archive.set_down(false);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_log::Writer;
+use anabranch_log::archive::{Archive, MemoryArchive};
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::derived::{Checkpoints, FileCheckpoints, OpenError, Opened};
 use anabranch_log::disk::{Disk, MemoryDisk};
@@ -56,6 +57,8 @@ pub struct SimStorage {
     pub disk: MemoryDisk,
     /// States that are stored beside the checkpoints. In production they are in sled.
     pub states: MemoryStates,
+    /// Object store, which all nodes share.
+    pub archive: Arc<MemoryArchive>,
     /// Speed of the disk.
     pub pace: DiskPace,
     /// Gate that is closed while the node is paused.
@@ -98,6 +101,10 @@ impl Storage for SimStorage {
         let states = Arc::new(self.states.clone());
         let checkpoints = FileCheckpoints::new(Arc::new(self.disk.clone()), CHECKPOINTS, states);
         Ok((Arc::new(checkpoints), Opened::Whole))
+    }
+
+    fn archive(&self, _: &str) -> io::Result<Arc<dyn Archive>> {
+        Ok(self.archive.clone())
     }
 
     /// Drives the log. Some time passes between a write and its sync, and the power may fail during that
@@ -145,7 +152,7 @@ mod tests {
             let gate = Gate::new();
             let disk = MemoryDisk::new(seed);
             let states = MemoryStates::new();
-            let storage = SimStorage { disk, states, pace, gate };
+            let storage = SimStorage { archive: Arc::default(), disk, states, pace, gate };
             storage.lose_checkpoints();
             for lose in [SimStorage::lose_checkpoints, SimStorage::lose] {
                 let (checkpoints, _) = storage.checkpoints(Path::new("")).unwrap();

@@ -97,6 +97,12 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         HumanCount(status.applied_index),
         HumanCount(status.last_index),
     );
+    if status.archived_bytes > 0 {
+        text += &format!(
+            "  {} of older log have moved to the archive\n",
+            HumanBytes(status.archived_bytes)
+        );
+    }
     if status.deleted_bytes > 0 {
         text += &format!(
             "  {} of the log are deleted events, which compaction will free\n",
@@ -264,6 +270,7 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "global_position": status.global_position,
         "streams": status.streams,
         "log_bytes": status.log_bytes,
+        "archived_bytes": status.archived_bytes,
         "deleted_bytes": status.deleted_bytes,
         "log_syncs": status.log_syncs,
         "remembered_bytes": status.remembered_bytes,

@@ -7,7 +7,8 @@ use crate::lifecycle::{agree, at, try_at};
 use crate::page::shows_what_happens;
 use crate::region::{Region, eventually, one_region, three_regions, two_regions};
 
-fn is_in_log(region: &Region, text: &str) -> bool {
+/// Returns true if a segment on the disk has the text.
+pub fn is_in_log(region: &Region, text: &str) -> bool {
     let files = std::fs::read_dir(region.data().join("shard-0/log"))
         .unwrap()
         .map(|file| file.unwrap().path());

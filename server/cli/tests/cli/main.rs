@@ -1,6 +1,7 @@
 //! Tests of the binary, as users run it.
 
 mod aggregate;
+mod archive;
 mod backup;
 mod bad_days;
 mod classes;

@@ -28,6 +28,8 @@ fn help_names_every_command_and_the_exit_codes() {
         "restore",
         "health",
         "verify",
+        "delete",
+        "retention",
         "members",
         "regions",
         "certs",

@@ -114,6 +114,7 @@ impl Cluster {
                 ..Timings::default()
             },
             drift_max: Duration::from_secs(10),
+            archive_after: None,
             compact_every: Duration::from_secs(600),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             log: LogOptions::new([7; 16]),

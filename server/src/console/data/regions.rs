@@ -148,6 +148,7 @@ pub(super) async fn region(State(data): State<Data>, asked: Asked) -> Answer {
         "incarnation": to_hex(&status.incarnation),
         "now": status.unix_ms,
         "log_bytes": status.log_bytes,
+        "archived_bytes": status.archived_bytes,
         "deleted_bytes": status.deleted_bytes,
         "log_syncs": status.log_syncs,
         "log_entries": status.last_index,

@@ -40,6 +40,7 @@ function shown(name, status) {
       fact("Streams", number(summary.streams)),
       fact("Conflicts", number(summary.conflicts)),
       fact("Log on disk", bytes(status.log_bytes)),
+      fact("Moved to the archive", bytes(status.archived_bytes)),
       fact("Deleted, not yet freed", bytes(status.deleted_bytes)),
       fact("Clock", clocks(links)),
       fact("Version", status.version)),

@@ -1,0 +1,62 @@
+//! Old segments in a folder that stands for an object store, with a real process.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anabranch_client::event;
+
+use crate::deleting::is_in_log;
+use crate::groups::client;
+use crate::lifecycle::at;
+use crate::region::{eventually, one_region};
+
+/// Returns true if a file below `path` has the text. Files may vanish in the meantime.
+fn holds(path: &Path, text: &str) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(files) => files.flatten().any(|file| holds(&file.path(), text)),
+        Err(_) => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains(text),
+    }
+}
+
+#[tokio::test]
+async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
+    let (dir, mut eu) = one_region();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    eu.stop();
+    eu.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+    eu.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
+    eu.start();
+    let client = client("eu", &eu);
+    for text in ["secret", "public", "newer", "newest"] {
+        client
+            .append(format!("{text}-1"), vec![event("Noted").payload(text.repeat(10) + "!"); 1_100])
+            .await
+            .unwrap();
+    }
+    eventually("the old events have moved", || !is_in_log(&eu, "public!"));
+    assert!(holds(&archive, "secret!") && at(&eu, "status").contains("moved to the archive"));
+    let read =
+        async |stream| client.read_stream(stream).timeout(Duration::from_secs(5)).collect().await;
+
+    eu.stop();
+    let aside = dir.path().join("aside");
+    std::fs::rename(archive.join("eu"), &aside).unwrap();
+    std::fs::write(archive.join("eu"), "nothing can be read or written below a file").unwrap();
+    eu.start();
+    client.append("public-1", event("Noted")).await.unwrap();
+    assert_eq!(read("newest-1").await.unwrap().len(), 1_100);
+    let error = anyhow::Error::from(read("public-1").await.unwrap_err());
+    assert!(format!("{error:#}").contains("from the archive"), "{error:#}");
+
+    eu.kill();
+    std::fs::remove_file(archive.join("eu")).unwrap();
+    std::fs::rename(&aside, archive.join("eu")).unwrap();
+    for derived in ["checkpoints", "shard-0/index"] {
+        std::fs::remove_dir_all(eu.data().join(derived)).unwrap();
+    }
+    eu.start();
+    client.delete("secret-1").await.unwrap();
+    eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!"));
+    assert_eq!(read("public-1").await.unwrap().len(), 1_101);
+}
