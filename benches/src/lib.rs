@@ -5,6 +5,7 @@
 //! command behind each. [`compare`] measures other stores beside Anabranch.
 
 pub mod absence;
+pub mod ageing;
 pub mod aggregates;
 pub mod backup;
 pub mod baseline;

@@ -1,8 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, aggregates, backup, compare, disasters, floors, groups, instructions, load, overload,
-    served, subscribers, suite,
+    absence, ageing, aggregates, backup, compare, disasters, floors, groups, instructions, load,
+    overload, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -34,6 +34,8 @@ enum What {
     Away(absence::AbsenceArgs),
     /// Measures backup, verification and restore beside `cp`, and the time until a restored store appends.
     Backup(backup::BackupArgs),
+    /// Measures retention, compaction and the archive.
+    Ageing(ageing::AgeingArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
     Groups(groups::GroupsArgs),
     /// Measures very many subscriptions, of which half stop reading.
@@ -70,6 +72,7 @@ fn main() -> anyhow::Result<()> {
             What::Floors(args) => floors::run(&args).await,
             What::Disasters(args) => disasters::run(&args).await,
             What::Seal(args) => absence::seal(&args).await,
+            What::Ageing(args) => ageing::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,
             What::Groups(args) => groups::run(&args).await,
