@@ -69,8 +69,13 @@ impl Writer {
     pub(crate) fn restore_reserve(&mut self) {
         let bytes = self.shared.options.reserve_bytes;
         if let Err(error) = reserve::take(&*self.shared.disk, self.dir(), bytes) {
-            let mut state = self.shared.state.lock();
-            state.lack = Lack::of(&error).unwrap_or(state.lack);
+            if let Some(lack) = Lack::of(&error) {
+                self.shared.state.lock().lack = lack;
+            } else {
+                // The disk is broken. While it counted as full, no append would find that out.
+                self.poison(crate::failure::failed("reserve space")(error), Vec::new());
+                self.shared.state.lock().room = Room::Ok;
+            }
             return;
         }
         self.reserve = 0 < bytes;

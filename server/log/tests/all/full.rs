@@ -411,3 +411,16 @@ fn a_reserve_that_cannot_be_opened_is_kept() {
     while writer.step() {}
     assert_eq!(log.lack(), None);
 }
+
+#[test]
+fn a_disk_that_fails_while_it_is_full_ends_the_log() {
+    let disk = MemoryDisk::new(1);
+    let (log, mut writer) = filled_with(&disk, 1, LogOptions { reserve_bytes: 4096, ..options() });
+    disk.set_capacity(Some(disk.used()));
+    append(&log, &mut writer, vec![record(2, 1, 60)]);
+    disk.fail_sync(1);
+    free(&disk, &log);
+    while writer.step() {}
+    assert!(matches!(log.stopped(), Some(LogError::Poisoned { .. })));
+    assert_eq!(log.lack(), None, "the next append has to meet the failure");
+}
