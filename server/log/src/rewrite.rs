@@ -6,6 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
+use parking_lot::RwLockWriteGuard;
+
 use crate::archive::pointer::Pointer;
 use crate::disk::{DiskFile, OpenMode};
 use crate::offsets::{self, Sealed};
@@ -70,13 +72,13 @@ impl Rewrite {
     /// The disk failed. Readers then get either file, whole.
     pub(crate) fn finish(self) -> io::Result<()> {
         assert_eq!(self.next_index(), self.sealed.end, "a rewrite keeps every record");
-        self.swap(|| {
-            match offsets::write(&*self.shared.disk, &self.shared.dir, &self.sealed, &self.offsets)
-            {
-                Ok(()) => Offsets::Table,
-                Err(_) => Offsets::Memory(self.offsets.clone().into()),
-            }
-        })
+        self.swap(Offsets::Memory(self.offsets.clone().into()))?;
+        // Readers need not wait for the table. Without one, the next start makes it.
+        if offsets::write(&*self.shared.disk, &self.shared.dir, &self.sealed, &self.offsets).is_ok()
+        {
+            self.publish(Offsets::Table, self.shared.files.write());
+        }
+        Ok(())
     }
 
     /// Puts a pointer in the place of the old file, instead of records.
@@ -85,32 +87,31 @@ impl Rewrite {
         self.file.write_all_at(0, &[&pointer.encode(self.sealed.id)])?;
         self.file.sync()?;
         self.sealed.bytes = pointer.bytes;
-        self.swap(|| {
-            // A table that stays is never read.
-            let _ = self
-                .shared
-                .disk
-                .remove(&segment::offsets_path(&self.shared.dir, self.sealed.id.first));
-            Offsets::Archived(pointer.into())
-        })
+        self.swap(Offsets::Archived(pointer.into()))?;
+        // A table that stays is never read.
+        let _ =
+            self.shared.disk.remove(&segment::offsets_path(&self.shared.dir, self.sealed.id.first));
+        Ok(())
     }
 
-    fn swap(&self, offsets: impl FnOnce() -> Offsets) -> io::Result<()> {
+    fn swap(&self, offsets: Offsets) -> io::Result<()> {
         let Shared { disk, dir, .. } = &*self.shared;
         let path = segment::path(dir, self.sealed.id.first);
         // Freeing a large file takes time. While it is open, that does not happen under the lock.
         let _old = disk.open(&path, OpenMode::Read)?;
         let alone = self.shared.files.write();
         disk.rename(&dir.join(NAME), &path)?;
-        let offsets = offsets();
+        self.publish(offsets, alone);
+        disk.sync_dir(dir)
+    }
+
+    fn publish(&self, offsets: Offsets, _alone: RwLockWriteGuard<'_, ()>) {
         self.shared.open_segments.clear();
         let mut state = self.shared.state.lock();
         let view = state.segments.iter_mut().find(|view| view.id == self.sealed.id);
         let view = view.expect("Raft cuts no committed segment");
         (view.bytes, view.offsets) = (self.sealed.bytes, offsets);
         state.cuts += 1;
-        drop((state, alone));
-        disk.sync_dir(dir)
     }
 }
 

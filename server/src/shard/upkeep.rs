@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::ShardState;
+use super::machine::Checkpointer;
 use crate::env::{Clock, blocking};
 
 /// Each step is followed by a pause this many times as long. So the work takes about a tenth of one core.
@@ -37,6 +38,7 @@ pub(super) struct Upkeep {
     pub(super) shard: ShardId,
     pub(super) state: Arc<ShardState>,
     pub(super) checkpoints: Arc<dyn Checkpoints>,
+    pub(super) checkpointer: Arc<Checkpointer>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) every: Duration,
     pub(super) archive_after: Option<Duration>,
@@ -108,7 +110,11 @@ impl Rounds {
         }
         match self.archive() {
             Ok(Moved::Part) => {}
-            Ok(Moved::Segment(first)) => self.compactor.moved(first),
+            Ok(Moved::Segment(entries)) => {
+                self.compactor.moved(entries.start);
+                // After a crash, the entries since the last checkpoint are applied again. That must not need the archive.
+                self.of.checkpointer.cover(entries.end);
+            }
             ended => {
                 self.is_running = false;
                 self.save();

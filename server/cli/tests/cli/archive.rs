@@ -34,6 +34,7 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
             .await
             .unwrap();
     }
+    client.truncate("public-1", 1).await.unwrap();
     eventually("the old events have moved", || !is_in_log(&eu, "public!"));
     assert!(holds(&archive, "secret!") && at(&eu, "status").contains("moved to the archive"));
     let read =
@@ -45,6 +46,10 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     std::fs::write(archive.join("eu"), "nothing can be read or written below a file").unwrap();
     eu.start();
     client.append("public-1", event("Noted")).await.unwrap();
+    assert_eq!(
+        client.read_stream("public-1").backwards().limit(1).collect().await.unwrap()[0].revision,
+        1_100
+    );
     assert_eq!(read("newest-1").await.unwrap().len(), 1_100);
     let error = anyhow::Error::from(read("public-1").await.unwrap_err());
     assert!(format!("{error:#}").contains("from the archive"), "{error:#}");
@@ -58,5 +63,5 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
     eu.start();
     client.delete("secret-1").await.unwrap();
     eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!"));
-    assert_eq!(read("public-1").await.unwrap().len(), 1_101);
+    assert_eq!(read("public-1").await.unwrap().len(), 1_100);
 }

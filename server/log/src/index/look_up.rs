@@ -221,11 +221,17 @@ impl EventIndex {
             part.directory.start.head(origin).next..part.directory.end.head(origin).next
         };
         for growth in deleted.iter().filter(|growth| growth.overlaps(seqs)) {
-            let name = match &growth.scope {
-                Scope::Category(name) => Wanted::Category(name),
-                Scope::Stream(name) => Wanted::Stream(name),
+            let key = |name| filter_key(name, self.shared.hash);
+            let is_there = match &growth.scope {
+                Scope::Category(name) => part.may_contain(key(Wanted::Category(name)))?,
+                // Among hundreds of streams, the filter alone would nearly always find one.
+                Scope::Stream(name) => {
+                    let seek =
+                        StreamSeek { hash: key(Wanted::Stream(name)), revision: 0, after: None };
+                    !part.stream(&seek, Direction::Forward, 1)?.is_empty()
+                }
             };
-            if part.may_contain(filter_key(name, self.shared.hash))? {
+            if is_there {
                 return Ok(true);
             }
         }

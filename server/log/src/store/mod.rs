@@ -87,6 +87,11 @@ impl StoreError {
         )
     }
 
+    /// Returns true if the archive has failed. Nothing is wrong with this node then.
+    pub fn is_of_archive(&self) -> bool {
+        matches!(self, Self::Log(ReadError::Archive { .. }))
+    }
+
     /// Returns true if the only problem is that too many files are open.
     pub fn is_out_of_files(&self) -> bool {
         match self {

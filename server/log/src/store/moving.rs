@@ -23,14 +23,14 @@ const OBJECT_BYTES: usize = if cfg!(test) { 3_000 } else { 4 * 1024 * 1024 };
 const VARIANTS: u32 = 8;
 
 /// Result of a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Moved {
     /// Nothing can move now.
     Nothing,
     /// A part of a segment is in the archive.
     Part,
-    /// The segment that begins with this entry has left the disk.
-    Segment(u64),
+    /// The segment with these entries has left the disk.
+    Segment(Range<u64>),
 }
 
 /// Mover of one store's segments. Its steps must not come in the middle of a round of compaction.
@@ -79,7 +79,7 @@ impl Mover {
         }
         let pointer = std::mem::take(&mut self.pointer);
         log.rewrite(segment.start)?.finish_as(pointer)?;
-        Ok(Moved::Segment(segment.start))
+        Ok(Moved::Segment(segment))
     }
 
     /// Returns the oldest segment on the disk, if it is old enough. One applied segment always stays behind it, so that
