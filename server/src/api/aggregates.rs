@@ -90,7 +90,8 @@ impl Service for Api {
         let mut response = v1::DefinitionsResponse::default();
         for shard in self.gateway.shards().iter() {
             response.position += shard.state().region(|region| region.position());
-            for status in shard.aggregates().definitions() {
+            let of = shard.clone();
+            for status in crate::env::blocking(move || of.aggregates().definitions()).await {
                 if !wanted.is_empty() && wanted != status.definition.category {
                     continue;
                 }

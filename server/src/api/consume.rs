@@ -76,9 +76,11 @@ impl Api {
             // They were deleted while they waited, or were parked.
             answer.deliveries.retain(|delivery| delivery.event.is_some());
             let call = Call::new(account, Some(CLAIM_WITHIN));
-            self.gateway
-                .settle(shard, &call, &group, deleted, &mut shard.state().frontier())
-                .await?;
+            let mut seen = shard.state().frontier();
+            if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
+            {
+                tracing::debug!(group, error = %failed.error, "deleted events are settled by a later fetch");
+            }
         }
         shard.state().tally().read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).

@@ -89,7 +89,7 @@ fn of_store(message: String, error: &StoreError) -> Status {
     }
     let page = if error.is_out_of_files() {
         "docs/runbooks/open-files.md"
-    } else if let StoreError::Log(anabranch_log::ReadError::Archive { .. }) = error {
+    } else if error.is_of_archive() {
         "docs/archive.md"
     } else {
         "docs/runbooks/damaged-record.md"

@@ -1,7 +1,7 @@
 //! State machine that Raft applies committed commands to, and its checkpoints.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::Mark;
@@ -109,6 +109,8 @@ pub(super) struct Checkpointer {
     writing: AtomicBool,
     /// Size of the last checkpoint that this process wrote.
     bytes: AtomicUsize,
+    /// Last entry of that checkpoint.
+    entry: AtomicU64,
 }
 
 impl Checkpointer {
@@ -124,6 +126,7 @@ impl Checkpointer {
             applying: Mutex::new(None),
             writing: AtomicBool::new(false),
             bytes: AtomicUsize::new(0),
+            entry: AtomicU64::new(0),
         }
     }
 
@@ -159,6 +162,13 @@ impl Checkpointer {
         }
     }
 
+    /// Writes a checkpoint, unless the last one holds this applied entry.
+    pub(super) fn cover(&self, entry: u64) {
+        if self.entry.load(Ordering::Relaxed) < entry {
+            self.write_now();
+        }
+    }
+
     fn take(&self, resume: &Resume) -> (u64, Bytes, Snapshot) {
         let marks = self.state.marks();
         let region = self.state.region(Region::snapshot);
@@ -170,7 +180,10 @@ impl Checkpointer {
 
     fn put(&self, at: u64, parts: &[Bytes]) {
         match self.checkpoints.put(&self.name, at, parts) {
-            Ok(()) => tracing::debug!(checkpoint = self.name, at, "wrote a checkpoint"),
+            Ok(()) => {
+                self.entry.store(at, Ordering::Relaxed);
+                tracing::debug!(checkpoint = self.name, at, "wrote a checkpoint");
+            }
             Err(error) => {
                 tracing::warn!(%error, "could not write a checkpoint; the next start takes longer");
             }

@@ -257,6 +257,7 @@ impl Shard {
             shard: config.shard,
             state: Arc::clone(&state),
             checkpoints: parts.checkpoints,
+            checkpointer: Arc::clone(&machine),
             clock: Arc::clone(&parts.clock),
             every: config.compact_every,
             archive_after: config.archive_after,

@@ -206,11 +206,12 @@ pub(super) async fn follow(state: Arc<ShardState>, mut stop: watch::Receiver<boo
     }
 }
 
-/// Logs why the order cannot be followed, each reason once. Too many open files are not a fault of the log.
+/// Logs why the order cannot be followed, each reason once. Too many open files and a failing archive are
+/// not faults of the log.
 fn say_stopped(state: &ShardState, error: &StoreError) {
     let why = chain(error);
-    if error.is_out_of_files() {
-        tracing::warn!(why, "too many open files; the global order will be followed later");
+    if error.is_out_of_files() || error.is_of_archive() {
+        tracing::warn!(why, "the global order will be followed later");
     } else if state.set_order_stopped(Some(why.clone())).as_ref() != Some(&why) {
         tracing::error!(why, "cannot read events, so the global order is not followed");
     }

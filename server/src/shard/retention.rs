@@ -47,7 +47,7 @@ impl Shard {
             let state = Arc::clone(self.state());
             let found;
             (sweeper, found, pause) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
-            let Some(record) = found? else { continue };
+            let Some(record) = found else { continue };
             // A rule that has just been lifted must delete nothing more. So no other record may come between.
             loop {
                 let stream = record.scope().records();
@@ -70,6 +70,10 @@ impl Shard {
                     }
                 }
             }
+        }
+        if let Some((scope, error)) = sweeper.take_unread() {
+            let error = format!("{:#}", anyhow::Error::from(error));
+            tracing::warn!(%scope, error, "retention cannot read some events, so they stay for now");
         }
         Ok(sweeper)
     }

@@ -28,7 +28,7 @@ const SORTED_MAX: u64 = 1 << 18;
 const GRACE_PART: u64 = 100;
 const GRACE_MAX_MS: u64 = 3_600_000;
 
-/// Memory of a leader from one sweep to the next. After any failure, it must be replaced by a new one.
+/// Memory of a leader from one sweep to the next. If a record was not appended, it must be replaced by a new one.
 #[derive(Default)]
 pub struct Sweeper {
     rules: BTreeMap<Scope, Rule>,
@@ -39,6 +39,7 @@ pub struct Sweeper {
     /// Limits that this sweep still has to check, sorted by category.
     open: Vec<Limit>,
     now_ms: u64,
+    unread: Option<(Scope, StoreError)>,
 }
 
 enum Limit {
@@ -111,7 +112,7 @@ impl Sweeper {
     }
 
     /// Checks some limits of one category. Returns the record to append, if any events are beyond them.
-    pub fn step(&mut self, view: &impl View) -> Result<Option<Record>, StoreError> {
+    pub fn step(&mut self, view: &impl View) -> Option<Record> {
         let of = self.open.last().map(Limit::category);
         let taken = self
             .open
@@ -122,17 +123,36 @@ impl Sweeper {
             .count();
         let mut cuts = Vec::new();
         for limit in self.open.split_off(self.open.len() - taken) {
-            cuts.extend(match limit {
-                Limit::Age(scope, age_ms) => {
-                    self.too_old(view, &scope, age_ms)?.map(|cut| (scope, cut))
-                }
+            let found = match &limit {
+                Limit::Age(scope, age_ms) => (scope.clone(), self.too_old(view, scope, *age_ms)),
                 Limit::Events(stream, most) => {
-                    too_many(view, &stream, most)?.map(|cut| (Scope::Stream(stream), cut))
+                    (Scope::Stream(stream.clone()), too_many(view, stream, *most))
                 }
-            });
+            };
+            match found {
+                (scope, Ok(cut)) => cuts.extend(cut.map(|cut| (scope, cut))),
+                (scope, Err(error)) => {
+                    // The next sweep looks at this stream again. The others must not wait for it.
+                    let last = view.region(|region| {
+                        if let Limit::Events(stream, _) = &limit {
+                            region.stream(stream)
+                        } else {
+                            None
+                        }
+                    });
+                    self.counted =
+                        last.map_or(self.counted, |head| self.counted.min(head.last_position));
+                    self.unread = Some((scope, error));
+                }
+            }
         }
-        Ok((!cuts.is_empty())
-            .then(|| Record::Deleted { not_before: Stamp::from_unix_ms(self.now_ms), cuts }))
+        (!cuts.is_empty())
+            .then(|| Record::Deleted { not_before: Stamp::from_unix_ms(self.now_ms), cuts })
+    }
+
+    /// Returns the last scope whose events could not be read, once.
+    pub fn take_unread(&mut self) -> Option<(Scope, StoreError)> {
+        self.unread.take()
     }
 
     fn too_old(

@@ -83,9 +83,9 @@ impl Ordered {
         self.repeats.take(&input.place(0, origins), stable)
     }
 
-    /// Counts an event that is deleted. It has no effect.
-    pub fn skip(&mut self) {
-        self.events += 1;
+    /// Counts events that are deleted. They have no effect.
+    pub fn skip(&mut self, events: u64) {
+        self.events += events;
     }
 
     /// Drops records that no later event can need.

@@ -24,13 +24,13 @@ pub use record::{CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::aggregate;
 use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::EventRef;
 use crate::id::{Dot, Origin, Seq};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
+use crate::{conflict, rights};
 
 /// Type of the event that deletes the earlier events of its stream.
 pub const DELETED: &str = "$stream-deleted";
@@ -49,10 +49,9 @@ pub fn is_marker(kind: &str) -> bool {
 /// Returns true if compaction may replace the event by a stub, once it is deleted. Events from which the store
 /// builds its own state stay whole.
 pub fn may_become_stub(event: &EventRef<'_>) -> bool {
-    !event.is_stub()
-        && (!event.is_of_the_store()
-            || event.kind == aggregate::EVENT_TYPE
-            || planted::is(Bug::MarkersCompacted))
+    let is_needed =
+        [DELETED, TOMBSTONED, rights::EVENT_TYPE, conflict::RESOLVED].contains(&event.kind);
+    !event.is_stub() && (!is_needed || planted::is(Bug::MarkersCompacted))
 }
 
 /// Rules and deletions that follow from the events of a log. Clones are cheap.

@@ -228,7 +228,7 @@ impl Sequencer {
             .and_then(|()| self.check_prepared(region, submission))
             .err()
             .or_else(|| self.elsewhere(region, submission))
-            .or_else(|| self.check_retention(region, events).err())
+            .or_else(|| self.check_retention(region, submission).err())
             .or_else(|| self.short(region, submission))
             .or_else(|| leap(region, submission))
     }

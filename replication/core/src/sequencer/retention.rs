@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Sequencer;
+use super::{Sequencer, Submission};
 use crate::aggregate::Definition;
 use crate::declared::Declare;
 use crate::event::Event;
@@ -10,16 +10,26 @@ use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
 use crate::retention::{PREFIX, RULES_MAX, Record, TOMBSTONED, is_marker};
-use crate::{conflict, rights};
+use crate::{conflict, prepared, rights};
 
 impl Sequencer {
     /// Checks the events of a submission.
-    pub(super) fn check_retention(&self, region: &Region, events: &[Event]) -> Result<(), Refusal> {
+    pub(super) fn check_retention(
+        &self,
+        region: &Region,
+        submission: &Submission,
+    ) -> Result<(), Refusal> {
         let mut closing = BTreeSet::new();
-        for event in events {
+        for event in &submission.request.events {
             let stream = event.stream.as_str();
             if stream.starts_with('$') {
                 check_own(region, event)?;
+                // The expectations of a prepare name the streams of its events. It could never be committed.
+                let mut targets =
+                    submission.expectations.iter().take_while(|_| event.kind == prepared::PREPARED);
+                if let Some(on) = targets.find(|on| self.is_tombstoned(region, &on.stream)) {
+                    return Err(Refusal::Tombstoned { stream: on.stream.clone() });
+                }
             } else if event.kind == TOMBSTONED {
                 closing.insert(stream);
             } else if (closing.contains(stream) || self.is_tombstoned(region, stream))

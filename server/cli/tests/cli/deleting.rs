@@ -80,6 +80,8 @@ async fn a_tombstone_of_a_homed_stream_holds_at_once_in_every_region() {
     client("eu", &eu).tombstone("deed-1").expect(Expect::Revision(0)).await.unwrap();
     let refused = in_us.append("deed-1", event("Signed")).await.unwrap_err();
     assert_eq!(refused.refusal(), Some(&Refusal::Tombstoned { stream: "deed-1".into() }));
+    let refused = in_us.prepare("job", [("deed-1", event("Signed"))]).await.unwrap_err();
+    assert!(refused.to_string().contains("deleted for good"), "{refused}");
 }
 
 #[tokio::test]

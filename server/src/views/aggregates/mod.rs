@@ -40,7 +40,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Account;
-use crate::env::{Awaited, blocking_while_awaited};
+use crate::env::{Awaited, blocking, blocking_while_awaited};
 use crate::views::board::Board;
 use crate::views::follow::run;
 use crate::views::read::{NotCovered, View, await_covered};
@@ -133,7 +133,7 @@ impl<V: View> Aggregates<V> {
         }
     }
 
-    /// Returns all definitions with the progress of their aggregates, by category.
+    /// Returns all definitions with the progress of their aggregates, by category. May wait for the disk.
     pub fn definitions(&self) -> Vec<DefinitionStatus> {
         let projections = self.board.look(|categories| {
             let both = |category: &Category| {
@@ -302,7 +302,7 @@ impl<V: View> Aggregates<V> {
                     return Err(match serving {
                         Some((None, Some(building))) => AggregateError::Building {
                             category: category.to_owned(),
-                            done: building.next(),
+                            done: blocking(move || building.next()).await,
                             of: wanted,
                         },
                         _ => behind(done, wanted),

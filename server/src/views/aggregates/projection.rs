@@ -83,6 +83,7 @@ pub struct ShownOrdered {
 /// The aggregates of one definition, in one shard.
 pub(super) struct Projection {
     definition: Arc<Definition>,
+    /// Held while a stream is folded again, which can take long. No async task may wait for it.
     folding: Mutex<Folding>,
     settled: Option<Settled>,
 }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anabranch_core::aggregate::{Definition, Ordered, Origins};
 use anabranch_core::atlas::members::Places;
@@ -66,7 +67,10 @@ impl From<PassError> for NotShown {
 
 /// The ordered fields of the aggregates of one definition, in one shard.
 pub(super) struct Settled {
+    /// Held while a stream is folded again, which can take long. No async task may wait for it.
     folding: Mutex<Folding>,
+    /// True once the fold has reached the end of the final part since the last start.
+    current: AtomicBool,
 }
 
 struct Folding {
@@ -77,8 +81,6 @@ struct Folding {
     stable: Context,
     /// True once the fold has reached the end of the final part, before or after the last start.
     complete: bool,
-    /// True once the fold has reached the end of the final part since the last start.
-    current: bool,
     tally: Tally,
     cache: Cache<Held>,
 }
@@ -146,9 +148,8 @@ impl Settled {
         };
         let stable = Context::new();
         let given_up = false;
-        let current = false;
-        let folding = Folding { given_up, cut, stable, complete, current, tally, cache };
-        Ok(Self { folding: Mutex::new(folding) })
+        let folding = Folding { given_up, cut, stable, complete, tally, cache };
+        Ok(Self { folding: Mutex::new(folding), current: false.into() })
     }
 
     /// Returns the cut of the global order that is folded.
@@ -166,7 +167,7 @@ impl Settled {
     /// reader could see an older value than before the start, because values that were not written are lost
     /// with the process.
     pub(super) fn is_current(&self) -> bool {
-        self.folding.lock().current
+        self.current.load(Ordering::Acquire)
     }
     pub(super) fn give_up(&self) {
         let mut folding = self.folding.lock();
@@ -183,9 +184,8 @@ impl Settled {
     pub(super) fn came_to_the_end(&self, cut: &Context) -> bool {
         let mut folding = self.folding.lock();
         folding.cut.merge(cut);
-        let news = !folding.current;
-        (folding.complete, folding.current) = (true, true);
-        news
+        folding.complete = true;
+        !self.current.swap(true, Ordering::AcqRel)
     }
 
     /// Folds events, except those that were folded already. All belong to one bundle, which follows `before`

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use anabranch_core::aggregate::{BadEvent, Definition, Ordered, Origins, State};
+use anabranch_core::aggregate::{BadEvent, Definition, Kind, Ordered, Origins, State};
 use anabranch_core::{Context, Dot, retention, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
@@ -13,7 +13,7 @@ use anabranch_log::store::StoreError;
 use super::in_order::in_order;
 use super::seen::{Seen, placed};
 use super::{READ_BYTES, READ_EVENTS};
-use crate::views::read::View;
+use crate::views::read::{View, revisions_in};
 
 /// A stream, with the cut that was deleted of it at one moment.
 pub(super) struct Without<'a, V> {
@@ -36,13 +36,11 @@ impl<'a, V: View> Without<'a, V> {
         self.cut.events()
     }
 
-    /// Returns false for an event without effect. Regions keep their rights, so bounded counters keep their events.
+    /// Returns false for an event that is deleted, or deletes.
     fn counts(&self, seen: &Seen) -> bool {
-        let kind = seen.event.kind.as_str();
-        kind == rights::EVENT_TYPE
-            || !(seen.event.is_stub()
-                || retention::is_marker(kind)
-                || self.cut.covers_dot(&seen.dot))
+        !(seen.event.is_stub()
+            || retention::is_marker(&seen.event.kind)
+            || self.cut.covers_dot(&seen.dot))
     }
 
     /// Does as [`State::apply`].
@@ -54,10 +52,11 @@ impl<'a, V: View> Without<'a, V> {
         stable: &Context,
         origins: &mut Origins,
     ) -> Option<BadEvent> {
-        if self.counts(seen) {
+        if self.counts(seen) || (*seen.event.kind == *rights::EVENT_TYPE && has_rights(definition))
+        {
             return state.apply(definition, &seen.input(), stable, origins).err();
         }
-        state.skip();
+        state.skip(1);
         None
     }
 
@@ -73,7 +72,7 @@ impl<'a, V: View> Without<'a, V> {
         if self.counts(seen) {
             return state.apply(definition, &seen.input(), stable, origins).err();
         }
-        state.skip();
+        state.skip(1);
         None
     }
 
@@ -85,6 +84,9 @@ impl<'a, V: View> Without<'a, V> {
         origins: &mut Origins,
     ) -> Result<State, StoreError> {
         let mut state = State::new(definition);
+        if !has_rights(definition) {
+            state.skip(revisions_in(self.view, self.stream, &self.cut, events));
+        }
         while state.events() < events {
             let left = READ_EVENTS.min((events - state.events()) as usize);
             let page = self.view.store().read_stream(
@@ -112,12 +114,16 @@ impl<'a, V: View> Without<'a, V> {
         origins: &mut Origins,
     ) -> Result<Ordered, StoreError> {
         let mut state = Ordered::new(definition);
+        let events = self
+            .view
+            .region(|region| region.stream(self.stream).map_or(0, |head| head.next_revision));
+        state.skip(revisions_in(self.view, self.stream, &self.cut.meet(cut), events));
         let places = self.view.region(|region| region.membership().places().clone());
         let of: BTreeSet<_> = cut.iter().map(|(origin, _)| origin.clone()).collect();
         in_order(
             self.view.store(),
             self.stream,
-            0..u64::MAX,
+            state.events()..events,
             &of,
             &places,
             |dot: &Dot| cut.covers_dot(dot),
@@ -128,4 +134,9 @@ impl<'a, V: View> Without<'a, V> {
         )?;
         Ok(state)
     }
+}
+
+/// Returns true if the definition has a bounded counter. Its events are never deleted.
+fn has_rights(definition: &Definition) -> bool {
+    definition.fields.values().any(|kind| *kind == Kind::BoundedCounter)
 }

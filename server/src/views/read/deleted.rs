@@ -1,10 +1,10 @@
 //! Deleted events, which every read passes over. The store still has their places, and often their bytes.
 
 use anabranch_core::event::category;
-use anabranch_core::{Bundle, rights};
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_core::{Bundle, Context, rights};
+use anabranch_log::index::Direction;
+use anabranch_log::store::PlacedEvent;
 
-use super::place::{Snapshot, first_revision_from, first_uncovered};
 use super::view::View;
 
 /// Returns true if the event is deleted. A node that catches up can get a stub before the deletion.
@@ -35,21 +35,60 @@ pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
 }
 
 /// Returns a revision before which all events of a stream are deleted. It is at most `end`.
-pub(super) fn first_kept(view: &impl View, stream: &str, end: u64) -> Result<u64, StoreError> {
+pub(super) fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
     let cut = view.region(|region| region.retention().deleted().of_stream(stream));
     if cut.is_empty() || view.region(|region| region.has_aggregates(category(stream))) {
-        return Ok(0);
+        return 0;
     }
-    first_revision_from(
-        view.store(),
-        stream,
-        end,
-        first_uncovered(view.store(), &Snapshot::of(view), &cut)?,
-    )
+    revisions_in(view, stream, &cut, end)
+}
+
+/// Returns a revision before which all events of a stream are in `cut`. It is at most `end`.
+pub(crate) fn revisions_in(view: &impl View, stream: &str, cut: &Context, end: u64) -> u64 {
+    // Backwards, another stream with the same hash can only make the entry later.
+    let entry = |revision| {
+        view.store()
+            .index()
+            .stream_places(stream, revision, Direction::Backward, 1)
+            .ok()?
+            .pop()
+            .map(|place| place.entry)
+    };
+    count_in(view, cut, end, entry)
 }
 
 /// Returns a position before which all events of a category are deleted.
-pub(super) fn first_kept_in(view: &impl View, category: &str) -> Result<u64, StoreError> {
-    let cut = view.region(|region| region.retention().deleted().of_category(category));
-    if cut.is_empty() { Ok(0) } else { first_uncovered(view.store(), &Snapshot::of(view), &cut) }
+pub(super) fn first_kept_in(view: &impl View, category: &str) -> u64 {
+    let (cut, end) = view
+        .region(|region| (region.retention().deleted().of_category(category), region.position()));
+    count_in(view, &cut, end, |position| Some(view.store().index().entry_of(position).ok()??.entry))
+}
+
+/// Returns how many of `events` events come before the first entry that `cut` does not hold whole. `entry` finds each one.
+///
+/// This only saves work. So it asks the index alone, never the archive, and returns less if the index fails.
+fn count_in(
+    view: &impl View,
+    cut: &Context,
+    events: u64,
+    entry: impl Fn(u64) -> Option<u64>,
+) -> u64 {
+    if cut.is_empty() {
+        return 0;
+    }
+    let beyond = view.region(|region| region.frontier().beyond(cut));
+    let next = |(origin, _)| {
+        Some(view.store().index().bundles_of(origin, cut.seq(origin).next(), 1).ok()?.pop()?.entry)
+    };
+    let end = beyond.iter().map(next).min().unwrap_or(Some(u64::MAX));
+    let mut open = 0..events;
+    while !open.is_empty() {
+        let middle = open.start.midpoint(open.end);
+        open = if entry(middle).is_some_and(|entry| Some(entry) < end) {
+            middle + 1..open.end
+        } else {
+            open.start..middle
+        };
+    }
+    open.start
 }

@@ -400,7 +400,7 @@ fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selectio
             (next, first, begin.covered)
         }
     };
-    let next = next.max(first_kept(view, stream, end.revision)?);
+    let next = next.max(first_kept(view, stream, end.revision));
     let end = (!spec.follow).then_some(end);
     let stream = stream.to_owned();
     Ok(Box::new(StreamWalk::new(stream, next, first, end, covered, selection)))
@@ -421,7 +421,7 @@ fn open_stream_back<V: View>(
             first_revision_from(view.store(), stream, end, position)?
         }
     };
-    Ok(Box::new(StreamBack::new(stream.to_owned(), first_kept(view, stream, end)?..end, selection)))
+    Ok(Box::new(StreamBack::new(stream.to_owned(), first_kept(view, stream, end)..end, selection)))
 }
 
 /// Returns the position before which a backward walk begins.

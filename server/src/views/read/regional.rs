@@ -47,7 +47,7 @@ impl Scan {
             return Ok(false);
         }
         let kept = match (self.kept, &self.coverage.selection.target) {
-            (None, Target::Category(name)) => *self.kept.insert(first_kept_in(view, name)?),
+            (None, Target::Category(name)) => *self.kept.insert(first_kept_in(view, name)),
             (kept, _) => kept.unwrap_or_default(),
         };
         let candidate = view.store().next_candidate(self.next.max(kept), &wanted)?.min(end);

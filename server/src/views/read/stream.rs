@@ -158,7 +158,9 @@ impl StreamBack {
 
 impl<V: View> Walk<V> for StreamBack {
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
-        let Some(newest) = self.end.checked_sub(1) else { return Ok(Step::End) };
+        let Some(newest) = self.end.checked_sub(1).filter(|newest| *newest >= self.kept) else {
+            return Ok(Step::End);
+        };
         let events = batch.room().max(1);
         let bytes = batch.bytes_max();
         let store = view.store();

@@ -62,7 +62,7 @@ fn sweep(site: &Site, ms: u64) -> usize {
     sweeper.begin(site, EPOCH_UNIX_MS + ms);
     let mut records = Vec::new();
     while !sweeper.is_done() {
-        records.extend(sweeper.step(site).unwrap().map(|record| vec![record.event()]));
+        records.extend(sweeper.step(site).map(|record| vec![record.event()]));
     }
     site.append(ms, records.clone());
     records.len()

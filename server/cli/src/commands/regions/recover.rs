@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_client::{
-    Client, Context, Cursor, Event, EventId, From, Order, ReadError, WriteLost, event,
+    AppendError, Client, Context, Cursor, Event, EventId, From, Order, ReadError, Refusal, Stamp,
+    WriteLost, event,
 };
+use anabranch_core::retention::is_marker;
 use anabranch_proto::convert::required;
 use anyhow::{Context as _, Result, bail, ensure};
 
@@ -61,14 +63,15 @@ pub async fn run(args: Args) -> Result<Exit> {
         }
         let outcome = if event.stream.starts_with('$') || event.kind.starts_with('$') {
             "left out: it rests on what only the sealed region knew"
-        } else if known.has(&member, &event).await? {
-            "is there already"
+        } else if let Some(reason) = known.objection(&member, &event).await? {
+            reason
         } else if args.dry_run {
             "would be appended"
-        } else {
-            append(&member, &event).await?;
+        } else if append(&member, &event).await? {
             appended += 1;
             "appended"
+        } else {
+            "left out: its stream is closed"
         };
         println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
     }
@@ -93,27 +96,39 @@ async fn first_loss(member: &Client, held: &Context, region: &str) -> Result<Opt
     }
 }
 
-async fn append(member: &Client, lost: &Event) -> Result<()> {
+/// Returns false if the stream has a tombstone.
+async fn append(member: &Client, lost: &Event) -> Result<bool> {
     let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
     let new = lost.metadata.iter().fold(new, |new, (key, value)| new.metadata(key, value));
     let appended =
         member.append(&lost.stream, new.metadata(RECOVERED_FROM, lost.dot.to_string())).await;
-    appended.map(drop).with_context(|| format!("append {} to {}", lost.dot, lost.stream))
+    if let Err(AppendError::Refused(Refusal::Tombstoned { .. })) = appended {
+        return Ok(false);
+    }
+    appended.map(|_| true).with_context(|| format!("append {} to {}", lost.dot, lost.stream))
 }
 
-/// Ids in the streams that were read so far. A region itself remembers ids only for a while.
+/// Ids in the streams that were read so far, and the stamp of their last deletion.
+/// A region itself remembers ids only for a while.
 #[derive(Default)]
-struct Known(BTreeMap<String, BTreeSet<EventId>>);
+struct Known(BTreeMap<String, (BTreeSet<EventId>, Stamp)>);
 
 impl Known {
-    async fn has(&mut self, member: &Client, lost: &Event) -> Result<bool> {
+    /// Returns the reason not to append an event, if there is one.
+    async fn objection(&mut self, member: &Client, lost: &Event) -> Result<Option<&'static str>> {
         if !self.0.contains_key(&lost.stream) {
-            let ids = self.0.entry(lost.stream.clone()).or_default();
+            let (ids, deleted) = self.0.entry(lost.stream.clone()).or_default();
             let mut events = member.read_stream(&lost.stream).events();
             while let Some(event) = events.next().await.transpose()? {
                 ids.extend(event.own_id);
+                if is_marker(&event.kind) {
+                    *deleted = event.stamp.max(*deleted);
+                }
             }
         }
-        Ok(self.0[&lost.stream].contains(&lost.id()))
+        let (ids, deleted) = &self.0[&lost.stream];
+        // It may have been recovered before, and then deleted.
+        let gone = (lost.stamp < *deleted).then_some("left out: its stream was deleted since");
+        Ok(ids.contains(&lost.id()).then_some("is there already").or(gone))
     }
 }

@@ -354,3 +354,34 @@ async fn definitions_at_different_places_fold_each_event_once() {
         assert_eq!(check(&kept, stream).await.1, 0);
     }
 }
+
+#[tokio::test]
+async fn a_deletion_leaves_only_concurrent_and_later_events_in_every_field() {
+    let sites: Vec<_> = REGIONS.iter().map(|region| Site::new(region, &REGIONS, 16)).collect();
+    let add = |lines| change("file-a", lines, 0, "ann");
+    sites[0].append(1, vec![vec![ledger(1), add(1)]]);
+    settle(&sites, 5);
+    sites[1].append(10, vec![vec![add(20)]]);
+    let mut kept: Vec<_> = sites.iter().map(Kept::new).collect();
+    kept.iter_mut().for_each(Kept::follow);
+    let values = async |region: &Kept| {
+        let value = shown(region, "file-a").await.value;
+        json!([value["lines"], value["balance"]["settled"], value["balance"]["tentative"]])
+    };
+    assert_eq!(values(&kept[1]).await, json!([21, 11, 31]));
+    sites[0].append(
+        11,
+        vec![vec![json_event("file-a", anabranch_core::retention::DELETED, &Json::Null), add(300)]],
+    );
+    kept[0].follow();
+    assert_eq!(values(&kept[0]).await, json!([300, 10, 310]));
+    settle(&sites, 20);
+    for mut region in kept {
+        for _ in 0..2 {
+            region.follow();
+            assert_eq!(values(&region).await, json!([320, 330, 330]));
+            region.follower.flush().unwrap();
+            region = region.restart();
+        }
+    }
+}
