@@ -100,6 +100,9 @@ pub struct Request {
 /// It is equal for every attempt at the same request. So a request with a known sequence or id is a
 /// retry only if this hash is equal too. Metadata is left out, because a trace context differs from
 /// attempt to attempt.
+///
+/// The subject of an event stands for its payload: each attempt is encrypted differently, and a hash of
+/// the plain text would outlive the key. The server compares such payloads itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ContentHash(pub u64);
 
@@ -125,7 +128,8 @@ impl Request {
     /// Returns the hash over the content of the request.
     pub fn content_hash(&self) -> ContentHash {
         self.events.iter().fold(ContentHash::START, |hash, event| {
-            hash.then(&event.stream, &event.kind, event.id, &event.payload)
+            let content = event.subject().map_or(&event.payload[..], str::as_bytes);
+            hash.then(&event.stream, &event.kind, event.id, content)
         })
     }
 }
@@ -338,7 +342,8 @@ impl<'a> RequestRef<'a> {
     pub fn content_hash(&self) -> ContentHash {
         self.content.unwrap_or_else(|| {
             self.events.iter().fold(ContentHash::START, |hash, event| {
-                hash.then(event.stream, event.kind, event.id, event.payload)
+                let content = event.subject().map_or(event.payload, str::as_bytes);
+                hash.then(event.stream, event.kind, event.id, content)
             })
         })
     }

@@ -47,6 +47,7 @@ pub mod rights;
 mod sample;
 pub mod sequencer;
 pub mod stamp;
+pub mod subject;
 
 pub use bundle::{Bundle, Chain};
 pub use codec::DecodeError;
