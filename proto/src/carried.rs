@@ -51,6 +51,8 @@ pub enum Carried {
     Founders,
     /// Asks for all homes and rights, once the region holds what this session token covers.
     HandOver(Bytes),
+    /// Asks for the wrapped keys with these names.
+    Keys(Bytes),
 }
 
 impl Carried {
@@ -66,6 +68,7 @@ impl Carried {
             Request::Call(call) => Self::Call(call),
             Request::Founders(_) => Self::Founders,
             Request::HandOver(token) => Self::HandOver(token),
+            Request::Keys(names) => Self::Keys(names),
         })
     }
 }
@@ -88,6 +91,11 @@ pub fn ask_founders() -> Bytes {
 /// Returns the request for all homes and rights as bytes.
 pub fn ask_hand_over(token: Bytes) -> Bytes {
     question(Request::HandOver(token))
+}
+
+/// Returns the request for wrapped keys as bytes.
+pub fn ask_keys(names: Bytes) -> Bytes {
+    question(Request::Keys(names))
 }
 
 fn question(request: Request) -> Bytes {

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::env::Seeds;
 
 const IDENTITY_FILE: &str = "identity.toml";
-const LOCK_FILE: &str = "lock";
+/// Name of the file that is locked while a process uses the folder.
+pub const LOCK_FILE: &str = "lock";
 const HEADER: &str = "# Whose folder this is. Written by anabranch; do not edit.\n";
 
 /// Owner of a data folder.

@@ -8,6 +8,7 @@ pub mod env;
 pub mod gateway;
 pub mod hex;
 pub mod identity;
+pub mod keys;
 pub mod node;
 pub mod raft;
 pub mod regions;
@@ -22,18 +23,30 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     /// The rooms of the server, from the ground up, each with the rooms that it may import.
-    const ROOMS: [(&str, &[&str]); 9] = [
+    const ROOMS: [(&str, &[&str]); 10] = [
         ("env", &[]),
         ("admission", &["env"]),
         ("traces", &["env"]),
-        ("raft", &["env"]),
-        ("views", &["env", "admission"]),
-        ("shard", &["env", "raft", "views"]),
-        ("gateway", &["env", "admission", "raft", "views", "shard", "traces"]),
+        ("keys", &["env", "hex"]),
+        ("raft", &["env", "keys"]),
+        ("views", &["env", "admission", "keys"]),
+        ("shard", &["env", "keys", "raft", "views"]),
+        ("gateway", &["env", "keys", "admission", "raft", "views", "shard", "traces"]),
         ("regions", &["shard"]),
         (
             "api",
-            &["env", "admission", "raft", "views", "shard", "gateway", "regions", "traces", "utc"],
+            &[
+                "env",
+                "admission",
+                "raft",
+                "views",
+                "shard",
+                "gateway",
+                "regions",
+                "traces",
+                "utc",
+                "keys",
+            ],
         ),
     ];
 

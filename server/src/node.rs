@@ -41,6 +41,7 @@ use crate::env::{
 };
 use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
+use crate::keys::Keys;
 use crate::raft::{self, Identity, RaftService, RaftTls};
 use crate::regions;
 use crate::shard::{Shard, ShardConfig, ShardParts};
@@ -285,6 +286,12 @@ impl Node {
             tokio::spawn(
                 ended.clone().run_until_cancelled_owned(shard.clone().enforce_retention()),
             );
+            if let Some(keys) = shard.state().keys().cloned() {
+                let failed = self.inner.failed.clone();
+                let destroying =
+                    async move { fail(&failed, keys.keep_destroying().await.to_string()) };
+                tokio::spawn(ended.clone().run_until_cancelled_owned(destroying));
+            }
             if let Some(after) = self.inner.config.throttle_after {
                 let throttling =
                     regions::throttle_after(after, shard.clone(), self.inner.gossip.clone());
@@ -352,6 +359,9 @@ async fn parts(
     certificates: &Certificates,
     gossip: watch::Receiver<Option<Gossip>>,
 ) -> Result<ShardParts, StartError> {
+    let disk = environment.storage.disk(&config.data_dir);
+    let seeds = Arc::clone(&environment.seeds);
+    let keys = Keys::of_node(Arc::clone(&disk), config.master_key.as_ref(), seeds).await?;
     let data_dir = config.data_dir.clone();
     let storage = Arc::clone(&environment.storage);
     let (checkpoints, opened) = blocking(move || storage.checkpoints(&data_dir)).await?;
@@ -365,7 +375,8 @@ async fn parts(
     }
     Ok(ShardParts {
         identity: Arc::clone(identity),
-        disk: environment.storage.disk(&config.data_dir),
+        disk,
+        keys,
         states: Arc::new(SharedStates::over(checkpoints.beside())),
         checkpoints,
         storage: Arc::clone(&environment.storage),

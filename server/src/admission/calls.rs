@@ -8,7 +8,7 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 39] = [
+const METHODS: [(&str, &str); 40] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -34,6 +34,7 @@ const METHODS: [(&str, &str); 39] = [
     ("Retention", "Truncate"),
     ("Retention", "SetRule"),
     ("Retention", "ListRules"),
+    ("Retention", "Erasure"),
     ("Classes", "Get"),
     ("Classes", "List"),
     ("Classes", "Declare"),

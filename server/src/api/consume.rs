@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anabranch_core::SessionToken;
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
-use anabranch_log::store::PlacedEvent;
+use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::groups_client::GroupsClient;
@@ -18,13 +18,14 @@ use tonic::Status;
 use super::Api;
 use super::groups::named;
 use super::refusal::{of_read, short_ms};
+use super::subjects::reveal;
 use crate::admission::Account;
 use crate::env::blocking;
 use crate::gateway::forward::passed_on;
 use crate::gateway::validate::at_most;
 use crate::gateway::wire::read_receipts;
 use crate::gateway::{Call, ClaimError, Failed};
-use crate::shard::Shard;
+use crate::shard::{Shard, ShardState};
 use crate::views::read::groups::by_dots;
 use crate::views::read::is_deleted;
 
@@ -55,7 +56,11 @@ impl Api {
         let state = Arc::clone(shard.state());
         let turn = account.step().await?;
         let events = blocking(move || {
-            by_dots(state.store(), dots, |one| (!is_deleted(&*state, &one)).then(|| recorded(one)))
+            let kept = |one| (!is_deleted(&*state, &one)).then(|| recorded(&state, one));
+            let found = by_dots(state.store(), dots, kept)?.into_iter();
+            found
+                .map(|(dot, event)| Ok((dot, event.transpose()?)))
+                .collect::<Result<BTreeMap<_, _>, StoreError>>()
         })
         .await;
         let events = events.map_err(|error| of_read(error.into()))?;
@@ -197,13 +202,14 @@ impl Api {
 }
 
 /// Copies the payload. Otherwise each small event would keep its whole bundle in memory.
-fn recorded(one: PlacedEvent) -> v1::RecordedEvent {
-    let event = recorded_event(
+fn recorded(state: &ShardState, one: PlacedEvent) -> Result<v1::RecordedEvent, StoreError> {
+    let mut event = recorded_event(
         one.origin(),
         one.stamp(),
         &one.event,
         one.revision,
         Place::Regional(one.position),
     );
-    v1::RecordedEvent { payload: event.payload.to_vec().into(), ..event }
+    reveal(state, &one.event, &mut event)?;
+    Ok(v1::RecordedEvent { payload: event.payload.to_vec().into(), ..event })
 }

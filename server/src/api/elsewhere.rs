@@ -24,6 +24,7 @@ use anabranch_proto::v1::cluster_server::ClusterServer;
 use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
+use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::{Message, carried};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
@@ -50,8 +51,9 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 /// Largest request that is passed on. The largest ones carry session tokens and receipts.
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
-const METHODS: [&str; 14] = [
+const METHODS: [&str; 15] = [
     super::consume::CLAIM,
+    super::subjects::ERASURE,
     "/anabranch.v1.Groups/List",
     "/anabranch.v1.Groups/Describe",
     "/anabranch.v1.Cluster/Status",
@@ -121,6 +123,7 @@ impl Api {
             .add_service(ConflictsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ClassesServer::new(self.clone()))
             .add_service(GroupsServer::new(self.clone()))
+            .add_service(RetentionServer::new(self.clone()))
     }
 
     async fn answer_for_region(

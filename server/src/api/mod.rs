@@ -35,6 +35,7 @@ mod serve;
 mod sources;
 mod status;
 mod streams;
+mod subjects;
 #[cfg(test)]
 mod tests;
 mod transactions;

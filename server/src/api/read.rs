@@ -7,7 +7,7 @@ use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
 use anabranch_core::{Cursor, SessionToken};
-use anabranch_log::store::PlacedEvent;
+use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_proto::convert::{Place, Problem, TRACEPARENT, invalid, read_order, recorded_event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
@@ -22,6 +22,7 @@ use super::Api;
 use super::concurrency::Annotating;
 use super::refusal::{of_read, write_lost};
 use super::sources::sources;
+use super::subjects::reveal;
 use crate::admission::Account;
 use crate::gateway::seen_in;
 use crate::gateway::validate::check_name;
@@ -57,6 +58,8 @@ impl Api {
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
         let shard = self.gateway.shards().of_target(&spec.target)?.clone();
+        // Runs are stored bytes, which may be encrypted.
+        spec.runs &= shard.state().keys().is_none();
         spec.session = seen_in(&spec.session, &shard).map_err(write_lost)?;
         if let From::Cursor(cursor) = &mut spec.from {
             cursor.context = seen_in(&cursor.context, &shard).map_err(write_lost)?;
@@ -246,7 +249,7 @@ async fn answer(frame: Frame, shard: &Shard, extras: Extras) -> Result<v1::ReadR
         _ => Vec::new(),
     };
     shard.state().tally().read(frame.content.events());
-    let mut response = response(frame);
+    let mut response = response(frame, shard.state()).map_err(|error| of_read(error.into()))?;
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
             event.concurrency = concurrency;
@@ -258,10 +261,13 @@ async fn answer(frame: Frame, shard: &Shard, extras: Extras) -> Result<v1::ReadR
     Ok(response)
 }
 
-fn response(frame: Frame) -> v1::ReadResponse {
+fn response(frame: Frame, state: &ShardState) -> Result<v1::ReadResponse, StoreError> {
     let content = match frame.content {
-        Content::Batch(events) => {
-            let events = events.iter().map(recorded).collect();
+        Content::Batch(stored) => {
+            let mut events: Vec<_> = stored.iter().map(recorded).collect();
+            for (one, event) in stored.iter().zip(&mut events) {
+                reveal(state, &one.event.event, event)?;
+            }
             WireFrame::Batch(Batch { events, ..Batch::default() })
         }
         Content::Runs(runs) => {
@@ -272,11 +278,11 @@ fn response(frame: Frame) -> v1::ReadResponse {
         Content::FellBehind => WireFrame::FellBehind(FellBehind {}),
         Content::Heartbeat { blocked_by } => WireFrame::Heartbeat(Heartbeat { blocked_by }),
     };
-    v1::ReadResponse {
+    Ok(v1::ReadResponse {
         frame: Some(content),
         cursor: frame.cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
         session_token: frame.token.encode(),
-    }
+    })
 }
 
 fn run(run: &Run) -> v1::read_response::Run {

@@ -91,6 +91,8 @@ fn of_store(message: String, error: &StoreError) -> Status {
         "docs/runbooks/open-files.md"
     } else if error.is_of_archive() {
         "docs/archive.md"
+    } else if matches!(error, StoreError::KeyMissing { .. }) {
+        "docs/forgetting.md"
     } else {
         "docs/runbooks/damaged-record.md"
     };

@@ -43,6 +43,14 @@ impl Retention for Api {
         Ok(Response::new(v1::ListRulesResponse { rules }))
     }
 
+    async fn erasure(
+        &self,
+        request: Request<v1::ErasureRequest>,
+    ) -> Result<Response<v1::ErasureResponse>, Status> {
+        let account = self.account(request.extensions());
+        self.handle_erasure(&account, request.into_inner()).await.map(Response::new)
+    }
+
     async fn truncate(&self, request: Request<v1::TruncateRequest>) -> Changed {
         let call = self.call_of(&request);
         let v1::TruncateRequest { stream, before, session_token } = request.into_inner();

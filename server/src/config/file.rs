@@ -43,6 +43,12 @@ pub struct Config {
     /// Collector that takes spans over OTLP (gRPC), `http://host:port`. Without it, no spans are made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traces_to: Option<String>,
+    /// File with the master key, which wraps the keys of subjects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub master_key_file: Option<PathBuf>,
+    /// Program that prints the master key, and its arguments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub master_key_command: Vec<String>,
     /// Addresses to listen on, if they differ from this node's own addresses in `nodes`.
     pub listen: Listen,
     /// Certificates.
@@ -247,6 +253,8 @@ impl Config {
         log_level: String::new(),
         log_format: LogFormat::Text,
         traces_to: None,
+        master_key_file: None,
+        master_key_command: Vec::new(),
         listen: Listen { api: None, raft: None, gossip: None, console: None },
         tls: Tls {
             ca: PathBuf::new(),

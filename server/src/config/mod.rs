@@ -33,7 +33,9 @@ impl Config {
         let mut config = Self::parse(path, &text)?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let Tls { ca, cert, key, .. } = &mut config.tls;
-        for file in [&mut config.data_dir, ca, cert, key] {
+        for file in
+            [&mut config.data_dir, ca, cert, key].into_iter().chain(&mut config.master_key_file)
+        {
             if !file.as_os_str().is_empty() {
                 *file = folder.join(&*file);
             }

@@ -13,6 +13,7 @@ use super::error::ConfigError;
 use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route};
 use super::units::{Size, Span};
 use crate::env::is_address;
+use crate::keys::{Master, MasterSource};
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
 
@@ -26,6 +27,7 @@ pub struct ValidConfig {
     pub(crate) listen: Listening,
     pub(crate) api_address: String,
     pub(crate) tls: TlsFiles,
+    pub(crate) master_key: Option<MasterSource>,
     pub(crate) voters: BTreeMap<u64, Node>,
     pub(crate) join: bool,
     pub(crate) is_guest: bool,
@@ -118,6 +120,10 @@ impl ValidConfig {
     pub fn remembering(self, remembered: usize) -> Self {
         Self { remembered, ..self }
     }
+    /// Sets the master key itself, because a simulation has no files and no commands.
+    pub fn with_master_key(self, master: Option<Master>) -> Self {
+        Self { master_key: master.map(MasterSource::Given), ..self }
+    }
     /// Returns the limits on requests.
     pub fn limits(&self) -> &Limits {
         &self.limits
@@ -132,6 +138,24 @@ impl ValidConfig {
 }
 
 impl Config {
+    /// Returns the source of the master key, if there is one.
+    ///
+    /// # Errors
+    /// [`ConfigError::Invalid`] if there are two.
+    pub fn master_key(&self) -> Result<Option<MasterSource>, ConfigError> {
+        match (&self.master_key_file, self.master_key_command.split_first()) {
+            (file, None) => Ok(file.clone().map(MasterSource::File)),
+            (None, Some((program, arguments))) => {
+                Ok(Some(MasterSource::Command(program.clone(), arguments.to_vec())))
+            }
+            (Some(file), Some(_)) => Err(ConfigError::invalid(
+                "master-key-file",
+                file.display(),
+                "cannot be set together with master-key-command",
+            )),
+        }
+    }
+
     /// Checks every key, and the keys against each other.
     ///
     /// # Errors
@@ -168,6 +192,7 @@ impl Config {
             listen,
             api_address,
             tls: tls_files(&self)?,
+            master_key: self.master_key()?,
             voters: voters(&self)?,
             join: self.join,
             is_guest: self.guest,

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::carry::HOPS_MAX;
 use super::rights::may_ask;
 use super::validate::check;
-use super::{AppendError, Failed, Gateway, seen_in};
+use super::{AppendError, Failed, Gateway, seen_in, subjects};
 use crate::admission::{Account, Held};
 use crate::raft::Passage;
 use crate::shard::{self, Shard};
@@ -257,6 +257,7 @@ impl Gateway {
         if submission.request.events.iter().any(|event| !event.stream.starts_with('$')) {
             shard.throttle().check()?;
         }
+        let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
         let left = deadline.saturating_duration_since(queued);
@@ -276,6 +277,9 @@ impl Gateway {
         };
         let appending = async {
             let appended = shard.append_here(Some(deadline), submission).await?;
+            if let Some(plain) = plain.filter(|_| appended.repeated) {
+                Box::pin(subjects::check_retry(shard, account, plain, &appended)).await?;
+            }
             // The log has it: an append that waits for other regions takes no room from new ones.
             drop(place);
             shard.throttle().count(if appended.repeated { 0 } else { appended.receipt.events });

@@ -208,6 +208,9 @@ impl Answer for Answerer {
                     let answer = self.answer_call;
                     carried::answered(answer(gateway.clone(), from.clone(), call, within).await)
                 }
+                (Ok(Carried::Keys(names)), Ok(shard)) => {
+                    carried::answered(shard.keys_for(from, &names))
+                }
                 (Ok(Carried::Founders), Ok(shard)) => {
                     shard.state().region(|region| founders_as_answer(region.founders()))
                 }

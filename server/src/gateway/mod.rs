@@ -11,7 +11,7 @@
 //!    validate ──► is this node the leader? ── no ──► forward: the leader's gateway
 //!                     │ yes
 //!                     ▼
-//!           wait for what the caller has seen; check schemas
+//!           wait for what the caller has seen; check schemas; encrypt
 //!                     │
 //!                     ▼
 //!           shard: sequencer, Raft ──► Appended
@@ -33,6 +33,7 @@ mod rights;
 mod schemas;
 mod settings;
 mod shards;
+mod subjects;
 mod transactions;
 pub(crate) mod validate;
 pub(crate) mod wire;

@@ -6,13 +6,15 @@ use std::time::Duration;
 use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED, record};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use bytes::Bytes;
 
 use super::validate::{at_most, check, check_group};
-use super::{Append, AppendError, Appended, Call, Failed, Gateway, wire};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, subjects, wire};
+use crate::keys::{Plain, plain};
 use crate::shard::Shard;
 use crate::views::read::groups::by_dots;
 
@@ -73,10 +75,16 @@ impl Gateway {
             .into_iter()
             .map(|stream| Expectation { stream, expected: Expected::Any })
             .collect();
+        let metadata = subjects::only_one(&events)?
+            .map(|subject| (SUBJECT.to_owned(), subject))
+            .into_iter()
+            .collect();
         let payload = wire::pack(events);
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
-        let submission =
-            Submission { expectations, ..Event { id, ..record(stream, PREPARED, payload) }.into() };
+        let submission = Submission {
+            expectations,
+            ..Event { id, metadata, ..record(stream, PREPARED, payload) }.into()
+        };
         self.append(call, Append { seen, ..submission.into() }).await
     }
 
@@ -93,15 +101,13 @@ impl Gateway {
     ) -> Result<Context, Failed> {
         let store = shard.state().store().clone();
         let found = call.account.append_work(move |_| find(&store, ticket)).await;
-        let found = found.map_err(|error| {
-            Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
-        })?;
+        let found = found.map_err(unreadable)?;
         let (prepare, before) =
             found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
         let stream = prepare.event.stream.to_string();
-        let (kind, events, opposite) = match decision {
-            Decision::Commit => (COMMITTED, wire::unpack(prepare.event.payload)?, "aborted"),
-            Decision::Abort => (ABORTED, Vec::new(), "committed"),
+        let (kind, opposite) = match decision {
+            Decision::Commit => (COMMITTED, "aborted"),
+            Decision::Abort => (ABORTED, "committed"),
         };
         let seen = shard.state().frontier();
         if let Some(before) = before {
@@ -115,6 +121,10 @@ impl Gateway {
             };
             return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
         }
+        let events = match decision {
+            Decision::Commit => wire::unpack(packed(shard, &prepare)?)?,
+            Decision::Abort => Vec::new(),
+        };
         match self
             .append(call, Append { seen, ..decided(stream, prepare.revision, kind, events).into() })
             .await
@@ -126,6 +136,21 @@ impl Gateway {
                 Err(Refusal::too_many("decisions of this transaction at once", RETRY_AFTER).into())
             }
             Err(failed) => Err(failed),
+        }
+    }
+}
+
+fn unreadable(error: StoreError) -> Refusal {
+    Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
+}
+
+/// Returns the plain payload of a prepare.
+fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
+    match plain(shard.state().keys(), &prepare.event).map_err(unreadable)? {
+        Plain::AsStored => Ok(prepare.event.payload.clone()),
+        Plain::Decrypted(payload) => Ok(payload),
+        Plain::Forgotten => {
+            Err(subjects::refusal("is forgotten, so the transaction can only be aborted"))
         }
     }
 }

@@ -11,7 +11,7 @@ use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Limits, ShardId, groups};
 
-use super::{Append, shards};
+use super::{Append, shards, subjects};
 
 /// Facts about an append that may be let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub(crate) fn check_name(field: &str, name: String, limits: &Limits) -> Result<S
     Ok(name)
 }
 
-/// Checks the name of a consumer group, a savepoint or a transaction.
+/// Checks the name of a consumer group, a savepoint, a transaction or a subject.
 pub(crate) fn check_group<'a>(field: &str, name: &'a str) -> Result<&'a str, Invalid> {
     if groups::is_name(name) {
         return Ok(name);
@@ -118,6 +118,7 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
         let problem = "has a `$time` that is not a number of milliseconds since 1970";
         return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
     }
+    subjects::check(nth, event)?;
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
 }
 

@@ -35,6 +35,9 @@ pub enum StartError {
     /// The store of states cannot be used.
     #[error("failed to open the store of states")]
     States(#[from] anabranch_log::derived::OpenError),
+    /// The master key is missing or wrong, or the keys of subjects are damaged.
+    #[error("the keys of subjects cannot be used (docs/forgetting.md)")]
+    Keys(#[from] crate::keys::KeyError),
     /// A shard cannot be opened.
     #[error(transparent)]
     Shard(#[from] shard::OpenError),

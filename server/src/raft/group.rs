@@ -39,6 +39,7 @@ use super::types::{
     AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteRequest, index_of,
 };
 use crate::env::Net;
+use crate::keys::{KeyError, Keys};
 
 /// Number of longest election timeouts without a leader after which a follower counts as cut off.
 const ELECTIONS_UNTIL_ALONE: u32 = 4;
@@ -52,6 +53,7 @@ pub struct RaftGroup {
 }
 
 struct Inner {
+    keys: Option<Arc<Keys>>,
     raft: Raft,
     log: Log,
     identity: Arc<Identity>,
@@ -125,6 +127,7 @@ impl RaftGroup {
         let fatal = Fatal::new();
         let passages = Passages::default();
         let storage = Storage::new(log.clone(), fatal.clone(), passages.clone());
+        let keys = machine.keys();
         let machine = StateMachine::open(machine, fatal.clone(), passages.clone())
             .map_err(StartError::Machine)?;
         let patience = config.timings.election_max;
@@ -136,6 +139,7 @@ impl RaftGroup {
         let debt = Debt::new(move || last_of(&own_log));
         let (set_back, reported) = mpsc::channel(1);
         let factory = Factory {
+            keys: keys.clone(),
             identity: Arc::clone(&config.identity),
             shard: config.shard,
             dialer: Dialer::new(net, tls, patience),
@@ -167,6 +171,7 @@ impl RaftGroup {
         tasks.close();
         let GroupConfig { identity, shard, seed, timings } = config;
         let inner = Inner {
+            keys,
             raft,
             log,
             identity,
@@ -397,6 +402,12 @@ impl RaftGroup {
         let metrics = self.inner.raft.metrics();
         let stopped = metrics.borrow_watched().running_state.clone().err();
         self.inner.fatal.reason().or(stopped.map(|fatal| fatal.to_string()))
+    }
+
+    /// Stores the wrapped keys that came with an append.
+    pub(super) async fn take_keys(&self, wrapped: bytes::Bytes) -> Result<(), KeyError> {
+        let keys = self.inner.keys.clone().ok_or(KeyError::NoMaster)?;
+        crate::env::blocking(move || keys.take(&wrapped)).await
     }
 
     /// Answers the appends of a leader, in order, until the first one that does not match.

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 
 use anabranch_core::region::Outcome;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use super::encoding::{resume_bytes, resume_from};
 use super::fatal::Fatal;
 use super::passage::Passages;
 use super::types::{Entry, LogId, Payload, StoredMembership, TypeConfig, index_of};
+use crate::keys::Keys;
 
 /// Largest number of entries that the machine gets at once.
 const BATCH_ENTRIES: usize = 512;
@@ -30,6 +32,11 @@ const BATCH_BYTES: usize = 4 * 1024 * 1024;
 pub trait Machine: Send + 'static {
     /// Returns the bytes of the [`Resume`] that was stored with the loaded checkpoint.
     fn resume(&self) -> Option<Bytes>;
+
+    /// Returns the keys of subjects, if the node has any. They travel with the entries that need them.
+    fn keys(&self) -> Option<Arc<Keys>> {
+        None
+    }
 
     /// Applies committed commands, given as (log index, encoded command) in rising order. The list is empty
     /// if the batch only held entries of Raft itself.

@@ -27,10 +27,11 @@ use super::link::{Dialer, Link};
 use super::machine::no_snapshots;
 use super::memory::Forgotten;
 use super::types::{
-    AppendReply, AppendRequest, LogId, Node, RpcError, TypeConfig, Vote, VoteReply, VoteRequest,
-    index_of,
+    AppendReply, AppendRequest, LogId, Node, Payload, RpcError, TypeConfig, Vote, VoteReply,
+    VoteRequest, index_of,
 };
 use super::{pipeline, terms, wire};
+use crate::keys::Keys;
 
 /// First pause before an unreachable node is tried again. Each further pause is twice as long.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
@@ -39,6 +40,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Creates a [`Peer`] for each other node.
 pub(super) struct Factory {
+    pub(super) keys: Option<Arc<Keys>>,
     pub(super) identity: Arc<Identity>,
     pub(super) shard: ShardId,
     pub(super) dialer: Dialer,
@@ -69,6 +71,7 @@ impl Factory {
     pub(super) fn peer(&self, target: u64, node: &Node, usage: Use) -> Peer {
         let link = Link::new(self.dialer.clone(), node.raft_address.clone(), self.patience);
         Peer {
+            keys: self.keys.clone(),
             identity: Arc::clone(&self.identity),
             shard: self.shard,
             target,
@@ -99,6 +102,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 
 /// One other node of the group.
 pub(super) struct Peer {
+    keys: Option<Arc<Keys>>,
     identity: Arc<Identity>,
     shard: ShardId,
     pub(super) target: u64,
@@ -124,10 +128,15 @@ impl Peer {
     /// Returns the frame of an append, with the facts that its receiver must remember to accept it.
     pub(super) fn append_frame(&self, request: &AppendRequest) -> Frame {
         let account = self.accounts.of(self.target, &request.vote);
+        let commands = request.entries.iter().filter_map(|entry| match &entry.payload {
+            Payload::Normal(command) => Some(command.0.clone()),
+            Payload::Blank | Payload::Membership(_) => None,
+        });
         Frame {
             voter: self.voters.borrow().contains(&self.target),
             acknowledged: account.acknowledged,
             owed: account.owed,
+            keys: self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).unwrap_or_default(),
             whole: self.whole.load(Ordering::Relaxed),
             ..self.frame(wire::append_request(request))
         }

@@ -107,7 +107,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
         };
         let frame = peer.append_frame(&request);
         self.vote = Some(request.vote);
-        let bytes = frame.body.len();
+        let bytes = frame.body.len() + frame.keys.len();
         let outgoing = self.outgoing.as_ref();
         let is_sent = outgoing.is_some_and(|outgoing| outgoing.try_send(frame).is_ok());
         // The channel has room for all appends that may be unanswered at once. So it can only be closed,

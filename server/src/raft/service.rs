@@ -186,20 +186,20 @@ impl Incoming {
         // Only checked on the first frame: a node can lose its memory between two streams, but not within
         // one.
         if let Some(first) = self.first.take() {
-            let request = self.take(first.clone())?;
+            let request = self.take(first.clone()).await?;
             self.group.check_append(&first, &request).map_err(|error| forgot(&error))?;
             return Ok(Some(request));
         }
         match self.frames.message().await? {
             Some(frame) => {
                 self.group.heard_a_leader();
-                self.take(frame).map(Some)
+                self.take(frame).await.map(Some)
             }
             None => Ok(None),
         }
     }
 
-    fn take(&self, frame: Frame) -> Result<AppendRequest, Status> {
+    async fn take(&mut self, frame: Frame) -> Result<AppendRequest, Status> {
         self.service.identity.admit(&frame).map_err(|error| refuse(&error))?;
         if (frame.from, frame.shard) != (self.from, self.shard) {
             return Err(Status::invalid_argument(
@@ -210,6 +210,11 @@ impl Incoming {
         let request = request.map_err(|error| undecodable(&error))?;
         let caller = (self.from, self.address);
         self.service.check_term(&self.group, terms::latest(&request), caller)?;
+        // Raft gets the entries only once their keys are durable. So a quorum for an event is one for its key.
+        if !frame.keys.is_empty() {
+            let taken = self.group.take_keys(frame.keys).await;
+            taken.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        }
         Ok(request)
     }
 }

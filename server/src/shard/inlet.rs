@@ -1,14 +1,14 @@
 //! Takes in what other regions send. The leader's importer keeps it, within a limit on its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
 use anabranch_core::import::{Batch, Held, Importer, Offered};
 use anabranch_core::region::Region;
 use anabranch_core::{Bundle, Context, Digest, Origin, RegionName, Seq};
-use anabranch_gossip::{BoxFuture, ClockAnswer, ClockTrust, OfferError, Sink};
+use anabranch_gossip::{BoxFuture, ClockAnswer, ClockTrust, Gossip, OfferError, Sink};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -257,13 +257,20 @@ pub(super) struct InletSink {
     inlet: Arc<Inlet>,
     state: Arc<ShardState>,
     clock: Arc<dyn Clock>,
+    /// Gossip keeps the sink, so the sink must not keep gossip.
+    gossip: Weak<watch::Receiver<Option<Gossip>>>,
     /// Reason that was last logged for each origin that is held back.
     said: Mutex<BTreeMap<Origin, String>>,
 }
 
 impl InletSink {
-    pub(super) fn new(inlet: Arc<Inlet>, state: Arc<ShardState>, clock: Arc<dyn Clock>) -> Self {
-        Self { inlet, state, clock, said: Mutex::default() }
+    pub(super) fn new(
+        inlet: Arc<Inlet>,
+        state: Arc<ShardState>,
+        clock: Arc<dyn Clock>,
+        gossip: Weak<watch::Receiver<Option<Gossip>>>,
+    ) -> Self {
+        Self { inlet, state, clock, gossip, said: Mutex::default() }
     }
 
     /// Notes what another region holds of this region's own events.
@@ -388,6 +395,11 @@ impl Sink for InletSink {
     ) -> BoxFuture<'_, Result<(), OfferError>> {
         let via = via.clone();
         Box::pin(async move {
+            if let Err(error) = super::keys::fetch(&self.state, &self.gossip, &via, &bundles).await
+            {
+                let reason = format!("their keys are not here: {error} (docs/forgetting.md)");
+                return Err(OfferError::Held { origin: bundles[0].origin().clone(), reason });
+            }
             for bundle in bundles {
                 self.room(bundle.origin()).await?;
                 self.offer_one(&via, bundle)?;

@@ -113,7 +113,7 @@ pub(super) struct Lead {
     pub(super) log: Log,
     pub(super) inlet: Arc<Inlet>,
     pub(super) wishes: Arc<Wishes>,
-    pub(super) gossip: watch::Receiver<Option<Gossip>>,
+    pub(super) gossip: Arc<watch::Receiver<Option<Gossip>>>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) seeds: Arc<dyn Seeds>,
     pub(super) drift_max: Duration,
@@ -226,7 +226,12 @@ impl Lead {
             let sink = || -> Arc<dyn Sink> {
                 let inlet = Arc::clone(&self.inlet);
                 let state = Arc::clone(&self.state);
-                Arc::new(InletSink::new(inlet, state, Arc::clone(&self.clock)))
+                Arc::new(InletSink::new(
+                    inlet,
+                    state,
+                    Arc::clone(&self.clock),
+                    Arc::downgrade(&self.gossip),
+                ))
             };
             gossip.pull(self.raft.shard(), on.then(sink));
         }
@@ -305,7 +310,7 @@ impl Reign {
     async fn run(&mut self, lead: &mut Lead, leadership: &mut watch::Receiver<Leadership>) {
         let mut applied = lead.state.applied();
         let mut stop = lead.stop.clone();
-        let mut gossip = lead.gossip.clone();
+        let mut gossip = (*lead.gossip).clone();
         let inlet = Arc::clone(&lead.inlet);
         // A renewal of an earlier leadership may land late.
         while !self.over && lead.state.region(|region| region.origin() == Some(&self.own)) {

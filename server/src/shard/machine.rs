@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
+use crate::keys::Keys;
 use crate::raft::{Identity, Machine, MachineFailed, Resume};
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
@@ -69,6 +70,10 @@ impl RegionMachine {
 impl Machine for RegionMachine {
     fn resume(&self) -> Option<Bytes> {
         self.resume.clone()
+    }
+
+    fn keys(&self) -> Option<Arc<Keys>> {
+        self.state.keys().cloned()
     }
 
     fn apply(

@@ -17,6 +17,7 @@ mod fitness;
 mod founders;
 mod health;
 mod inlet;
+mod keys;
 mod lead;
 mod machine;
 mod open;

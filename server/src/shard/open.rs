@@ -24,6 +24,7 @@ use super::upkeep::Upkeep;
 use super::wishes::Wishes;
 use super::{Inner, Shard, absent, order, room};
 use crate::env::{Clock, Net, Seeds, Storage};
+use crate::keys::Keys;
 use crate::raft::{GroupConfig, Identity, RaftGroup, RaftTls, StartError, Timings};
 use crate::views::aggregates::Aggregates;
 use crate::views::conflicts::Conflicts;
@@ -68,6 +69,8 @@ pub struct ShardParts {
     pub identity: Arc<Identity>,
     /// Disk that holds the log.
     pub disk: Arc<dyn Disk>,
+    /// Keys of subjects, if the node has a master key.
+    pub keys: Option<Arc<Keys>>,
     /// Store for checkpoints.
     pub checkpoints: Arc<dyn Checkpoints>,
     /// States of aggregates and conflicts, which all shards of the node share.
@@ -170,7 +173,7 @@ impl Shard {
         let loaded = loaded.filter(|loaded| loaded.index < opened.range.end);
         let (state, resume) = open_state(&config, &parts, &log, loaded)
             .map_err(|source| OpenError::Store { shard, source })?;
-        let state = Arc::new(state);
+        let state = Arc::new(state.with_keys(parts.keys.clone()));
         let checkpoints = Arc::clone(&parts.checkpoints);
         let machine = Arc::new(Checkpointer::new(shard, Arc::clone(&state), checkpoints));
         let group = GroupConfig {
@@ -229,7 +232,7 @@ impl Shard {
             log: log.clone(),
             inlet: Arc::clone(&inlet),
             wishes: Arc::clone(&wishes),
-            gossip: parts.gossip,
+            gossip: Arc::new(parts.gossip),
             clock: Arc::clone(&parts.clock),
             seeds: parts.seeds,
             drift_max: config.drift_max,

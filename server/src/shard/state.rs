@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::order::{Follower, OrderBoard, OrderView, Pass};
 use super::tally::Tally;
+use crate::keys::Keys;
 use crate::views::read::View;
 
 /// Position up to which this node has applied the log.
@@ -35,6 +36,7 @@ pub struct ShardState {
     /// Reason why the global order cannot be followed, if it cannot.
     order_stopped: Mutex<Option<String>>,
     tally: Tally,
+    keys: Option<Arc<Keys>>,
 }
 
 impl ShardState {
@@ -54,7 +56,20 @@ impl ShardState {
             follower,
             order_stopped: Mutex::default(),
             tally: Tally::default(),
+            keys: None,
         }
+    }
+
+    /// Adds the keys of subjects. They may be older than the log, so they learn whom it has forgotten.
+    pub(super) fn with_keys(self, keys: Option<Arc<Keys>>) -> Self {
+        if let Some(keys) = &keys {
+            keys.forget(self.region(Region::listing).iter().map(|(stream, _)| stream));
+        }
+        Self { keys, ..self }
+    }
+    /// Returns the keys of subjects, if the node has a master key.
+    pub fn keys(&self) -> Option<&Arc<Keys>> {
+        self.keys.as_ref()
     }
 
     /// Gives `look` the region under a read lock, so keep it short. Every event that the region shows can be
@@ -153,6 +168,9 @@ impl ShardState {
             let outcome = region.apply(command);
             match &outcome {
                 Outcome::Accepted => {
+                    if let Some(keys) = &self.keys {
+                        keys.apply(command);
+                    }
                     if self.store.applied(*entry, command) == Sealing::Due {
                         sealing = Sealing::Due;
                     }
@@ -207,6 +225,9 @@ impl View for ShardState {
     }
     fn finality(&self) -> Arc<Finality> {
         Self::finality(self)
+    }
+    fn keys(&self) -> Option<&Arc<Keys>> {
+        Self::keys(self)
     }
     fn final_position(&self) -> u64 {
         self.order_position()

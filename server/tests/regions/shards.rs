@@ -43,6 +43,7 @@ fn parts(disk: &MemoryDisk) -> ShardParts {
     let disk = Arc::new(disk.clone());
     let states = Arc::new(MemoryStates::new());
     ShardParts {
+        keys: None,
         identity: Arc::new(Identity::new(eu(), NodeId(1))),
         disk: disk.clone(),
         states: Arc::new(SharedStates::over(states.clone())),

@@ -59,6 +59,12 @@ pub enum StoreError {
         /// The place where decoding stopped.
         source: DecodeError,
     },
+    /// The payload is encrypted, and this node has no key that fits. The subject is not forgotten.
+    #[error("this node lacks a key of subject {subject}; see docs/forgetting.md")]
+    KeyMissing {
+        /// Subject of the event.
+        subject: String,
+    },
     /// The folder of the index could not be created.
     #[error("failed to create the folder of the index")]
     Folder {
@@ -83,6 +89,7 @@ impl StoreError {
             self,
             Self::Log(ReadError::Io { .. } | ReadError::Archive { .. })
                 | Self::Index(IndexError::Io { .. })
+                | Self::KeyMissing { .. }
                 | Self::Folder { .. }
         )
     }

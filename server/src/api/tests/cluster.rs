@@ -122,6 +122,7 @@ impl Cluster {
         let disk = Arc::new(MemoryDisk::new(identity.node().0));
         let states = Arc::new(MemoryStates::new());
         let parts = ShardParts {
+            keys: None,
             identity: Arc::clone(&identity),
             disk: disk.clone(),
             states: Arc::new(SharedStates::over(states.clone())),

@@ -77,6 +77,7 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
     tasks.spawn(async move { serving.await.unwrap() });
     let region = RegionName::new("us").unwrap();
     let factory = Factory {
+        keys: None,
         identity: Arc::new(Identity::new(region, NodeId(1))),
         shard: ShardId(0),
         dialer: Dialer::new(Arc::new(TokioNet), None, SOON),

@@ -80,7 +80,7 @@ impl Lead {
     async fn await_invitation(&self) -> Vec<RegionName> {
         let region = &self.region;
         tracing::info!(%region, "waiting for an invitation; run `anabranch regions join {region}` in a member region");
-        let mut started = self.gossip.clone();
+        let mut started = (*self.gossip).clone();
         let Ok(Some(gossip)) = started.wait_for(Option::is_some).await.map(|now| now.clone())
         else {
             return std::future::pending().await;

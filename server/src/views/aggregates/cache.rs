@@ -12,7 +12,7 @@ use anabranch_log::derived::states::{STATE_BYTES_MAX, StateError, States};
 use anabranch_log::store::StoreError;
 use bytes::Bytes;
 
-use super::without::Without;
+use super::without::{PRIVATE, Without};
 use crate::views::follow::PassError;
 use crate::views::read::View;
 
@@ -30,11 +30,17 @@ const PROGRESS: u8 = 0;
 const STATE: u8 = 1;
 /// First byte of a state that leaves out deleted events. The size of their cut follows. No state has this version.
 const WITHOUT: u8 = 0;
+/// Size that is written with a hollow state. No cut has it, so the state is folded again before it is used.
+const HOLLOW: u64 = u64::MAX;
 
 /// State that is folded from the events of a stream.
 pub(super) trait Foldable: Sized {
     /// Returns the state of a stream without events.
     fn blank(definition: &Definition) -> Self;
+    /// Returns a state without values, which has only what is needed to fold this one again.
+    fn hollow(&self, definition: &Definition) -> Self {
+        Self::blank(definition)
+    }
     /// Returns the approximate number of bytes in memory.
     fn memory(&self) -> usize;
     /// Drops details that no future event can refer to. Every region holds the events in `stable`.
@@ -52,6 +58,11 @@ pub(super) trait Foldable: Sized {
 impl Foldable for State {
     fn blank(definition: &Definition) -> Self {
         Self::new(definition)
+    }
+    fn hollow(&self, definition: &Definition) -> Self {
+        let mut hollow = Self::new(definition);
+        (0..self.events()).for_each(|_| hollow.skip());
+        hollow
     }
     fn memory(&self) -> usize {
         self.memory()
@@ -199,6 +210,7 @@ impl<S: Foldable> Cache<S> {
             return Ok(());
         }
         let new = fold(old.map(|old| &old.state), &self.definition, &mut self.origins)?;
+        deleted.check_folded()?;
         self.change(stream, new.memory(), |state, _, _| *state = new)?;
         self.entries.get_mut(stream).expect("it has just changed").without = deleted.size();
         Ok(())
@@ -268,11 +280,12 @@ impl<S: Foldable> Cache<S> {
                 continue;
             }
             let mut encoded = Vec::with_capacity(64);
+            let hollow = (cached.without >= PRIVATE).then(|| cached.state.hollow(definition));
             if cached.without > 0 {
                 encoded.put_byte(WITHOUT);
-                encoded.put_varint(cached.without);
+                encoded.put_varint(if hollow.is_some() { HOLLOW } else { cached.without });
             }
-            cached.state.encode(&mut encoded);
+            hollow.as_ref().unwrap_or(&cached.state).encode(&mut encoded);
             if encoded.len() > KEPT_BYTES_MAX {
                 let bytes = encoded.len();
                 tracing::warn!(

@@ -423,6 +423,7 @@ impl<V: View> Past<'_, V> {
             shown.value.extend(fields);
             shown.ordered = Some(counts);
         }
+        deleted.check_folded()?;
         Ok(shown)
     }
 }

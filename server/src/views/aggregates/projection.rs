@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anabranch_core::aggregate::{Definition, Input, State};
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::subject::ENCRYPTED;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
 use bytes::Bytes;
@@ -34,6 +35,12 @@ impl Tally {
         self.events += 1;
         if let Some(bad) = bad {
             self.bad += 1;
+            // The reason may quote the payload, and is written to disk.
+            let bad: &dyn std::fmt::Display = if input.payload.starts_with(ENCRYPTED) {
+                &"it has a subject, so the reason is not kept"
+            } else {
+                &bad
+            };
             self.last_bad = format!("{} of {}: {bad}", input.dot, input.stream);
         }
     }
@@ -184,6 +191,7 @@ impl Projection {
             return Ok(());
         }
         let deleted = Without::of(view, input.stream);
+        deleted.check_key(seen)?;
         folding.leave_out(&deleted)?;
         let Folding { cache, tally, .. } = &mut *folding;
         let stream = input.stream;
@@ -232,17 +240,19 @@ impl Projection {
     ) -> Result<Option<Shown>, PassError> {
         let mut folding = self.folding.lock();
         let deleted = Without::of(view, &shown.stream);
-        if deleted.size() == 0 || shown.events == 0 {
+        if (deleted.size() == 0 && view.keys().is_none()) || shown.events == 0 {
             return Ok(Some(shown));
         }
-        if !folding.given_up {
-            folding.leave_out(&deleted)?;
-            if folding.cache.is_full() {
-                folding.write(&Context::new())?;
-            }
+        if folding.given_up {
+            return Ok(None);
         }
-        drop(folding);
-        Ok(self.show(&shown.stream)?)
+        folding.leave_out(&deleted)?;
+        // Before the write, which may leave only a hollow state.
+        let again = folding.cache.get(&shown.stream)?.map(|state| self.shown(&shown.stream, state));
+        if folding.cache.is_full() {
+            folding.write(&Context::new())?;
+        }
+        Ok(again)
     }
 
     pub(super) fn shown(&self, stream: &str, state: &State) -> Shown {

@@ -206,6 +206,7 @@ impl Settled {
                 continue;
             }
             let deleted = Without::of(view, input.stream);
+            deleted.check_key(seen)?;
             folding.leave_out(&deleted)?;
             let Folding { cache, stable, tally, cut, .. } = &mut *folding;
             let take = |held: &mut Held, definition: &Definition, origins: &mut Origins| {
@@ -240,17 +241,19 @@ impl Settled {
                 return Ok(false);
             }
             deleted = Without::of(view, &shown.stream);
-            if folding.cache.get(&shown.stream)?.is_some() {
+            let has_state = folding.cache.get(&shown.stream)?.is_some();
+            if has_state {
                 folding.leave_out(&deleted)?;
-                if folding.cache.is_full() {
-                    folding.write()?;
-                }
             }
             let definition = Arc::clone(folding.cache.definition());
             let (settled, kept) = match folding.cache.get(&shown.stream)? {
                 Some(held) => (held.settled.clone(), held.tentative.clone()),
                 None => (Ordered::new(&definition), None),
             };
+            // Only now, because the write may leave only a hollow state.
+            if has_state && folding.cache.is_full() {
+                folding.write()?;
+            }
             folding.cache.make_room();
             (definition, settled, folding.cut.clone(), kept)
         };
@@ -272,6 +275,7 @@ impl Settled {
             Some(tentative) => tentative,
             None => reading.replay(&settled, &cut)?.ok_or_else(|| self.damaged(stream))?,
         };
+        reading.deleted.check_folded()?;
         let first = settled.value(&definition);
         let last = tentative.state.value(&definition);
         for ((name, settled), tentative) in first.into_iter().zip(last.into_values()) {

@@ -66,7 +66,11 @@ impl Walk {
             }
             for (name, events) in by_category {
                 if let Some(of) = settled(&name) {
-                    of.take(view, &before, &events, self.stability.cut())?;
+                    if let Err(error) = of.take(view, &before, &events, self.stability.cut()) {
+                        // The next pass must come to this bundle again.
+                        *self = Self::after(before);
+                        return Err(error);
+                    }
                     news = true;
                 }
             }

@@ -9,6 +9,8 @@ use anabranch_log::store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::keys::Keys;
+
 /// A shard's applied state and its events, as one node holds them.
 pub trait View: Send + Sync + 'static {
     /// Value of the watch on applied batches. Readers only wait for it to change.
@@ -18,6 +20,10 @@ pub trait View: Send + Sync + 'static {
     fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T;
     /// Returns the store, which holds every event in [`region`](Self::region).
     fn store(&self) -> &Store;
+    /// Returns the keys of subjects, if the node has a master key.
+    fn keys(&self) -> Option<&Arc<Keys>> {
+        None
+    }
     /// Returns a watch that moves after every applied batch.
     fn applied(&self) -> watch::Receiver<Self::Applied>;
     /// Returns the end of the final part of the global order. The store holds every event before it.

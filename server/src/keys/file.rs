@@ -1,0 +1,172 @@
+//! The file of keys: a header, and records that are appended. Secrets are overwritten where they lie.
+//!
+//! ```text
+//!   version | bytes by which the master key is recognised (16) | mark (8) | records
+//! ```
+//!
+//! The mark is a length that was synced. A bad record before it is damage. A bad record after it is the torn end of
+//! a write that nothing relied on. The mark is written after a sync, and becomes durable with the next one.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anabranch_core::codec::SliceReader;
+use anabranch_log::disk::{Disk, DiskFile, OpenMode};
+
+use super::KeyError;
+use super::master::{Master, Purpose};
+use super::record::{Decoded, Record, WRAPPED_BYTES};
+use super::table::Table;
+
+const VERSION: u8 = 1;
+const MARK_AT: u64 = 17;
+const HEADER_BYTES: u64 = MARK_AT + 8;
+
+pub(super) struct KeyFile {
+    file: Arc<dyn DiskFile>,
+    end: u64,
+    has_failed: bool,
+}
+
+impl KeyFile {
+    pub(super) fn open(
+        disk: &dyn Disk,
+        path: &Path,
+        master: &Master,
+    ) -> Result<(Self, Table), KeyError> {
+        let file = disk.open(path, OpenMode::ReadWrite)?;
+        let mut bytes = content(&*file)?;
+        // A file without records is not bound to a master key yet.
+        if bytes.len() as u64 <= HEADER_BYTES {
+            let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
+            bytes = [&[VERSION][..], &known_by, &HEADER_BYTES.to_le_bytes()].concat();
+        }
+        let (table, end) = parse(&bytes, master)?;
+        // After a failed sync, the system may show keys or zeroes that it will never write by itself.
+        file.write_all_at(0, &[&bytes[..end as usize]])?;
+        let mut file = Self { file, end, has_failed: false };
+        file.cut_back()?;
+        file.mark();
+        disk.sync_dir(Path::new(""))?;
+        Ok((file, table))
+    }
+
+    /// Appends records durably, and returns the end of each.
+    pub(super) fn append(
+        &mut self,
+        records: &[Record],
+        master: &Master,
+    ) -> Result<Vec<u64>, KeyError> {
+        if self.has_failed {
+            return Err(KeyError::SyncFailed);
+        }
+        let mut bytes = Vec::new();
+        let mut ends = Vec::with_capacity(records.len());
+        for record in records {
+            record.encode(master, &mut bytes);
+            ends.push(self.end + bytes.len() as u64);
+        }
+        let Some(&end) = ends.last() else { return Ok(ends) };
+        if let Err(error) = self.file.write_all_at(self.end, &[&bytes]) {
+            // A key that stayed here would never be destroyed.
+            self.has_failed = self.cut_back().is_err();
+            return Err(error.into());
+        }
+        self.sync()?;
+        self.end = end;
+        self.mark();
+        Ok(ends)
+    }
+
+    /// Overwrites the secrets of the records that end at these offsets, durably.
+    pub(super) fn erase(&mut self, ends: &[u64]) -> Result<(), KeyError> {
+        for end in ends {
+            self.file.write_all_at(end - WRAPPED_BYTES as u64, &[&[0; WRAPPED_BYTES]])?;
+        }
+        if ends.is_empty() { Ok(()) } else { self.sync() }
+    }
+
+    /// Overwrites and removes everything after the last record, and syncs.
+    fn cut_back(&mut self) -> Result<(), KeyError> {
+        let rest = self.file.len()? - self.end;
+        if rest > 0 {
+            self.file.write_all_at(self.end, &[&vec![0; rest as usize]])?;
+            self.sync()?;
+            self.file.set_len(self.end)?;
+        }
+        self.sync()
+    }
+
+    fn mark(&self) {
+        // If this fails, the old mark is still true.
+        let _ = self.file.write_all_at(MARK_AT, &[&self.end.to_le_bytes()]);
+    }
+
+    fn sync(&mut self) -> Result<(), KeyError> {
+        self.file.sync().map_err(|error| {
+            tracing::error!(%error, "cannot sync the file of keys");
+            self.has_failed = true;
+            KeyError::SyncFailed
+        })
+    }
+}
+
+pub(super) fn has_records(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    match disk.open(path, OpenMode::Read) {
+        Ok(file) => Ok(file.len()? > HEADER_BYTES),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a file without changing it. If a node destroys a key in it at that moment, it may look damaged.
+pub(super) fn read(disk: &dyn Disk, path: &Path, master: &Master) -> Result<Table, KeyError> {
+    Ok(parse(&content(&*disk.open(path, OpenMode::Read)?)?, master)?.0)
+}
+
+fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    // The mark is read before the length, because a node may be appending.
+    let header = file.len()?.min(HEADER_BYTES) as usize;
+    let mut bytes = vec![0; header];
+    file.read_exact_at(0, &mut bytes)?;
+    bytes.resize(header.max(file.len()? as usize), 0);
+    file.read_exact_at(header as u64, &mut bytes[header..])?;
+    Ok(bytes)
+}
+
+/// Returns the records, and the end of the last one.
+fn parse(bytes: &[u8], master: &Master) -> Result<(Table, u64), KeyError> {
+    let mut reader = SliceReader::new(bytes);
+    if reader.byte("version")? != VERSION {
+        return Err(KeyError::Damaged { at: 0 });
+    }
+    if reader.array::<16>("header")? != master.derive::<16>(Purpose::Recognise, &[]) {
+        return Err(KeyError::WrongMaster);
+    }
+    let mark = u64::from_le_bytes(reader.array("mark")?);
+    let mut found = Vec::new();
+    while let Ok(decoded) = Record::decode(&mut reader, master) {
+        found.push((decoded, (bytes.len() - reader.rest().len()) as u64));
+    }
+    let buried: BTreeSet<_> = found
+        .iter()
+        .filter_map(|(decoded, _)| match decoded {
+            Decoded::Whole(Record { name, secret: None }) => Some(name.id),
+            _ => None,
+        })
+        .collect();
+    let mut table = Table::default();
+    let mut at = HEADER_BYTES;
+    for (decoded, end) in found {
+        match decoded {
+            Decoded::Whole(record) => table.insert(record, end),
+            Decoded::Erased(name) if buried.contains(&name.id) => {}
+            Decoded::Torn(name) if buried.contains(&name.id) => table.doom(name, end),
+            Decoded::Erased(_) | Decoded::Torn(_) => break,
+        }
+        at = end;
+    }
+    if at < mark { Err(KeyError::Damaged { at }) } else { Ok((table, at)) }
+}

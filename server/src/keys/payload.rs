@@ -1,0 +1,140 @@
+//! Encrypted payloads.
+//!
+//! ```text
+//!   `ENCRYPTED`, with the version (9) | id of the key (16) | nonce (12) | ChaCha20-Poly1305 of the payload | tag (16)
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anabranch_core::subject::{ENCRYPTED, SUBJECT};
+use anabranch_core::{Bundle, Command, Event, EventRef, EventView};
+use anabranch_log::store::StoreError;
+use bytes::Bytes;
+use memchr::memmem;
+use ring::aead::NONCE_LEN;
+
+use super::record::{KeyId, Name, Record, decrypt, encrypt};
+use super::{KEYS_MAX, KeyError, Keys};
+
+/// The payload of an event, as readers get it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Plain {
+    /// The payload is not encrypted.
+    AsStored,
+    /// The payload that the client appended.
+    Decrypted(Bytes),
+    /// The subject is forgotten.
+    Forgotten,
+}
+
+/// Decrypts the payload of an event, if it is encrypted.
+///
+/// # Errors
+/// [`StoreError::KeyMissing`].
+pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, StoreError> {
+    let Some((id, nonce, encrypted)) = parts(&event.payload) else { return Ok(Plain::AsStored) };
+    let Some((_, subject)) = event.metadata().into_iter().find(|(key, _)| key.as_str() == SUBJECT)
+    else {
+        return Ok(Plain::AsStored);
+    };
+    let missing = || StoreError::KeyMissing { subject: subject.to_string() };
+    let keys = keys.ok_or_else(missing)?;
+    let secret = keys.table.read().secret(id);
+    match secret.and_then(|secret| decrypt(&secret, nonce, encrypted)) {
+        Some(payload) => Ok(Plain::Decrypted(payload.into())),
+        None if keys.is_forgotten(&subject) => Ok(Plain::Forgotten),
+        None => Err(missing()),
+    }
+}
+
+/// Returns the names of the keys that the events of a bundle need.
+pub fn names_in(bundle: &Bundle) -> BTreeSet<Name> {
+    // A search is much cheaper than decoding the events.
+    if memmem::find(bundle.encoded(), ENCRYPTED).is_none() {
+        return BTreeSet::new();
+    }
+    let name = |event: &EventRef<'_>| {
+        Some(Name {
+            id: parts(event.payload)?.0,
+            subject: event.subject()?.into(),
+            stream: event.stream.into(),
+        })
+    };
+    bundle
+        .try_look()
+        .iter()
+        .flatten()
+        .flat_map(|request| &request.events)
+        .filter_map(name)
+        .collect()
+}
+
+fn parts(payload: &[u8]) -> Option<(KeyId, [u8; NONCE_LEN], &[u8])> {
+    let (id, rest) = payload.strip_prefix(ENCRYPTED)?.split_first_chunk()?;
+    let (nonce, encrypted) = rest.split_first_chunk()?;
+    Some((*id, *nonce, encrypted))
+}
+
+impl Keys {
+    /// Returns the [`wrapped`](Self::wrapped) keys that the events of encoded commands need.
+    pub fn wrapped_for(&self, commands: impl Iterator<Item = Bytes>) -> Bytes {
+        let mut names = BTreeSet::new();
+        for command in commands.filter_map(|bytes| Command::decode(bytes).ok()) {
+            names.extend(command.bundles().iter().flat_map(|placed| names_in(&placed.bundle)));
+        }
+        self.wrapped(&names, 0)
+    }
+
+    /// Encrypts the payloads of the events that have a subject. New keys are durable when this returns. The payload of
+    /// a forgotten subject gets a key that is never stored.
+    ///
+    /// # Errors
+    /// A new key cannot be stored. The events are unchanged then.
+    pub fn encrypt(&self, events: &mut [Event]) -> Result<(), KeyError> {
+        self.make_keys(events)?;
+        for event in events {
+            let Some(subject) = event.subject() else { continue };
+            let key = self.table.read().key_for(subject, &event.stream);
+            let (id, secret) = key.unwrap_or_else(|| (self.random(), self.random()));
+            let nonce: [u8; NONCE_LEN] = self.random();
+            let mut payload = [ENCRYPTED, &id, &nonce].concat();
+            payload.reserve_exact(event.payload.len() + ring::aead::MAX_TAG_LEN);
+            encrypt(&secret, nonce, &event.payload, &mut payload);
+            event.payload = payload.into();
+        }
+        Ok(())
+    }
+
+    fn make_keys(&self, events: &[Event]) -> Result<(), KeyError> {
+        let needs_key = |(subject, stream): &(&str, &str)| {
+            let table = self.table.read();
+            table.key_for(subject, stream).is_none() && !table.is_forgotten(subject)
+        };
+        let named =
+            events.iter().filter_map(|event| Some((event.subject()?, event.stream.as_str())));
+        let mut wanted: BTreeSet<_> = named.filter(needs_key).collect();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let mut file = self.file.lock();
+        // Another append may have made them while this one waited for the file.
+        wanted.retain(needs_key);
+        if self.table.read().records().len() + wanted.len() > KEYS_MAX {
+            return Err(KeyError::TooMany);
+        }
+        let key = |(subject, stream): (&str, &str)| Record {
+            name: Name { subject: subject.into(), stream: stream.into(), id: self.random() },
+            secret: Some(self.random()),
+        };
+        self.store(&mut file, wanted.into_iter().map(key).collect())
+    }
+
+    fn random<const N: usize>(&self) -> [u8; N] {
+        let mut bytes = [0; N];
+        for part in bytes.chunks_mut(8) {
+            part.copy_from_slice(&self.seeds.next_u64().to_le_bytes()[..part.len()]);
+        }
+        bytes
+    }
+}

@@ -1,0 +1,125 @@
+//! Keys and graves in memory, without I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::record::{KeyId, Name, Record, Secret};
+
+/// Durable keys and graves. It holds no secret of a forgotten subject.
+#[derive(Default)]
+pub(super) struct Table {
+    /// Records in the order in which they came, each with its end in the file.
+    records: Vec<(Record, u64)>,
+    by_id: BTreeMap<KeyId, usize>,
+    names: BTreeSet<Name>,
+    forgotten: BTreeSet<Arc<str>>,
+    /// Number of graves of each stream that ever had a key.
+    graves: BTreeMap<Arc<str>, u64>,
+    /// Keys of forgotten subjects that are still in the file, each with its end there.
+    doomed: Vec<(Name, u64)>,
+}
+
+impl Table {
+    pub(super) fn records(&self) -> impl ExactSizeIterator<Item = Record> {
+        self.records.iter().map(|(record, _)| record.clone())
+    }
+    pub(super) fn has(&self, id: KeyId) -> bool {
+        self.by_id.contains_key(&id)
+    }
+    pub(super) fn secret(&self, id: KeyId) -> Option<Secret> {
+        self.records[*self.by_id.get(&id)?].0.secret
+    }
+    pub(super) fn is_forgotten(&self, subject: &str) -> bool {
+        self.forgotten.contains(subject)
+    }
+    pub(super) fn graves_of(&self, stream: &str) -> Option<u64> {
+        self.graves.get(stream).copied()
+    }
+    /// Returns true if the record would change the table.
+    pub(super) fn is_news(&self, Record { name, secret }: &Record) -> bool {
+        !self.has(name.id) || (secret.is_none() && !self.is_forgotten(&name.subject))
+    }
+
+    /// Returns the names of a subject's keys, from a stream on.
+    fn names_from(&self, subject: &str, stream: &str) -> impl Iterator<Item = &Name> {
+        let first = Name { subject: subject.into(), stream: stream.into(), id: KeyId::default() };
+        self.names.range(first..).take_while(move |name| *name.subject == *subject)
+    }
+
+    /// Returns the key for new payloads of a subject in a stream.
+    pub(super) fn key_for(&self, subject: &str, stream: &str) -> Option<(KeyId, Secret)> {
+        let name =
+            self.names_from(subject, stream).next().filter(|name| *name.stream == *stream)?;
+        Some((name.id, self.secret(name.id)?))
+    }
+
+    pub(super) fn streams_of(&self, subject: &str, limit: usize) -> Vec<String> {
+        let mut last = None;
+        let streams = self.names_from(subject, "").map(|name| &*name.stream);
+        streams
+            .filter(|stream| last.replace(*stream) != Some(*stream))
+            .take(limit)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Returns the records with these names, and the `ahead` ones that came after them.
+    pub(super) fn find(&self, names: &BTreeSet<Name>, ahead: usize) -> Vec<Record> {
+        let mut places = BTreeSet::new();
+        let mut found = Vec::new();
+        for name in names {
+            if let Some(at) = self.by_id.get(&name.id) {
+                places.insert(*at);
+            } else if self.is_forgotten(&name.subject) {
+                found.push(Record::grave(name.clone()));
+            }
+        }
+        let end = self.records.len();
+        places.extend((places.last().map_or(end, |last| last + 1)..end).take(ahead));
+        found.extend(places.into_iter().map(|at| self.records[at].0.clone()));
+        found
+    }
+
+    /// Adds a record that ends at `end` in the file.
+    pub(super) fn insert(&mut self, mut record: Record, end: u64) {
+        let name = record.name.clone();
+        if record.secret.is_none() {
+            self.forget(&name.subject);
+        } else if self.is_forgotten(&name.subject) {
+            record.secret = None;
+            self.doom(name.clone(), end);
+        }
+        if !self.has(name.id) {
+            *self.graves.entry(Arc::clone(&name.stream)).or_default() +=
+                u64::from(record.secret.is_none());
+            self.by_id.insert(name.id, self.records.len());
+            self.names.insert(name);
+            self.records.push((record, end));
+        }
+    }
+
+    pub(super) fn forget(&mut self, subject: &str) {
+        if !self.forgotten.insert(subject.into()) {
+            return;
+        }
+        for name in self.names_from(subject, "").cloned().collect::<Vec<_>>() {
+            let (record, end) = &mut self.records[self.by_id[&name.id]];
+            record.secret = None;
+            *self.graves.entry(Arc::clone(&name.stream)).or_default() += 1;
+            self.doomed.push((name, *end));
+        }
+    }
+
+    /// Notes that the secret that ends at `end` in the file has to be overwritten.
+    pub(super) fn doom(&mut self, name: Name, end: u64) {
+        self.doomed.push((name, end));
+    }
+    /// Returns the grave and the end of each such secret, oldest first.
+    pub(super) fn doomed(&self) -> impl Iterator<Item = (Record, u64)> {
+        self.doomed.iter().map(|(name, end)| (Record::grave(name.clone()), *end))
+    }
+    /// Notes that the oldest `count` of them are overwritten.
+    pub(super) fn destroyed(&mut self, count: usize) {
+        self.doomed.drain(..count);
+    }
+}
