@@ -1,14 +1,34 @@
 //! Deleting events: docs/deleting.md.
 
+use std::time::Duration;
+
 use anabranch_core::refusal::Invalid;
 use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED};
+use anabranch_core::subject;
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_client::RetentionClient;
 
 use crate::append::Append;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
-use crate::event::event;
+use crate::event::{Event, NewEvent, event};
+
+/// Longest time that a node waits for other regions to confirm an erasure.
+const ERASURE_WITHIN: Duration = Duration::from_secs(6);
+
+impl NewEvent {
+    /// Names the person whom the payload is about, so that [`Client::forget`] can erase it. The name itself stays readable.
+    pub fn subject(self, subject: impl Into<String>) -> Self {
+        self.metadata(subject::SUBJECT, subject)
+    }
+}
+
+impl Event {
+    /// Returns true if the payload is empty because its subject is forgotten.
+    pub fn is_forgotten(&self) -> bool {
+        self.metadata.contains_key(subject::FORGOTTEN)
+    }
+}
 
 impl Client {
     /// Deletes the events of a stream that the region holds. This is an append, so it can have an expectation. The stream
@@ -47,6 +67,21 @@ impl Client {
         };
         let ask = |channel| async { RetentionClient::new(channel).set_rule(request.clone()).await };
         Ok(self.session().merge_answer(&self.ask(self.asking(true), ask).await?.session_token)?)
+    }
+
+    /// Makes every node destroy the keys of a subject, for good: docs/forgetting.md. It may be repeated.
+    pub fn forget(&self, subject: &str) -> Append {
+        self.append([subject::STREAM_PREFIX, subject].concat(), event(subject::EVENT_TYPE))
+    }
+
+    /// Returns the streams of a subject, and the nodes that have and have not destroyed its keys.
+    pub async fn erasure(&self, subject: &str) -> Result<v1::ErasureResponse, ReadError> {
+        let request = &v1::ErasureRequest { subject: subject.to_owned(), ..Default::default() };
+        let ask = |channel| async { RetentionClient::new(channel).erasure(request.clone()).await };
+        let mut asking = self.asking(true);
+        asking.answer_within += ERASURE_WITHIN;
+        asking.patience += ERASURE_WITHIN;
+        self.ask(asking, ask).await
     }
 
     /// Returns the rules of retention that apply.

@@ -35,6 +35,9 @@ pub struct Args {
     /// Metadata of the event; can be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = pair)]
     meta: Vec<(String, String)>,
+    /// Id of the person whom the payload is about; `anabranch forget` can then erase the payload
+    #[arg(long, value_name = "ID")]
+    subject: Option<String>,
     /// Number of regions that must have stored the event durably, including this one
     #[arg(long, value_name = "N", default_value_t = 1)]
     regions: u32,
@@ -88,6 +91,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     for (key, value) in args.meta {
         new = new.metadata(key, value);
+    }
+    if let Some(subject) = args.subject {
+        new = new.subject(subject);
     }
     let client = args.connect.client().await?;
     if let Some(name) = args.prepare {

@@ -9,10 +9,12 @@ mod conflicts;
 mod connect;
 mod delete;
 mod export;
+mod forget;
 mod groups;
 mod health;
 mod import;
 mod kept;
+mod keys;
 mod load;
 mod members;
 mod print;
@@ -75,6 +77,9 @@ enum Command {
     Transactions(transactions::Command),
     Streams(streams::Args),
     Delete(delete::Args),
+    Forget(forget::Args),
+    #[command(subcommand)]
+    Keys(keys::Command),
     #[command(subcommand)]
     Retention(retention::Command),
     #[command(subcommand)]
@@ -182,6 +187,8 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,
         Command::Delete(args) => delete::run(args).await,
+        Command::Forget(args) => forget::run(args).await,
+        Command::Keys(command) => keys::run(command).await,
         Command::Retention(command) => retention::run(command).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,

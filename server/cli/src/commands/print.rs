@@ -65,6 +65,7 @@ fn as_text(event: &Event) -> String {
         Place::Global(position) => format!("{position:>8}g"),
     };
     let data = match std::str::from_utf8(&event.payload) {
+        _ if event.is_forgotten() => "(forgotten)".to_owned(),
         Ok(text) => text.to_owned(),
         Err(_) => format!("({} bytes)", event.payload.len()),
     };

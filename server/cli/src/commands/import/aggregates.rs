@@ -12,7 +12,7 @@ use anabranch_client::{AppendError, Client, EventId, Expect, ReadError, event};
 use anabranch_core::aggregate::{self, Definition, Input, Kind, Ordered, Origins, State};
 use anabranch_core::event::category;
 use anabranch_core::happened::Happened;
-use anabranch_core::{Context, rights};
+use anabranch_core::{Context, rights, subject};
 use futures_util::{StreamExt, stream};
 use serde_json::{Map, Value as Json};
 use tokio::time::{Instant, sleep};
@@ -38,6 +38,8 @@ enum Unequal {
     OtherEvents,
     #[error("its category has another definition here")]
     OtherDefinition,
+    #[error("its events have subjects, and a correction could not be forgotten")]
+    Subjects,
     #[error("no operation gives field {0} its old value")]
     Field(String),
     #[error("the node makes no progress with its definition; run the import again")]
@@ -153,6 +155,7 @@ struct Fold<'a> {
     merged: State,
     ordered: Ordered,
     ids: Ids,
+    has_subjects: bool,
 }
 
 impl<'a> Fold<'a> {
@@ -162,6 +165,7 @@ impl<'a> Fold<'a> {
             merged: State::new(definition),
             ordered: Ordered::new(definition),
             ids: Ids::default(),
+            has_subjects: false,
         }
     }
 
@@ -171,6 +175,7 @@ impl<'a> Fold<'a> {
         else {
             return;
         };
+        self.has_subjects |= entry.metadata.contains_key(subject::SUBJECT);
         let input = Input {
             dot: &source.dot,
             stamp: source.stamp,
@@ -216,6 +221,9 @@ impl<'a> Fold<'a> {
             return Ok(false);
         }
         let mut revision = self.last_revision(client, stream).await?;
+        if self.has_subjects {
+            return Err(Unequal::Subjects);
+        }
         // Read again: the expected revision protects only what was read after it.
         let now = client.aggregate(stream).get().await?.value;
         let fields = difference::fields(self.definition, &old, &now);

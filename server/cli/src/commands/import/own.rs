@@ -17,7 +17,7 @@ use anabranch_core::class::{Change, Homes, is_of_classes};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::{
     Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared,
-    retention, rights,
+    retention, rights, subject,
 };
 
 use super::{Remarks, TIMEOUT};
@@ -39,7 +39,7 @@ pub enum Fate {
     Rule,
     /// Tombstone. It is appended after all events, if it deletes none.
     Tombstone,
-    /// Record that has no meaning here, such as a vote about the old regions, or a deletion.
+    /// Record that has no meaning here, such as a vote about the old regions, a deletion, or a forgotten event.
     Dropped,
 }
 
@@ -55,6 +55,8 @@ impl Fate {
             stream if stream.starts_with(retention::PREFIX) => {
                 if entry.kind == retention::RULE_SET { Self::Rule } else { Self::Dropped }
             }
+            stream if stream.starts_with(subject::STREAM_PREFIX) => Self::Dropped,
+            _ if entry.metadata.contains_key(subject::FORGOTTEN) => Self::Dropped,
             _ if entry.kind == retention::DELETED => Self::Dropped,
             _ if entry.kind == retention::TOMBSTONED => Self::Tombstone,
             _ => Self::Appended,
