@@ -38,7 +38,7 @@ fn edit_config(region: &Region, edit: impl FnOnce(String) -> String) {
 }
 
 /// Gives node 1 another id.
-fn renumber(region: &Region, id: u64) {
+pub fn renumber(region: &Region, id: u64) {
     edit_config(region, |config| config.replace(" = 1\n", &format!(" = {id}\n")));
 }
 

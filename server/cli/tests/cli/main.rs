@@ -9,6 +9,7 @@ mod client_cases;
 mod conflicts;
 mod deleting;
 mod export;
+mod forgetting;
 mod groups;
 mod health;
 mod lifecycle;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anabranch_server::config::Config;
+use anabranch_server::config::{Config, Member};
 use tempfile::{TempDir, tempdir};
 
 use crate::link::Link;
@@ -37,6 +37,27 @@ impl Region {
             clock_offset: None,
             process: None,
         }
+    }
+
+    /// Writes the configurations of the nodes of eu. Those after the third wait to be made members. None runs yet.
+    pub fn nodes<const N: usize>(dir: &Path) -> [Self; N] {
+        certificates(dir, "eu");
+        let mut config = Config::read(&Self::new(dir, "eu", &[]).config).unwrap();
+        let member = |id| {
+            let [api, raft, gossip] = ports().map(|port| format!("127.0.0.1:{port}"));
+            Member { id, api, raft, gossip }
+        };
+        config.nodes = (1..=N as u64).map(member).collect();
+        std::array::from_fn(|nth| {
+            config.node = nth as u64 + 1;
+            config.join = nth >= 3;
+            config.bootstrap = if config.join { Vec::new() } else { vec![1, 2, 3] };
+            config.data_dir = dir.join(format!("data-{nth}"));
+            let file = dir.join(format!("node-{nth}.toml"));
+            std::fs::write(&file, config.to_toml()).unwrap();
+            let endpoint = format!("http://{}", config.nodes[nth].api);
+            Self { config: file, endpoint, clock_offset: None, process: None }
+        })
     }
 
     /// Returns the address for other regions.

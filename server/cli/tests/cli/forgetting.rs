@@ -1,0 +1,260 @@
+//! Forgetting with real processes, and the commands of docs/forgetting.md.
+
+use std::path::Path;
+
+use anabranch_client::event;
+use anabranch_core::EventId;
+use serde_json::Value;
+
+use crate::backup::renumber;
+use crate::groups::client;
+use crate::lifecycle::{agree, at, refused, try_at};
+use crate::page::run_page;
+use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+use crate::{anabranch, done, run, text};
+
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
+
+fn set_master_key(node: &Region) {
+    node.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
+}
+
+fn restart_with_master_key(node: &mut Region) {
+    node.stop();
+    set_master_key(node);
+    node.start();
+}
+
+/// Searches the files of a node that is stopped.
+fn holds(path: &Path, bytes: &[u8]) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), bytes)),
+        Err(_) => std::fs::read(path).unwrap().windows(bytes.len()).any(|found| found == bytes),
+    }
+}
+
+/// Returns the wrapped secret of the node's newest key.
+fn newest_key(node: &Region) -> Vec<u8> {
+    std::fs::read(node.data().join("keys")).unwrap().last_chunk::<48>().unwrap().to_vec()
+}
+
+fn change(node: &Region, subject: &str, author: &str) {
+    let data = format!(r#"{{"commit":"1","author":"{author}","added":1,"deleted":0}}"#);
+    at(node, &format!("append file-1 FileChanged --subject {subject} --data {data}"));
+}
+
+/// Waits until the command prints these words, and returns all that it prints.
+fn shows(node: &Region, command: &str, words: &str) -> String {
+    let mut said = String::new();
+    eventually(&format!("{command}: {words}"), || {
+        said = try_at(node, command).unwrap_or_default();
+        said.contains(words)
+    });
+    said
+}
+
+fn is_unconfirmed(node: &Region, whom: &str) {
+    let output = run(["forget", "p1", "--wait", "0", "--endpoint", &node.endpoint]);
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert!(text(&output.stdout).contains(&format!("{whom}: not confirmed")), "{output:?}");
+}
+
+#[tokio::test]
+async fn the_guide_is_true_and_schemas_groups_and_transactions_see_plain_text() {
+    let (_dir, mut eu) = one_region();
+    refused(&eu, "append user-1 Named --subject p1", "no master key");
+    refused(&eu, "forget p1", "no master key");
+    restart_with_master_key(&mut eu);
+    let exports =
+        format!("export ANABRANCH_CONFIG={} ANABRANCH_ENDPOINT={}", eu.config(), eu.endpoint);
+    assert!(run_page("docs/forgetting.md", &exports) > 5);
+
+    done([
+        "schemas",
+        "set",
+        "payment",
+        &format!("{EXAMPLES}/schemas/payment.json"),
+        "--endpoint",
+        &eu.endpoint,
+    ]);
+    refused(&eu, "append payment-1 Received --subject p1", "euros");
+    let pay = r#"append payment-1 Received --subject p1 --data {"euros":5,"by":"Lovelace"}"#;
+    at(&eu, &format!("{pay} --prepare early"));
+    at(&eu, &format!("{pay} --prepare late"));
+    at(&eu, "transactions commit early");
+    at(&eu, pay);
+    at(&eu, "groups create clerks --category payment");
+    let member = client("eu", &eu).group("clerks").member();
+    let mut fetched = Vec::new();
+    for _ in 0..60 {
+        if fetched.is_empty() {
+            fetched = member.fetch(1).await.unwrap();
+        }
+    }
+    assert!(text(&fetched[0].event.payload).contains("Lovelace"));
+    at(&eu, "forget p1");
+    refused(&eu, "transactions commit late", "can only be aborted");
+    at(&eu, "transactions abort late");
+    assert!(!at(&eu, "read --all").contains("Lovelace"));
+    eu.stop();
+    assert!(!holds(&eu.data(), b"Lovelace"));
+}
+
+#[test]
+fn a_subject_is_erased_in_all_regions_also_in_one_that_was_away_and_wrote_more() {
+    let (_dir, mut regions) = three_regions();
+    regions.iter_mut().for_each(restart_with_master_key);
+    let [asia, eu, us] = &mut regions;
+    for name in ["file", "account"] {
+        done([
+            "aggregate",
+            "define",
+            &format!("{EXAMPLES}/definitions/{name}.toml"),
+            "--endpoint",
+            &eu.endpoint,
+        ]);
+    }
+    change(eu, "p1", "Lovelace");
+    let first_key = newest_key(eu);
+    change(us, "p2", "Babbage");
+    at(eu, r#"append account-1 Deposited --subject p1 --data {"amount":7000}"#);
+    at(eu, r#"append account-1 Deposited --subject p2 --data {"amount":42}"#);
+    shows(asia, "aggregate get file-1", "Lovelace");
+    shows(asia, "aggregate get account-1 --json", r#""settled":7042"#);
+    asia.stop();
+    assert!(holds(&asia.data(), &first_key));
+    // This event reaches asia when its key is long gone.
+    at(eu, "append note-1 Noted --subject p1");
+    is_unconfirmed(eu, "asia, all nodes");
+
+    eu.kill();
+    us.kill();
+    asia.start();
+    shows(asia, "aggregate get file-1", "Lovelace");
+    shows(asia, "aggregate get account-1 --json", r#""settled":7042"#);
+    at(asia, r#"append user-1 Named --subject p1 --data "Lovelace""#);
+    let second_key = newest_key(asia);
+    eu.start();
+    us.start();
+    agree(eu);
+    let receipt = shows(us, "forget p1 --check", "p1 is forgotten");
+    assert!(
+        receipt.contains("streams: 4\n  account-1\n  file-1\n  note-1\n  user-1\n"),
+        "{receipt}"
+    );
+    assert_eq!(receipt.matches("keys destroyed").count(), 3, "{receipt}");
+    for region in &regions {
+        assert_eq!(shows(region, "read --all", "Babbage").matches("(forgotten)").count(), 4);
+        assert!(!shows(region, "aggregate get file-1", "Babbage").contains("Lovelace"));
+        shows(region, "aggregate get account-1 --json", r#""settled":42"#);
+    }
+    for region in &mut regions {
+        region.stop();
+        for bytes in [&b"Lovelace"[..], b"Babbage", &first_key, &second_key] {
+            assert!(!holds(&region.data(), bytes), "{bytes:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn keys_outlive_their_region_and_a_retry_is_recognised_in_another() {
+    let (_dir, mut regions) = two_regions();
+    regions.iter_mut().for_each(restart_with_master_key);
+    let [eu, us] = &mut regions;
+    agree(eu);
+    at(eu, "classes declare file eu --wait");
+    agree(us);
+    change(us, "p2", "Babbage");
+    let id = EventId([1; 16]);
+    let named = |name: &'static str| event("Named").id(id).subject("p1").payload(name);
+    let first = client("eu", eu).append("user-1", named("Ada")).await.unwrap();
+    shows(us, "streams", "user");
+    eu.kill();
+    assert!(at(us, "read --stream file-1").contains("Babbage"));
+    let in_us = client("us", us);
+    assert!(in_us.append("user-1", named("Ada")).await.unwrap().dots().eq(first.dots()));
+    let other = in_us.append("user-1", named("Eve")).await.unwrap_err();
+    assert!(other.to_string().contains("belongs to an event of another append"), "{other}");
+    in_us.forget("p1").await.unwrap();
+    for guess in ["Ada", "Eve"] {
+        assert!(in_us.append("user-1", named(guess)).await.unwrap().dots().eq(first.dots()));
+    }
+}
+
+#[test]
+fn keys_outlive_their_leader_and_reach_the_node_that_replaces_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    for node in &mut nodes {
+        set_master_key(node);
+        node.spawn(anabranch::<&str>([]));
+    }
+    shows(&nodes[0], "append probe Probed", "probe");
+    change(&nodes[1], "p1", "Lovelace");
+    change(&nodes[2], "p2", "Babbage");
+    let mut leader = 0;
+    eventually("the leader is known", || {
+        let status: Value =
+            serde_json::from_str(&shows(&nodes[0], "status --json", "")).unwrap_or_default();
+        leader = status[0]["leader"].as_u64().unwrap_or_default() as usize;
+        leader > 0
+    });
+    nodes[leader - 1].kill();
+    let survivor = &nodes[leader % 3];
+    shows(survivor, "append probe Probed", "probe");
+    assert!(shows(survivor, "read --stream file-1", "Babbage").contains("Lovelace"));
+    is_unconfirmed(survivor, &format!("eu, node {leader}"));
+    let replace = format!("members --voters {},{},4", leader % 3 + 1, (leader + 1) % 3 + 1);
+    eventually("the dead node is replaced", || try_at(survivor, &replace).is_ok());
+    assert!(shows(&nodes[3], "read --stream file-1", "Babbage").contains("(forgotten)"));
+    shows(survivor, "forget p1 --check", "eu, node 4: keys destroyed");
+}
+
+#[test]
+fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key() {
+    let (dir, mut eu) = one_region();
+    let set_master =
+        |digit: &str| std::fs::write(dir.path().join("master.key"), digit.repeat(64)).unwrap();
+    eu.stop();
+    set_master("1");
+    eu.configure("master-key-file = \"master.key\"");
+    eu.start();
+    change(&eu, "p1", "Lovelace");
+    let key = newest_key(&eu);
+    change(&eu, "p2", "Babbage");
+    let saved = dir.path().join("saved").display().to_string();
+    let restore = format!("keys restore {saved}");
+    at(&eu, &format!("keys save {saved}"));
+    at(&eu, "forget p1");
+    let backup = dir.path().join("backup").display().to_string();
+    at(&eu, &format!("backup create {backup}"));
+    assert!(!holds(Path::new(&backup), b"Babbage") && !holds(Path::new(&backup), &newest_key(&eu)));
+    refused(&eu, &restore, "is in use");
+    eu.stop();
+    set_master("2");
+    refused(&eu, "serve", "the master key is not the one");
+    refused(&eu, &restore, "the master key is not the one");
+    set_master("1");
+
+    std::fs::remove_dir_all(eu.data()).unwrap();
+    renumber(&eu, 2);
+    at(&eu, &format!("restore {backup} --as installation"));
+    eu.start();
+    eventually("the key is missed", || {
+        try_at(&eu, "read --stream file-1").unwrap_err().contains("lacks a key of subject p2")
+    });
+    eu.stop();
+    at(&eu, &restore);
+    eu.start();
+    assert!(shows(&eu, "read --stream file-1", "Babbage").contains("(forgotten)"));
+    eventually("the old key is destroyed again", || !holds(&eu.data().join("keys"), &key));
+
+    let export = dir.path().join("all.ndjson").display().to_string();
+    at(&eu, &format!("export {export}"));
+    let (_dir, mut new) = one_region();
+    restart_with_master_key(&mut new);
+    at(&new, &format!("import {export}"));
+    assert!(!shows(&new, "read --all", "Babbage").contains("forgotten"));
+    new.stop();
+    assert!(!holds(&new.data(), b"Babbage"));
+}
