@@ -41,6 +41,7 @@ impl Trial {
         let shape = Shape {
             archives: false,
             deletes: false,
+            forgets: false,
             guests: Default::default(),
             nodes: vec![3, 1, 1],
             tick: Duration::from_millis(5),

@@ -12,7 +12,7 @@ use rand::Rng;
 use crate::home::Home;
 
 /// Runs client `nth` of the region until it is told to stop.
-pub(crate) async fn run(mut home: Home, nth: u32) {
+pub(crate) async fn run(mut home: Home, nth: u32, forgets: bool) {
     let client = home.client("eraser", nth, true);
     let mut rng = home.rng("eraser", nth);
     let mut rules =
@@ -28,8 +28,18 @@ pub(crate) async fn run(mut home: Home, nth: u32) {
         // New streams take the place of those that are closed.
         let stream =
             format!("{category}-{}", home.ledger.now().as_secs() / 8 + rng.random_range(0..2));
-        let filler = event("Filled").payload(vec![b'x'; rng.random_range(0..4_000)]);
-        let append = client.append(&stream, [filler.clone(), filler]);
+        let mut filler = event("Filled").payload(vec![b'x'; rng.random_range(0..4_000)]);
+        let mut second = filler.clone();
+        if forgets {
+            // All regions share the subjects, and new ones keep coming.
+            let subject = format!("p{}", home.ledger.now().as_secs() / 2);
+            if rng.random_ratio(1, 30) {
+                drop(client.forget(&subject).await);
+            }
+            filler = filler.subject(subject);
+            second = second.subject("kept");
+        }
+        let append = client.append(&stream, [filler, second]);
         match rng.random_range(0..40) {
             0 => drop(tokio::join!(biased; client.tombstone(&stream), append)),
             1..3 => drop(client.delete(&stream).await),
@@ -56,6 +66,12 @@ impl Replay {
     async fn read(&mut self, client: &Client, stream: &str) {
         let Ok(events) = client.read_stream(stream).collect().await else { return };
         assert!(events.iter().all(|event| !event.kind.is_empty()), "{stream} shows a stub");
+        for event in events.iter().filter(|event| event.kind == "Filled") {
+            assert!(
+                event.payload.iter().all(|byte| *byte == b'x'),
+                "{stream} shows encrypted bytes"
+            );
+        }
         let shown: BTreeSet<Dot> = events.into_iter().map(|event| event.dot).collect();
         assert_eq!(
             shown.intersection(&self.gone).next(),

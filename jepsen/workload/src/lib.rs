@@ -216,7 +216,7 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
         writers.spawn(sink::run(home.clone(), nth));
     }
     for nth in 0..mix.erasers {
-        writers.spawn(eraser::run(home.clone(), nth));
+        writers.spawn(eraser::run(home.clone(), nth, mix.forgets));
     }
     writers.spawn(surge::run(home.clone(), surging));
     writers

@@ -38,6 +38,8 @@ pub struct Mix {
     pub consumers: u32,
     /// Clients that delete events. They have their own pace, too.
     pub erasers: u32,
+    /// True if the erasers also name subjects, and forget them.
+    pub forgets: bool,
 }
 
 impl Mix {
@@ -126,6 +128,7 @@ impl Plan {
             changers: 1,
             consumers: 0,
             erasers: 0,
+            forgets: false,
         };
         let reach = match rng.random_range(0..100) {
             0..75 => Reach::Small,
@@ -167,6 +170,7 @@ impl Plan {
             changers: 1,
             consumers: 1,
             erasers: 0,
+            forgets: false,
         };
         Self {
             seed,

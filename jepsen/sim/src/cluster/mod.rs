@@ -96,6 +96,7 @@ impl Cluster {
         for seat in self.seats.iter().flatten() {
             let config = self.config(seat.at).validate();
             let config = config.with_context(|| format!("configure {}", seat.at))?;
+            let config = config.with_master_key(self.shape.forgets.then(|| [7; 32].into()));
             seat.configure(config.remembering(self.shape.remembered));
         }
         Ok(())

@@ -45,6 +45,8 @@ pub struct Shape {
     pub deletes: bool,
     /// True if old segments move to an archive.
     pub archives: bool,
+    /// True if nodes have a master key, and clients forget subjects.
+    pub forgets: bool,
 }
 
 impl Shape {
@@ -71,6 +73,7 @@ impl Shape {
             guests: BTreeSet::new(),
             archives: seed >= DELETING_FROM && seed.is_multiple_of(2),
             deletes: seed >= DELETING_FROM,
+            forgets: seed >= DELETING_FROM && seed % 2 == 1,
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,

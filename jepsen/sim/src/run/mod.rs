@@ -156,6 +156,7 @@ impl Run {
         work.mix.consumers = (settings.seed >= LEAN_FROM && settings.seed.is_multiple_of(5)).into();
         if cluster.shape().deletes {
             work = work.deleting(cluster.shape().regions());
+            work.mix.forgets = cluster.shape().forgets;
         }
         for home in 0..cluster.shape().regions() {
             let sites = sites.clone();

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::Seq;
+use anabranch_core::{EventView, Seq, subject};
 use anabranch_history::Ledger;
 use anabranch_history::checks::deletion::Stored;
 use anabranch_history::observation::Observation;
 use anabranch_log::index::Direction;
+use anabranch_server::keys::{Plain, plain};
 use anabranch_server::node::Node;
+use anabranch_server::shard::ShardState;
 use bytes::Bytes;
 
 use crate::cluster::{Cluster, NodeAt, region_name};
@@ -60,6 +62,23 @@ pub fn logs(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> BTreeMap<String
     seats.filter_map(|seat| Some((seat.at.to_string(), seat.with(log)??))).collect()
 }
 
+/// Panics unless the node can decrypt the event, or its subject is rightly forgotten.
+fn check_key(state: &ShardState, event: &EventView) {
+    let Some((_, name)) =
+        event.metadata().into_iter().find(|(key, _)| key.as_str() == subject::SUBJECT)
+    else {
+        return;
+    };
+    let is_forgotten =
+        state.region(|region| region.stream(&[subject::STREAM_PREFIX, &name].concat()).is_some());
+    match plain(state.keys(), event) {
+        Ok(Plain::Decrypted(_)) if !is_forgotten => {}
+        // A grave can outlive the region whose event made it.
+        Ok(Plain::Forgotten) if name.as_str() != "kept" => {}
+        found => panic!("subject {name:?}, forgotten: {is_forgotten}, gives {found:?}"),
+    }
+}
+
 fn log(node: &Node) -> Option<Vec<Stored>> {
     let state = node.shards().values().next()?.state();
     let (deleted, end) =
@@ -71,6 +90,7 @@ fn log(node: &Node) -> Option<Vec<Stored>> {
             .read_positions(log.len() as u64, Direction::Forward, 512, usize::MAX)
             .ok()?;
         log.extend(slices.iter().flat_map(|slice| slice.events()).map(|one| {
+            check_key(state, &one.event);
             let mut held = one.context().clone();
             held.advance(one.origin(), Seq(one.seq().0 - 1));
             let is_deleted = deleted.has(&one.event.stream, one.origin(), one.seq());
