@@ -27,7 +27,8 @@ const HEADER_BYTES: u64 = MARK_AT + 8;
 pub(super) struct KeyFile {
     file: Arc<dyn DiskFile>,
     end: u64,
-    has_failed: bool,
+    /// Error after which the content of the file is unknown.
+    failure: Option<Arc<io::Error>>,
 }
 
 impl KeyFile {
@@ -46,7 +47,7 @@ impl KeyFile {
         let (table, end) = parse(&bytes, master)?;
         // After a failed sync, the system may show keys or zeroes that it will never write by itself.
         file.write_all_at(0, &[&bytes[..end as usize]])?;
-        let mut file = Self { file, end, has_failed: false };
+        let mut file = Self { file, end, failure: None };
         file.cut_back()?;
         file.mark();
         disk.sync_dir(Path::new(""))?;
@@ -59,8 +60,8 @@ impl KeyFile {
         records: &[Record],
         master: &Master,
     ) -> Result<Vec<u64>, KeyError> {
-        if self.has_failed {
-            return Err(KeyError::SyncFailed);
+        if let Some(error) = &self.failure {
+            return Err(KeyError::SyncFailed(Arc::clone(error)));
         }
         let mut bytes = Vec::new();
         let mut ends = Vec::with_capacity(records.len());
@@ -71,7 +72,9 @@ impl KeyFile {
         let Some(&end) = ends.last() else { return Ok(ends) };
         if let Err(error) = self.file.write_all_at(self.end, &[&bytes]) {
             // A key that stayed here would never be destroyed.
-            self.has_failed = self.cut_back().is_err();
+            if let Err(KeyError::Disk(error)) = self.cut_back() {
+                self.failure = Some(error.into());
+            }
             return Err(error.into());
         }
         self.sync()?;
@@ -105,11 +108,9 @@ impl KeyFile {
     }
 
     fn sync(&mut self) -> Result<(), KeyError> {
-        self.file.sync().map_err(|error| {
-            tracing::error!(%error, "cannot sync the file of keys");
-            self.has_failed = true;
-            KeyError::SyncFailed
-        })
+        self.file
+            .sync()
+            .map_err(|error| KeyError::SyncFailed(Arc::clone(self.failure.insert(error.into()))))
     }
 }
 

@@ -74,8 +74,8 @@ pub enum KeyError {
     #[error("cannot use the file of keys")]
     Disk(#[from] io::Error),
     /// Nothing is written any more until the file is opened again.
-    #[error("a sync of the file of keys has failed")]
-    SyncFailed,
+    #[error("failed to sync the file of keys: {0}")]
+    SyncFailed(Arc<io::Error>),
 }
 
 /// The keys that a node holds. Methods that write wait for the disk.

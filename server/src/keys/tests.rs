@@ -161,8 +161,8 @@ fn a_failed_sync_ends_all_writing_and_the_next_start_makes_up_for_it() {
     let disk = MemoryDisk::new(0);
     let keys = open(&disk, MASTER).unwrap();
     disk.fail_sync(1);
-    assert!(matches!(append(&keys, "ada", "s-1"), Err(KeyError::SyncFailed)));
-    assert!(matches!(keys.destroy(), Err(KeyError::SyncFailed)));
+    assert!(matches!(append(&keys, "ada", "s-1"), Err(KeyError::SyncFailed(_))));
+    assert!(matches!(keys.destroy(), Err(KeyError::SyncFailed(_))));
     disk.kill();
     let bundle = append(&open(&disk, MASTER).unwrap(), "ada", "s-1").unwrap();
     disk.crash();
