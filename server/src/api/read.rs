@@ -27,6 +27,7 @@ use crate::admission::Account;
 use crate::gateway::seen_in;
 use crate::gateway::validate::check_name;
 use crate::gateway::{Failed, wire};
+use crate::keys::names_in;
 use crate::shard::{Shard, ShardState};
 use crate::traces::{Span, TraceParent};
 use crate::views::read::{
@@ -271,6 +272,10 @@ fn response(frame: Frame, state: &ShardState) -> Result<v1::ReadResponse, StoreE
             WireFrame::Batch(Batch { events, ..Batch::default() })
         }
         Content::Runs(runs) => {
+            // Only a node without a master key sends runs. It may have been restored without its keys.
+            if let Some(name) = runs.iter().flat_map(|run| names_in(run.slice.bundle())).next() {
+                return Err(StoreError::KeyMissing { subject: name.subject.to_string() });
+            }
             let runs = runs.iter().map(run).collect();
             WireFrame::Batch(Batch { runs, ..Batch::default() })
         }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use anabranch_core::refusal::Invalid;
-use anabranch_core::subject::STREAM_PREFIX;
+use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX};
 use anabranch_core::{Dot, Event, Refusal, Request, prepared};
+use anabranch_log::Lack;
 use anabranch_log::store::StoreError;
 
 use super::validate::check_group;
@@ -17,6 +18,10 @@ use crate::views::read::groups::by_dots;
 pub(super) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {
     if let Some(subject) = event.stream.strip_prefix(STREAM_PREFIX) {
         check_group("subject", subject)?;
+    }
+    if event.metadata.contains_key(FORGOTTEN) && !event.payload.is_empty() {
+        let problem = format!("may not have {FORGOTTEN}, because the event has a payload");
+        return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
     }
     let Some(subject) = event.subject() else { return Ok(()) };
     check_group("subject", subject)?;
@@ -65,6 +70,10 @@ pub(super) async fn encrypt(
         && !shard.state().region(|region| region.remembers(request))
     {
         return Err(refusal(format!("{subject} is forgotten, and gets no more events")));
+    }
+    // The space that is left belongs to Raft.
+    if shard.lack() == Some(Lack::Space) {
+        return Err(Refusal::DiskFull);
     }
     let mut encrypted = request.clone();
     match account

@@ -28,12 +28,12 @@ fn place_in(dir: &Path) -> String {
     dir.join("backup").display().to_string()
 }
 
-fn destroy(region: &mut Region) {
+pub fn destroy(region: &mut Region) {
     region.kill();
     fs::remove_dir_all(region.data()).unwrap();
 }
 
-fn edit_config(region: &Region, edit: impl FnOnce(String) -> String) {
+pub fn edit_config(region: &Region, edit: impl FnOnce(String) -> String) {
     fs::write(region.config(), edit(fs::read_to_string(region.config()).unwrap())).unwrap();
 }
 
@@ -53,7 +53,7 @@ fn events(region: &Region, order: &str) -> Result<String, String> {
 }
 
 /// Waits until the region shows these events first.
-fn begins_with(region: &Region, order: &str, saved: &str) {
+pub fn begins_with(region: &Region, order: &str, saved: &str) {
     eventually(&format!("the {order} order is back"), || {
         events(region, order).is_ok_and(|now| now.starts_with(saved))
     });

@@ -6,7 +6,7 @@ use anabranch_client::event;
 use anabranch_core::EventId;
 use serde_json::Value;
 
-use crate::backup::renumber;
+use crate::backup::{edit_config, renumber};
 use crate::groups::client;
 use crate::lifecycle::{agree, at, refused, try_at};
 use crate::page::run_page;
@@ -64,6 +64,9 @@ async fn the_guide_is_true_and_schemas_groups_and_transactions_see_plain_text() 
     let (_dir, mut eu) = one_region();
     refused(&eu, "append user-1 Named --subject p1", "no master key");
     refused(&eu, "forget p1", "no master key");
+    let forged = event("Named").metadata("$forgotten", "p1").payload("Ada");
+    let refusal = client("eu", &eu).append("user-1", forged).await.unwrap_err();
+    assert!(refusal.to_string().contains("has a payload"), "{refusal}");
     restart_with_master_key(&mut eu);
     let exports =
         format!("export ANABRANCH_CONFIG={} ANABRANCH_ENDPOINT={}", eu.config(), eu.endpoint);
@@ -189,7 +192,9 @@ fn keys_outlive_their_leader_and_reach_the_node_that_replaces_it() {
         set_master_key(node);
         node.spawn(anabranch::<&str>([]));
     }
-    shows(&nodes[0], "append probe Probed", "probe");
+    for node in &nodes[..3] {
+        shows(node, "append probe Probed", "probe");
+    }
     change(&nodes[1], "p1", "Lovelace");
     change(&nodes[2], "p2", "Babbage");
     let mut leader = 0;
@@ -239,6 +244,13 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
     std::fs::remove_dir_all(eu.data()).unwrap();
     renumber(&eu, 2);
     at(&eu, &format!("restore {backup} --as installation"));
+    edit_config(&eu, |config| config.replace("master-key-file", "# master-key-file"));
+    eu.start();
+    eventually("no encrypted bytes are served", || {
+        try_at(&eu, "read --all").unwrap_err().contains("lacks a key of subject")
+    });
+    eu.stop();
+    edit_config(&eu, |config| config.replace("# master-key-file", "master-key-file"));
     eu.start();
     eventually("the key is missed", || {
         try_at(&eu, "read --stream file-1").unwrap_err().contains("lacks a key of subject p2")
@@ -257,4 +269,36 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
     assert!(!shows(&new, "read --all", "Babbage").contains("forgotten"));
     new.stop();
     assert!(!holds(&new.data(), b"Babbage"));
+}
+
+#[test]
+fn recovering_lost_events_brings_back_nothing_that_was_deleted_or_forgotten() {
+    let (_dir, mut regions) = three_regions();
+    regions.iter_mut().for_each(restart_with_master_key);
+    let [asia, eu, us] = &mut regions;
+    at(eu, "append note-1 Noted");
+    at(eu, "append note-2 Noted --regions 3");
+    change(us, "p2", "Hopper");
+    agree(us);
+    asia.kill();
+    us.kill();
+    at(eu, "append note-1 Lost");
+    at(eu, "append note-2 Lost");
+    for (subject, author) in [("p2", "Babbage"), ("p1", "Lovelace"), ("p3", "Turing")] {
+        change(eu, subject, author);
+    }
+    is_unconfirmed(eu, "us, all nodes");
+    eu.kill();
+    us.start();
+    asia.start();
+    eventually("eu is sealed", || try_at(us, "regions seal eu").is_ok());
+    at(us, "delete note-1");
+    at(us, "delete note-2 --tombstone");
+    shows(us, "forget p2", "p2 is forgotten");
+
+    eu.spawn(anabranch::<&str>([]));
+    shows(us, &format!("regions recover --from {}", eu.endpoint), "that were appended");
+    let all = shows(us, "read --all", "Turing");
+    assert!(!all.contains("Lost") && all.matches("FileChanged").count() == 2, "{all}");
+    refused(us, "append user-1 Named --subject p1", "p1 is forgotten");
 }

@@ -61,7 +61,7 @@ impl Foldable for State {
     }
     fn hollow(&self, definition: &Definition) -> Self {
         let mut hollow = Self::new(definition);
-        (0..self.events()).for_each(|_| hollow.skip());
+        hollow.skip(self.events());
         hollow
     }
     fn memory(&self) -> usize {

@@ -7,6 +7,7 @@ use anabranch_client::{
     WriteLost, event,
 };
 use anabranch_core::retention::is_marker;
+use anabranch_core::subject;
 use anabranch_proto::convert::required;
 use anyhow::{Context as _, Result, bail, ensure};
 
@@ -61,8 +62,11 @@ pub async fn run(args: Args) -> Result<Exit> {
         if event.dot.origin != lost.first.origin {
             continue;
         }
-        let outcome = if event.stream.starts_with('$') || event.kind.starts_with('$') {
+        let is_of_the_store = event.stream.starts_with('$') || event.kind.starts_with('$');
+        let outcome = if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
+        } else if is_forgotten(&member, &event).await? {
+            "left out: its subject is forgotten"
         } else if let Some(reason) = known.objection(&member, &event).await? {
             reason
         } else if args.dry_run {
@@ -94,6 +98,13 @@ async fn first_loss(member: &Client, held: &Context, region: &str) -> Result<Opt
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Returns true if the sealed region or the member has forgotten the event's subject.
+async fn is_forgotten(member: &Client, lost: &Event) -> Result<bool> {
+    let Some(subject) = lost.metadata.get(subject::SUBJECT) else { return Ok(lost.is_forgotten()) };
+    let records = member.read_stream([subject::STREAM_PREFIX, subject].concat()).limit(1);
+    Ok(!records.collect().await?.is_empty())
 }
 
 /// Returns false if the stream has a tombstone.
