@@ -21,12 +21,12 @@ fn one_of_each() -> Vec<Refusal> {
         Refusal::NotNow(wrong()),
         Refusal::IdReused { id: EventId([1; 16]) },
         Refusal::SequenceReused { sequence: 7 },
-        Refusal::Tombstoned { stream: "cart-1".into() },
         Refusal::Fenced { epoch: 3 },
         Refusal::WrongRevision {
             found: vec![WrongRevision { expectation, actual: None }],
             more: 2,
         },
+        Refusal::Tombstoned { stream: "cart-1".into() },
         Refusal::NotHome { stream: "bed-1".into(), home: home() },
         Refusal::HomeUnreachable {
             stream: "bed-1".into(),

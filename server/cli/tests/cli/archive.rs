@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_client::event;
 
+use crate::backup::{begins_with, destroy, edit_config, renumber};
 use crate::deleting::is_in_log;
 use crate::groups::client;
 use crate::lifecycle::at;
@@ -61,7 +62,24 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
         std::fs::remove_dir_all(eu.data().join(derived)).unwrap();
     }
     eu.start();
+    let backups = ["before", "after"].map(|name| dir.path().join(name));
+    at(&eu, &format!("backup create {}", backups[0].display()));
     client.delete("secret-1").await.unwrap();
     eventually("the deleted bytes leave the archive", || !holds(&archive, "secret!"));
     assert_eq!(read("public-1").await.unwrap().len(), 1_100);
+
+    // The older backup still has the deleted bytes. A restore must not show them.
+    let events = at(&eu, "read --all");
+    for backup in &backups {
+        at(&eu, &format!("backup create {}", backup.display()));
+    }
+    assert!(holds(&backups[0], "secret!"));
+    renumber(&eu, 2);
+    edit_config(&eu, |config| config.replace("archive = ", "# archive = "));
+    for backup in &backups {
+        destroy(&mut eu);
+        at(&eu, &format!("restore {} --as installation", backup.display()));
+        eu.start();
+        begins_with(&eu, "regional", &events);
+    }
 }
