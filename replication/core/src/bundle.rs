@@ -189,9 +189,10 @@ impl Bundle {
     }
 
     /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
-    /// if there are no such events. Applying either bundle gives the same state.
-    pub fn compacted(&self, deleted: &Deleted) -> Option<(Self, usize)> {
+    /// if there are no such events. Applying either bundle gives the same state. Calls `give_way` between events.
+    pub fn compacted(&self, deleted: &Deleted, give_way: &dyn Fn()) -> Option<(Self, usize)> {
         let goes = |event: &EventRef<'_>| {
+            give_way();
             may_become_stub(event) && deleted.has(event.stream, self.origin(), event.seq)
         };
         let requests = self.look();

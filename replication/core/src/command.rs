@@ -223,14 +223,14 @@ impl Command {
     }
 
     /// Replaces deleted events by stubs ([`Bundle::compacted`]). Returns the bytes that these events had.
-    pub fn compact(&mut self, deleted: &Deleted) -> usize {
+    pub fn compact(&mut self, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
         let bundles = match self {
             Self::Local { placed, .. } => std::slice::from_mut(placed),
             Self::Import { bundles, .. } => bundles,
             _ => return 0,
         };
         let compact = |placed: &mut PlacedBundle| {
-            let (bundle, bytes) = placed.bundle.compacted(deleted)?;
+            let (bundle, bytes) = placed.bundle.compacted(deleted, give_way)?;
             placed.bundle = bundle;
             Some(bytes)
         };

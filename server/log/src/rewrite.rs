@@ -17,6 +17,8 @@ use crate::state::{Offsets, Shared};
 
 /// Name of the new file. If a crash leaves it behind, the next rewrite uses it again.
 const NAME: &str = "rewrite.new";
+/// Bytes between two syncs. Appends wait behind a sync, so syncs must be neither long nor many.
+const SYNC_EVERY: u64 = 2 << 20;
 
 /// A segment that is being written again. Dropping it before [`finish`](Self::finish) changes nothing.
 pub(crate) struct Rewrite {
@@ -47,7 +49,7 @@ impl Rewrite {
         self.sealed.id.first + self.offsets.len() as u64
     }
 
-    /// Writes the next records. Syncs them at once, so that an append never waits behind one long sync.
+    /// Writes the next records.
     ///
     /// # Errors
     /// The disk failed or is full. The old segment stays.
@@ -61,7 +63,9 @@ impl Rewrite {
             put_record(&mut out, seed, offset, record);
         }
         self.file.write_all_at(self.sealed.bytes, &[&out])?;
-        self.file.sync()?;
+        if self.sealed.bytes % SYNC_EVERY + out.len() as u64 >= SYNC_EVERY {
+            self.file.sync()?;
+        }
         self.sealed.bytes += out.len() as u64;
         Ok(self)
     }
@@ -85,7 +89,6 @@ impl Rewrite {
     pub(crate) fn finish_as(mut self, pointer: Pointer) -> io::Result<()> {
         assert_eq!(pointer.end, self.sealed.end, "a pointer covers every record");
         self.file.write_all_at(0, &[&pointer.encode(self.sealed.id)])?;
-        self.file.sync()?;
         self.sealed.bytes = pointer.bytes;
         self.swap(Offsets::Archived(pointer.into()))?;
         // A table that stays is never read.
@@ -95,6 +98,7 @@ impl Rewrite {
     }
 
     fn swap(&self, offsets: Offsets) -> io::Result<()> {
+        self.file.sync()?;
         let Shared { disk, dir, .. } = &*self.shared;
         let path = segment::path(dir, self.sealed.id.first);
         // Freeing a large file takes time. While it is open, that does not happen under the lock.

@@ -1,5 +1,6 @@
 //! Upkeep of this node's log, in rounds: first compaction, then old segments move to the archive.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,6 +20,23 @@ use crate::env::{Clock, blocking};
 const REST: u32 = 9;
 /// Longest such pause. A step that takes longer has been waiting, not working.
 const REST_MAX: Duration = Duration::from_millis(200);
+/// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
+/// wait for a whole step, which doubles the p99.
+const GIVE_WAY_EVERY: Duration = Duration::from_micros(20);
+/// Time after which a step stops giving way, so that a busy node still compacts.
+const GIVE_WAY_FOR: Duration = Duration::from_millis(2);
+
+/// Returns a function that lets waiting threads run. One step calls it between events.
+fn giving_way() -> impl Fn() {
+    let began = Instant::now();
+    let due = Cell::new(GIVE_WAY_EVERY);
+    move || {
+        if (due.get()..GIVE_WAY_FOR).contains(&began.elapsed()) {
+            std::thread::yield_now();
+            due.set(began.elapsed() + GIVE_WAY_EVERY);
+        }
+    }
+}
 
 /// Lets `worker` do a step that may wait for the disk. Returns it, the result, and the pause that is due.
 pub(super) async fn step<W: Send + 'static, T: Send + 'static>(
@@ -106,7 +124,7 @@ impl Rounds {
             return self.begin();
         }
         if !self.compactor.is_done() {
-            return self.compactor.step();
+            return self.compactor.step(&giving_way());
         }
         match self.archive() {
             Ok(Moved::Part) => {}

@@ -126,8 +126,8 @@ fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
     let mut command = local(0, bundle, &[0, 0, 1, 0, 1]);
     let mut whole = born("eu");
     accept(&mut whole, &command);
-    assert!(command.compact(whole.retention().deleted()) > 0);
-    assert_eq!(command.compact(whole.retention().deleted()), 0);
+    assert!(command.compact(whole.retention().deleted(), &|| ()) > 0);
+    assert_eq!(command.compact(whole.retention().deleted(), &|| ()), 0);
     let bytes = recorded("command-compacted", &command.encode());
     assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
     let mut compacted = born("eu");

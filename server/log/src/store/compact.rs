@@ -18,7 +18,7 @@ use crate::rewrite::Rewrite;
 /// Version of the compactor's own state.
 const VERSION: u8 = 1;
 /// Bytes that one step reads.
-const STEP_BYTES: usize = 256 * 1024;
+const STEP_BYTES: usize = 128 * 1024;
 /// A segment is written again once deleted events make up one part in so many of it.
 const WORTHWHILE: u64 = 8;
 /// Number of rounds after which a segment with fewer deleted events is written again, too.
@@ -120,21 +120,23 @@ impl Compactor {
         self.passes.is_empty()
     }
 
-    /// Does a small part of the round.
+    /// Does a small part of the round. Calls `give_way` often, and never under a lock.
     ///
     /// # Errors
     /// [`RewriteError`]. The next step continues with the next segment.
-    pub fn step(&mut self) -> Result<(), RewriteError> {
+    pub fn step(&mut self, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let Some(mut pass) = self.passes.pop() else { return Ok(()) };
         let log = &self.store.shared.log;
         if pass.replaces {
-            return self.replace_object(pass);
+            return self.replace_object(pass, give_way);
         }
         let mut records =
             log.read(pass.next..pass.entries.end, STEP_BYTES).map_err(StoreError::from)?;
         pass.next = records.last().ok_or(StoreError::NoCommand { entry: pass.next })?.index + 1;
-        pass.waste +=
-            records.iter_mut().map(|record| compact(record, &self.deleted) as u64).sum::<u64>();
+        pass.waste += records
+            .iter_mut()
+            .map(|record| compact(record, &self.deleted, give_way) as u64)
+            .sum::<u64>();
         let is_read = pass.next == pass.entries.end;
         let first = pass.entries.start;
         let segment = self.segments.entry(first).or_default();
@@ -160,13 +162,15 @@ impl Compactor {
 
     /// Compacts the next object of a pass, unless another node has done so. If that node knew of more deletions, this may
     /// undo its work. This node then learns of them too, and does it again.
-    fn replace_object(&mut self, pass: Pass) -> Result<(), RewriteError> {
+    fn replace_object(&mut self, pass: Pass, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let log = &self.store.shared.log;
         let (archive, pointer) =
             log.archive().zip(log.pointer(pass.next)).expect("a segment stays archived");
         let object = pointer.object_of(pass.next);
         let (_, mut records) = archive.fetch(object).map_err(StoreError::from)?;
-        if records.iter_mut().map(|record| compact(record, &self.deleted)).sum::<usize>() > 0 {
+        if records.iter_mut().map(|record| compact(record, &self.deleted, give_way)).sum::<usize>()
+            > 0
+        {
             archive.store.replace(&object.name, object.encode(&records))?;
         }
         archive.forget(object);
@@ -220,11 +224,11 @@ impl Segment {
 }
 
 /// Replaces the deleted events of a record by stubs. Returns the bytes that they had.
-pub(super) fn compact(record: &mut Record, deleted: &Deleted) -> usize {
+pub(super) fn compact(record: &mut Record, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
     let command =
         (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()));
     let Some(Ok(mut command)) = command else { return 0 };
-    let bytes = command.compact(deleted);
+    let bytes = command.compact(deleted, give_way);
     if bytes > 0 {
         record.payload = command.encode();
     }

@@ -135,7 +135,7 @@ impl Mover {
             let mut ours = self.read(object.entries.clone())?;
             if ours != theirs {
                 for record in ours.iter_mut().chain(&mut theirs) {
-                    compact(record, deleted);
+                    compact(record, deleted, &|| ());
                 }
             }
             if ours == theirs {

@@ -71,7 +71,7 @@ fn sweep(site: &Site, ms: u64) -> usize {
 fn round(compactor: &mut Compactor, site: &Site) {
     compactor.begin(site.region(|region| region.retention().deleted().clone())).unwrap();
     while !compactor.is_done() {
-        compactor.step().unwrap();
+        compactor.step(&|| ()).unwrap();
     }
 }
 
@@ -158,7 +158,7 @@ fn a_failed_sync_and_a_power_loss_at_any_step_of_compaction_lose_nothing() {
         compactor.begin(whole.retention().deleted().clone()).unwrap();
         site.disk.fail_sync(failing);
         while !compactor.is_done() {
-            let _ = compactor.step();
+            let _ = compactor.step(&|| ());
             let mut replayed = Region::new();
             site.after_power_loss(failing).iter().for_each(|command| drop(replayed.apply(command)));
             assert!(replayed == whole, "sync {failing}");
