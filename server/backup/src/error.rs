@@ -14,8 +14,8 @@ pub enum Error {
         scheme: String,
     },
     /// The folder cannot be created or found.
-    #[error("failed to open the folder")]
-    Folder(#[from] std::io::Error),
+    #[error("failed to open the folder {0}")]
+    Folder(String, #[source] std::io::Error),
     /// The store reported an error. Its text includes its causes.
     #[error("the store failed: {0}")]
     Store(object_store::Error),

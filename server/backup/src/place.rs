@@ -35,7 +35,9 @@ impl Place {
     /// [`Error::Scheme`], [`Error::Folder`], or [`Error::Store`] if the options are wrong.
     pub fn open(address: &str) -> Result<Self, Error> {
         let Some((scheme, rest)) = address.split_once("://") else {
-            let store = LocalFileSystem::new_with_prefix(std::fs::canonicalize(address)?)?;
+            let folder = std::fs::canonicalize(address)
+                .map_err(|error| Error::Folder(address.into(), error))?;
+            let store = LocalFileSystem::new_with_prefix(folder)?;
             return Ok(Self { store: Box::new(store.with_fsync(true)), prefix: String::new() });
         };
         // This fails only if a provider is installed already.
@@ -60,7 +62,11 @@ impl Place {
     /// As [`open`](Self::open).
     pub fn create(address: &str) -> Result<Self, Error> {
         if !address.contains("://") {
-            DirBuilder::new().recursive(true).mode(0o700).create(address)?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(address)
+                .map_err(|error| Error::Folder(address.into(), error))?;
         }
         Self::open(address)
     }

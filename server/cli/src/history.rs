@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use tempfile::{NamedTempFile, TempPath};
 
 use anabranch_core::{EventId, Origin};
 use anabranch_server::hex::{from_hex, to_hex};
@@ -253,6 +254,8 @@ impl Iterator for HistoryFile {
 pub struct HistoryWriter {
     path: PathBuf,
     writer: Sealing,
+    /// File that is written instead of `path`, if that exists already.
+    draft: Option<TempPath>,
 }
 
 enum Sealing {
@@ -262,16 +265,27 @@ enum Sealing {
 }
 
 impl HistoryWriter {
-    /// Creates a file. Replaces an existing one.
+    /// Creates a file. An existing one stays until [`finish`](Self::finish) replaces it.
     ///
     /// # Errors
     /// [`HistoryError::Write`].
     pub fn create(path: &Path) -> Result<Self, HistoryError> {
         let failed = |source| HistoryError::Write { path: path.to_owned(), source };
-        let file = File::create(path).map_err(failed)?;
+        let (file, draft) = match (path.symlink_metadata(), path.parent()) {
+            (Ok(old), Some(folder)) if old.is_file() => {
+                let (file, draft) = NamedTempFile::new_in(folder).map_err(failed)?.into_parts();
+                file.set_permissions(old.permissions()).map_err(failed)?;
+                (file, Some(draft))
+            }
+            _ => (File::create(path).map_err(failed)?, None),
+        };
         if path.extension().is_some_and(|ending| ending == "parquet") {
             let table = Table::new(file).map_err(io::Error::other).map_err(failed)?;
-            return Ok(Self { path: path.to_owned(), writer: Sealing::Table(Box::new(table)) });
+            return Ok(Self {
+                path: path.to_owned(),
+                writer: Sealing::Table(Box::new(table)),
+                draft,
+            });
         }
         let plain = BufWriter::new(Box::new(file) as Box<dyn Write + Send>);
         let writer = if path.extension().is_some_and(|ending| ending == "zst") {
@@ -279,13 +293,13 @@ impl HistoryWriter {
         } else {
             Sealing::Plain(plain)
         };
-        Ok(Self { path: path.to_owned(), writer })
+        Ok(Self { path: path.to_owned(), writer, draft })
     }
 
     /// Returns a writer to standard output, without compression.
     pub fn stdout() -> Self {
         let stdout = BufWriter::new(Box::new(io::stdout()) as Box<dyn Write + Send>);
-        Self { path: "standard output".into(), writer: Sealing::Plain(stdout) }
+        Self { path: "standard output".into(), writer: Sealing::Plain(stdout), draft: None }
     }
 
     /// Adds an entry.
@@ -311,7 +325,8 @@ impl HistoryWriter {
             Sealing::Plain(mut plain) => plain.flush(),
             Sealing::Zstd(zstd) => zstd.finish().and_then(|mut plain| plain.flush()),
         };
-        finish.map_err(|source| HistoryError::Write { path: self.path, source })
+        let replace = |()| self.draft.map_or(Ok(()), |draft| Ok(draft.persist(&self.path)?));
+        finish.and_then(replace).map_err(|source| HistoryError::Write { path: self.path, source })
     }
 }
 

@@ -67,6 +67,9 @@ fn print(outcome: &str, erasure: &ErasureResponse) {
     println!("{outcome}");
     let more = if erasure.more_streams { "more than " } else { "" };
     println!("streams: {more}{}", erasure.streams.len());
+    if erasure.streams.is_empty() {
+        println!("  no key of this subject was found; check its spelling");
+    }
     erasure.streams.iter().for_each(|stream| println!("  {}", clean(stream)));
     for one in &erasure.nodes {
         let node =

@@ -43,6 +43,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
+    let has_keys = config.master_key_file.is_some() || !config.master_key_command.is_empty();
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
@@ -57,6 +58,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     let newest = fill(&mut restore, &place, &manifest, args.until_ms.unwrap_or(u64::MAX)).await?;
     restore.finish().await?;
     println!("restored {}", content(&manifest.owner, newest));
+    if has_keys {
+        println!("a backup has no keys of subjects: run `anabranch keys restore` first");
+    }
     match args.scope {
         Scope::Node => println!("start node {node}, and name it in `anabranch members --voters`"),
         Scope::Region => println!(

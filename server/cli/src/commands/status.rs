@@ -99,7 +99,7 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     );
     if status.archived_bytes > 0 {
         text += &format!(
-            "  {} of older log have moved to the archive\n",
+            "  {} of older log have moved to the archive, before any later deletion\n",
             HumanBytes(status.archived_bytes)
         );
     }

@@ -398,7 +398,8 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
     let kept = Config::read(file)?;
     ensure!(
         kept.nodes == planned.nodes,
-        "{} lists other nodes; give the same --regions and --port as at the first start, or name a new folder",
+        "{} lists other nodes; give the same --regions and --port as at the first start, or name a new folder. \
+         A restored node starts with `anabranch serve`",
         file.display()
     );
     Ok(kept)

@@ -224,3 +224,24 @@ fn a_restore_that_is_refused_changes_nothing() {
     check(&restore, "is missing");
     check(&format!("backup verify {place}"), "is missing");
 }
+
+#[test]
+fn a_region_that_is_restored_from_before_a_deletion_does_not_undo_it() {
+    let (dir, [asia, mut eu, us]) = three_regions();
+    let place = place_in(dir.path());
+    at(&eu, "append cart-1 Added");
+    at(&eu, &format!("backup create {place}"));
+    at(&eu, "delete cart-1");
+    agree(&eu);
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    follow("--as region", &eu, &place);
+    eu.spawn(anabranch::<&str>([]));
+    follow("regions renew eu", &us, &place);
+    eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
+    agree(&us);
+    for region in [&asia, &eu, &us] {
+        let left = at(region, "read --stream cart-1");
+        assert!(left.contains("$stream-deleted") && !left.contains("Added"), "{left}");
+    }
+}

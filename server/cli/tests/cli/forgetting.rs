@@ -243,7 +243,7 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
 
     std::fs::remove_dir_all(eu.data()).unwrap();
     renumber(&eu, 2);
-    at(&eu, &format!("restore {backup} --as installation"));
+    assert!(at(&eu, &format!("restore {backup} --as installation")).contains("keys restore"));
     edit_config(&eu, |config| config.replace("master-key-file", "# master-key-file"));
     eu.start();
     eventually("no encrypted bytes are served", || {
@@ -255,13 +255,16 @@ fn saved_keys_are_restored_except_forgotten_ones_and_only_with_their_master_key(
     eventually("the key is missed", || {
         try_at(&eu, "read --stream file-1").unwrap_err().contains("lacks a key of subject p2")
     });
+    let export = dir.path().join("all.ndjson").display().to_string();
+    std::fs::write(&export, "an earlier export").unwrap();
+    try_at(&eu, &format!("export {export}")).unwrap_err();
+    assert_eq!(std::fs::read(&export).unwrap(), b"an earlier export");
     eu.stop();
     at(&eu, &restore);
     eu.start();
     assert!(shows(&eu, "read --stream file-1", "Babbage").contains("(forgotten)"));
     eventually("the old key is destroyed again", || !holds(&eu.data().join("keys"), &key));
 
-    let export = dir.path().join("all.ndjson").display().to_string();
     at(&eu, &format!("export {export}"));
     let (_dir, mut new) = one_region();
     restart_with_master_key(&mut new);
