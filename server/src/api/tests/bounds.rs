@@ -90,8 +90,9 @@ async fn reads_whose_answers_nobody_takes_hold_their_callers_share_and_others_re
         }
     }
     assert_eq!(events, EVENTS);
-    // A share is 4 MiB, and each of the steps that go on at once may have found an event more.
-    assert!(account.held() < 13 * MIB, "{} bytes", account.held());
+    // A share is 4 MiB, and each of the four steps that go on at once may have found an event more. An event counts
+    // twice while the reader still has it and its encoded frame waits.
+    assert!(account.held() < 17 * MIB, "{} bytes", account.held());
     drop((unread, greedy));
     until("all is given back", || account.held() == 0).await;
 }
