@@ -64,18 +64,19 @@ pub async fn run(args: &AgeingArgs) -> anyhow::Result<()> {
 
     let folder = scratch(args.data.as_deref())?;
     let mut target = Target::start(1, 1, folder.path())?;
-    restart_with(&mut target, "[log]\ncompact-every = \"1s\"").await?;
+    target.ready().await?;
     writers::write_to(&target, 0..1, load, |_, nth| {
         format!("{}-{nth}", if nth == 0 { "kept" } else { "gone" })
     })
     .await?;
     let client = target.client(0)?;
     probe(&mut target, "full").await?;
-    probe(&mut target, "full, again").await?;
     for stream in client.streams().prefix("gone-").limit(1_000).page("").await?.streams {
         client.delete(stream.name).await?;
     }
     probe(&mut target, "nine tenths deleted").await?;
+    restart_with(&mut target, "[log]\ncompact-every = \"1s\"").await?;
+    probe(&mut target, "compacting").await?;
     probe(&mut target, "afterwards").await?;
     let kept = read(&target, "the disk").await?;
 
@@ -107,7 +108,7 @@ async fn probe(target: &mut Target, stage: &str) -> anyhow::Result<()> {
     let mut all = Histogram::<u64>::new(3)?;
     let mut shrunk = None;
     let mut quiet = 0;
-    while quiet < 3 {
+    while quiet < 5 {
         let before = client.status().await?.log_bytes;
         all += writers::write(target, PROBES).await?.latency;
         quiet += 1;
