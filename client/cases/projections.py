@@ -94,14 +94,15 @@ class Postgres:
 def postgres_server():
     """Runs an empty database, and yields the folder of its socket."""
     with TemporaryDirectory() as folder:
-        options = {"cwd": folder}
-        # PostgreSQL refuses to run as root.
+        as_user = []
+        # PostgreSQL refuses to run as root. With `user=`, Python would fork, and gRPC's threads can abort a fork.
         if os.getuid() == 0:
             shutil.chown(folder, "nobody")
-            options["user"] = "nobody"
-        check_output([POSTGRES / "initdb", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale", "."], **options)
+            as_user = ["setpriv", "--reuid=nobody"]
+        initdb = [POSTGRES / "initdb", "-U", "postgres", "-A", "trust", "--no-sync", "--no-locale", "."]
+        check_output([*as_user, *initdb], cwd=folder)
         settings = ["--listen_addresses=", "--fsync=off", "--log_min_messages=panic"]
-        with running(POSTGRES / "postgres", "-D", folder, "-k", folder, *settings, **options) as server:
+        with running(*as_user, POSTGRES / "postgres", "-D", folder, "-k", folder, *settings, cwd=folder) as server:
             try:
                 eventually("PostgreSQL serves", lambda: call([POSTGRES / "pg_isready", "-qh", folder]) == 0)
                 yield folder
