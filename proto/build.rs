@@ -4,6 +4,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "anabranch/v1/types.proto",
         "anabranch/v1/events.proto",
         "anabranch/v1/cluster.proto",
+        "anabranch/v1/access.proto",
         "anabranch/v1/aggregates.proto",
         "anabranch/v1/conflicts.proto",
         "anabranch/v1/classes.proto",

@@ -213,6 +213,7 @@ mod tests {
     #[test]
     fn a_call_and_its_answer_are_read_back_but_not_as_an_append() {
         let asked = Call {
+            user: "alice".into(),
             method: "/anabranch.v1.Cluster/Status".to_owned(),
             message: "question".into(),
             region: "us".to_owned(),

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::v1;
 pub use anabranch_core::sequencer::{Expectation, Expected};
 
+mod access;
 mod groups;
 mod held;
 mod outcome;

@@ -127,6 +127,8 @@ fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
         }
         Refusal::BadRights(_) => (Code::InvalidArgument, Reason::Invalid(field("events.payload"))),
         Refusal::NotNow(wrong) => (Code::FailedPrecondition, Reason::Invalid(wrong.into())),
+        Refusal::NotLoggedIn(why) => (Code::Unauthenticated, Reason::NotLoggedIn(why)),
+        Refusal::Denied(why) => (Code::PermissionDenied, Reason::Denied(why)),
         Refusal::Class(_) => (Code::FailedPrecondition, Reason::Invalid(field("class"))),
         Refusal::VersionLeaps { version, next, .. } => {
             let limit = next.into();
@@ -271,6 +273,8 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
         Reason::WriteLost(refusal::WriteLost { first, last }) => {
             WriteLost { first: first?.try_into().ok()?, last: Seq(last) }.into()
         }
+        Reason::NotLoggedIn(why) => Refusal::NotLoggedIn(why),
+        Reason::Denied(why) => Refusal::Denied(why),
         Reason::Tombstoned(stream) => Refusal::Tombstoned { stream },
         Reason::Group(refused) => Refusal::Group(refused.try_into().ok()?),
         Reason::Inactive(inactive) => {

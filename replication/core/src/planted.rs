@@ -212,9 +212,25 @@ bugs! {
     MarkersCompacted = "markers-compacted",
     /// Each region keeps the events that came last there, so together they keep too few (law of deletion).
     NewestByArrival = "newest-by-arrival",
+    /// Of two changes of one permission, the one that arrives last counts (law of access).
+    AccessByArrival = "access-by-arrival",
+    /// An open call keeps the permissions with which it began (law of access).
+    PassNotRenewed = "pass-not-renewed",
+    /// The leader believes a follower that has not applied a revocation yet (law of access).
+    OldPermissionCounts = "old-permission-counts",
+    /// A change is made without a record in the audit log (law of access).
+    ChangeNotAudited = "change-not-audited",
 }
 
 impl Bug {
+    /// Bugs about access. Only the simulation's runs with users can find them.
+    pub const OF_ACCESS: &[Self] = &[
+        Self::AccessByArrival,
+        Self::PassNotRenewed,
+        Self::OldPermissionCounts,
+        Self::ChangeNotAudited,
+    ];
+
     /// Bugs about deleting. Only the simulation's runs that delete can find them.
     pub const OF_DELETION: &[Self] = &[
         Self::DeletesConcurrentEvents,

@@ -26,6 +26,12 @@ pub enum Refusal {
     /// The request breaks a rule as things are now. The same request may be right at another time.
     #[error("{0}")]
     NotNow(Invalid),
+    /// The caller has no valid password, token or certificate.
+    #[error("{0}")]
+    NotLoggedIn(String),
+    /// No role of the caller allows it.
+    #[error("{0}")]
+    Denied(String),
     /// The id belongs to an event of another append to the same stream.
     #[error("event id {id} belongs to an event of another append")]
     IdReused {
@@ -320,6 +326,8 @@ impl Refusal {
             | Self::HomeUnconfirmed { .. } => true,
             Self::Invalid(_)
             | Self::NotNow(_)
+            | Self::NotLoggedIn(_)
+            | Self::Denied(_)
             | Self::IdReused { .. }
             | Self::SequenceReused { .. }
             | Self::Fenced { .. }

@@ -44,6 +44,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::aggregate::Definition;
+use crate::atlas::access::{self, Access};
 use crate::atlas::members::{Members, STREAM, Vote};
 use crate::bundle::{Bundle, Chain};
 use crate::class::{Change, Declared, Homes, is_of_classes};
@@ -194,6 +195,7 @@ pub struct Region {
     members: Members,
     groups: Groups,
     retention: Retention,
+    access: Access,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -459,7 +461,7 @@ impl Region {
         }
     }
 
-    /// Applies an event that changes homes, rights, versions of declarations, members, groups or retention.
+    /// Applies an event that changes homes, rights, versions of declarations, members, access, groups or retention.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         if is_of_classes(event.stream) {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -475,6 +477,11 @@ impl Region {
             let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
             if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
                 self.take_vote(&dot, bundle.stamp(), vote);
+            }
+        } else if event.stream == access::STREAM {
+            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+            if let Ok(change) = access::Change::read(event.payload) {
+                self.access.take(bundle.stamp(), dot, change);
             }
         } else if event.stream.starts_with(retention::PREFIX) || retention::is_marker(event.kind) {
             self.retention.take(bundle, event);
@@ -642,6 +649,11 @@ impl Region {
     pub fn rights(&self) -> &Rights {
         &self.rights
     }
+    /// Returns the users, roles and quotas.
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
     /// Returns the consumer groups.
     pub fn groups(&self) -> &Groups {
         &self.groups

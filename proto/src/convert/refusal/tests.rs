@@ -19,6 +19,8 @@ fn one_of_each() -> Vec<Refusal> {
     vec![
         Refusal::Invalid(wrong()),
         Refusal::NotNow(wrong()),
+        Refusal::NotLoggedIn(why()),
+        Refusal::Denied(why()),
         Refusal::IdReused { id: EventId([1; 16]) },
         Refusal::SequenceReused { sequence: 7 },
         Refusal::Fenced { epoch: 3 },

@@ -10,6 +10,7 @@ use super::fingerprint::Fingerprint;
 use super::requests::Requests;
 use super::streams::{Head, Rows};
 use super::{Identity, OriginHead, Region};
+use crate::atlas::access::{self, Access};
 use crate::atlas::members::Members;
 use crate::bundle::Chain;
 use crate::class::Homes;
@@ -39,6 +40,8 @@ pub struct Snapshot {
     streams: Rows,
     after_streams: Vec<u8>,
     retention: Retention,
+    /// Last part, if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
+    access: Option<Access>,
 }
 
 impl Snapshot {
@@ -59,6 +62,7 @@ impl Snapshot {
             part.put_u128(head.fingerprint.0);
         }
         self.retention.encode(&mut self.after_streams);
+        self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
         parts.extend([part.into(), self.after_streams.into()]);
         parts
     }
@@ -94,6 +98,7 @@ impl Region {
             streams: self.streams.rows(),
             after_streams,
             retention: self.retention.clone(),
+            access: self.stream(access::STREAM).map(|_| self.access.clone()),
         }
     }
 
@@ -139,6 +144,9 @@ impl Region {
         });
         region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
         region.retention = Retention::decode(&mut reader)?;
+        if region.stream(access::STREAM).is_some() {
+            region.access = Access::decode(&mut reader)?;
+        }
         if planted::is(Bug::ProducersNotInCheckpoint) {
             region.requests = Default::default();
         }

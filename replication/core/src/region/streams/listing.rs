@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use super::{Head, Rows};
-use crate::event::category;
 
 /// Copy of the names and heads of all streams of a region.
 #[derive(Debug, Clone)]
@@ -40,19 +39,20 @@ impl Listing {
         self.0.iter()
     }
 
+    /// Returns the names of the streams that began after the first `skipped` ones.
+    pub fn names_after(&self, skipped: usize) -> impl Iterator<Item = &str> {
+        self.0.iter_after(skipped).map(|(name, _)| name)
+    }
+
     /// Returns up to `limit` streams whose names start with `prefix` and come after `after`.
     pub fn streams(&self, prefix: &str, after: &str, limit: usize) -> ListedPage {
-        self.page(|stream| stream, prefix, after, limit)
+        self.page(|stream| Some(stream), prefix, after, limit)
     }
 
-    /// Returns up to `limit` categories whose names start with `prefix` and come after `after`.
-    pub fn categories(&self, prefix: &str, after: &str, limit: usize) -> ListedPage {
-        self.page(category, prefix, after, limit)
-    }
-
-    fn page(
+    /// Lists each stream under the name that `name_of` gives it. A stream without one is left out.
+    pub fn page(
         &self,
-        name_of: impl Fn(&str) -> &str,
+        name_of: impl Fn(&str) -> Option<&str>,
         prefix: &str,
         after: &str,
         limit: usize,
@@ -62,7 +62,7 @@ impl Listing {
         let mut smallest: BTreeMap<&str, Listed> = BTreeMap::new();
         let mut largest = None;
         for (stream, head) in self.0.iter() {
-            let name = name_of(stream);
+            let Some(name) = name_of(stream) else { continue };
             // A name that was dropped once never comes back: the largest name kept only gets smaller.
             let is_wanted = name > after
                 && name.starts_with(prefix)
@@ -129,11 +129,11 @@ mod tests {
     #[test]
     fn a_category_counts_all_its_streams_also_if_other_names_come_between() {
         let all = listing([("z-1", 1), ("b-1", 2), ("c-1", 1), ("b-2", 3), ("a", 1), ("b", 4)]);
-        let page = all.categories("", "", 2);
+        let page = all.page(|stream| Some(crate::event::category(stream)), "", "", 2);
         assert_eq!((names(&page), page.more), (vec!["a", "b"], true));
         let b = Listed { name: "b".to_owned(), events: 9, last_position: 5, streams: 3 };
         assert_eq!(page.listed[1], b);
-        let rest = all.categories("", "b", 2);
+        let rest = all.page(|stream| Some(crate::event::category(stream)), "", "b", 2);
         assert_eq!((names(&rest), rest.more), (vec!["c", "z"], false));
     }
 

@@ -76,7 +76,12 @@ impl Rows {
 
     /// Returns all names and heads, ordered by row number.
     pub(in crate::region) fn iter(&self) -> impl Iterator<Item = (&str, &Head)> {
-        let rows = self.chunks.iter().flat_map(|chunk| chunk.iter()).take(self.len);
+        self.iter_after(0)
+    }
+
+    /// Does the same, but jumps over the first `skipped` rows.
+    pub(super) fn iter_after(&self, skipped: usize) -> impl Iterator<Item = (&str, &Head)> {
+        let rows = self.chunks.iter().flat_map(|chunk| chunk.iter()).take(self.len).skip(skipped);
         rows.map(|row| {
             let name = str::from_utf8(self.name_of(row))
                 .expect("names were valid UTF-8 when they were added");

@@ -1,0 +1,114 @@
+//! Permissions that the store's own events need.
+//!
+//! Every change in the store is an append. So this one table decides about all changes, by whichever call they come.
+
+use super::rule::DECLARATIONS;
+use super::{Change, Rule, STREAM, Streams, Verb};
+use crate::event::Event;
+use crate::groups::{self, Settings, Why};
+use crate::refusal::Refusal;
+use crate::region::Region;
+use crate::retention::{self, Scope};
+use crate::subject;
+
+/// Conditions for appending an event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Need {
+    /// Rules that the caller must have, all of them.
+    pub rules: Vec<Rule>,
+    /// Words for the audit log. `None` for everyday work.
+    pub audit: Option<String>,
+}
+
+impl Need {
+    /// Returns the conditions for an event.
+    ///
+    /// # Errors
+    /// The event is not valid, or is about a group that this node does not know as it is now.
+    pub fn of(region: &Region, event: &Event) -> Result<Self, Refusal> {
+        let Event { stream, kind, payload, .. } = event;
+        let audited = |rules| Self { rules, audit: Some(format!("{kind} in {stream}")) };
+        if !stream.starts_with('$') {
+            let streams = Streams::Stream(stream.clone());
+            return Ok(if retention::is_marker(kind) {
+                audited(vec![Verb::Delete.on(streams)])
+            } else {
+                Self { rules: vec![Verb::Append.on(streams)], audit: None }
+            });
+        }
+        Ok(if stream == STREAM {
+            Self { rules: vec![Rule::ADMINISTER], audit: Some(Change::read(payload)?.to_string()) }
+        } else if let Some((_, of)) =
+            stream.split_once('-').filter(|(kind, _)| DECLARATIONS.contains(kind))
+        {
+            audited(vec![Verb::Declare.on(Streams::Category(of.to_owned()))])
+        } else if stream.starts_with(retention::PREFIX) {
+            let record = retention::Record::read(stream, kind, payload)?;
+            let audit = Some(format!("{kind} for {}", record.scope()));
+            let scopes = match record {
+                retention::Record::Rule(scope, _) => vec![scope],
+                retention::Record::Deleted { cuts, .. } => {
+                    cuts.into_iter().map(|(scope, _)| scope).collect()
+                }
+            };
+            Self {
+                rules: scopes.into_iter().map(|scope| Verb::Delete.on(scope.into())).collect(),
+                audit,
+            }
+        } else if stream.starts_with(subject::STREAM_PREFIX) {
+            // A subject can have events in any stream.
+            audited(vec![Verb::Delete.on(Streams::ALL)])
+        } else if let Some(name) = groups::name_in(stream)
+            && let Ok(record) = groups::Record::read(kind, payload)
+        {
+            let rules = of_record(region, name, &record)?;
+            if matches!(record, groups::Record::Settled(_)) {
+                Self { rules, audit: None }
+            } else {
+                audited(rules)
+            }
+        } else {
+            audited(vec![Rule::ADMINISTER])
+        })
+    }
+}
+
+fn of_record(region: &Region, name: &str, record: &groups::Record) -> Result<Vec<Rule>, Refusal> {
+    use groups::Record::{Deleted, Started};
+    let known = region.groups().named(name).map(|group| of_group(group.settings()));
+    match record {
+        // It would replace a group that this node has not seen yet.
+        Started { number, .. } | Deleted { number }
+            if *number > region.groups().next_number(name) =>
+        {
+            Err(Why::Outdated.of(name, None).into())
+        }
+        Started { settings, .. } => Ok([known.unwrap_or_default(), of_group(settings)].concat()),
+        _ => Ok(known?),
+    }
+}
+
+/// Returns the rules that a member of a group must have. There is at least one.
+pub fn of_group(settings: &Settings) -> Vec<Rule> {
+    let whole = if settings.category.is_empty() {
+        Streams::ALL
+    } else {
+        Streams::Category(settings.category.clone())
+    };
+    if settings.stream_prefixes.is_empty() {
+        return vec![Verb::Consume.on(whole)];
+    }
+    let prefixes = settings.stream_prefixes.iter().cloned().map(Streams::Prefix);
+    prefixes
+        .map(|part| Verb::Consume.on(if whole.covers(&part) { part } else { whole.clone() }))
+        .collect()
+}
+
+impl From<Scope> for Streams {
+    fn from(scope: Scope) -> Self {
+        match scope {
+            Scope::Category(name) => Self::Category(name),
+            Scope::Stream(name) => Self::Stream(name),
+        }
+    }
+}
