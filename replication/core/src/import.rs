@@ -4,7 +4,7 @@
 //! A bundle that may not go in is held back with its reason, and so is everything after it of that
 //! origin. It is never skipped and never applied, and its stamp never changes this region's clock.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
@@ -15,6 +15,10 @@ use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::region::Region;
 use crate::stamp::Stamp;
+
+/// Largest number of origins without events in this log that the digests of one region may name. Digests are merged and
+/// logged, so invented origins would fill the disk. A guest that hears of more takes the digest after it has caught up.
+const UNKNOWN_ORIGINS_MAX: usize = 64;
 
 /// Reason why bundles of an origin do not go into the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -266,7 +270,7 @@ impl Importer {
     /// Takes the digest of a region, which may have come through another region.
     pub fn offer_digest(&mut self, region: &Region, digest: Digest) {
         self.follow_members(region);
-        if !self.admits(region, &digest.origin) {
+        if !self.admits(region, &digest.origin) || self.names_too_many(region, &digest) {
             return;
         }
         let head = region.head(&digest.origin);
@@ -299,6 +303,17 @@ impl Importer {
                 self.digests.insert(digest.origin.clone(), Heard { newest: digest, logged: None });
             }
         }
+    }
+
+    fn names_too_many(&self, region: &Region, digest: &Digest) -> bool {
+        let earlier =
+            self.heard().chain(region.peers()).filter(|word| word.origin == digest.origin);
+        let named = earlier.chain([digest]).flat_map(|word| word.frontier.iter());
+        let unknown: BTreeSet<_> = named
+            .map(|(origin, _)| origin)
+            .filter(|origin| region.head(origin).seq == Seq(0))
+            .collect();
+        unknown.len() > UNKNOWN_ORIGINS_MAX
     }
 
     /// Returns true if events of `origin` may be taken from the region `via`.

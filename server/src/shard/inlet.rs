@@ -283,7 +283,9 @@ impl InletSink {
         }
         let region = &digest.origin.region;
         if let Some(own) = state.origin() {
-            let known = about_us.known.entry(region.clone()).or_default();
+            // A neighbour could invent any number of names.
+            let holder = if state.membership().status(region).is_some() { region } else { via };
+            let known = about_us.known.entry(holder.clone()).or_default();
             *known = (*known).max(digest.frontier.seq(own));
             let members = state.membership();
             let is_rival = |life: &Origin| {

@@ -325,3 +325,18 @@ fn holders_counts_each_region_once() {
     assert_eq!(holders(&importer, &region), 3);
     assert_eq!(importer.holders(&region, &origin("eu"), Seq(2)), 0);
 }
+
+#[test]
+fn invented_origins_cannot_fill_the_log_even_over_many_leaderships() {
+    let mut region = born("eu");
+    for round in 0..100 {
+        let mut importer = importer();
+        for nth in 0..3 {
+            let frontier = [(life("asia", 3 * round + nth), Seq(1))].into_iter().collect();
+            importer.offer_digest(&region, Digest { origin: origin("us"), stamp: at(1), frontier });
+        }
+        let digests = take(&mut importer, &region).digests;
+        accept(&mut region, &import(0, Vec::new(), digests));
+    }
+    assert_eq!(region.peers().flat_map(|word| word.frontier.iter()).count(), UNKNOWN_ORIGINS_MAX);
+}
