@@ -20,30 +20,38 @@ use rustls_pki_types::pem::PemObject;
 
 use crate::tls::{TlsError, TlsIdentity, certificate_error, read, region_server_name};
 
-const CA_NAME: &str = "Anabranch development CA";
+/// Name of an authority, and the files in its folder.
+struct Kind {
+    name: &'static str,
+    cert_file: &'static str,
+    key_file: &'static str,
+}
 
-/// File names in the folder of the authority.
-const CA_CERT_FILE: &str = "ca.pem";
-const CA_KEY_FILE: &str = "ca-key.pem";
+const OF_NODES: Kind =
+    Kind { name: "Anabranch development CA", cert_file: "ca.pem", key_file: "ca-key.pem" };
+const OF_USERS: Kind = Kind {
+    name: "Anabranch development CA for users",
+    cert_file: "client-ca.pem",
+    key_file: "client-ca-key.pem",
+};
 
 /// File modes. Only the owner may read a key; everyone may read a certificate.
 const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 
-/// Authority that issues certificates for nodes.
-#[derive(Debug)]
+/// Authority that issues certificates for nodes, or for users.
 pub struct DevCa {
     cert_pem: String,
     key_pem: String,
-    issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
 }
 
 /// Certificate and its key, as PEM.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct IssuedCert {
-    /// Certificate of the node.
+    /// The certificate.
     pub cert_pem: String,
-    /// Private key of the node.
+    /// Its private key.
     pub key_pem: String,
 }
 
@@ -53,12 +61,16 @@ impl DevCa {
     /// # Errors
     /// [`TlsError::Make`].
     pub fn generate() -> Result<Self, TlsError> {
-        Self::of(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
+        Self::of(&OF_NODES, new_key()?)
     }
 
-    fn of(key: KeyPair) -> Result<Self, TlsError> {
-        let cert_pem = ca_params().self_signed(&key)?.pem();
-        Ok(Self { cert_pem, key_pem: key.serialize_pem(), issuer: Issuer::new(ca_params(), key) })
+    fn of(kind: &Kind, key: KeyPair) -> Result<Self, TlsError> {
+        let cert_pem = ca_params(kind).self_signed(&key)?.pem();
+        Ok(Self {
+            cert_pem,
+            key_pem: key.serialize_pem(),
+            issuer: Issuer::new(ca_params(kind), key),
+        })
     }
 
     /// Loads an authority that [`generate`](Self::generate) made.
@@ -67,6 +79,10 @@ impl DevCa {
     /// [`TlsError::Pem`] and [`TlsError::Make`]. [`TlsError::Certificate`] if key and certificate do not
     /// belong together.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
+        Self::load(&OF_NODES, cert_pem, key_pem)
+    }
+
+    fn load(kind: &Kind, cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
         let key = KeyPair::from_pem(key_pem)?;
         let cert = CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(|e| {
             let what = "CA certificate".to_owned();
@@ -80,7 +96,7 @@ impl DevCa {
         }
         let cert_pem = cert_pem.to_owned();
         let key_pem = key_pem.to_owned();
-        Ok(Self { cert_pem, key_pem, issuer: Issuer::new(ca_params(), key) })
+        Ok(Self { cert_pem, key_pem, issuer: Issuer::new(ca_params(kind), key) })
     }
 
     /// Reads the authority in `folder`, or makes one there if there is none.
@@ -88,12 +104,24 @@ impl DevCa {
     /// # Errors
     /// [`TlsError`], which names the file. Also if only one of the authority's two files exists.
     pub fn load_or_generate(folder: &Path) -> Result<Self, TlsError> {
-        let cert = folder.join(CA_CERT_FILE);
-        let key = folder.join(CA_KEY_FILE);
+        Self::in_folder(&OF_NODES, folder)
+    }
+
+    /// Does the same as [`load_or_generate`](Self::load_or_generate) for the authority of users.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn of_users(folder: &Path) -> Result<Self, TlsError> {
+        Self::in_folder(&OF_USERS, folder)
+    }
+
+    fn in_folder(kind: &Kind, folder: &Path) -> Result<Self, TlsError> {
+        let cert = folder.join(kind.cert_file);
+        let key = folder.join(kind.key_file);
         if cert.exists() || key.exists() {
-            return Self::from_pem(&read(&cert)?, &read(&key)?);
+            return Self::load(kind, &read(&cert)?, &read(&key)?);
         }
-        let ca = Self::generate()?;
+        let ca = Self::of(kind, new_key()?)?;
         write(&key, &ca.key_pem, SECRET)?;
         write(&cert, &ca.cert_pem, PUBLIC)?;
         Ok(ca)
@@ -117,7 +145,7 @@ impl DevCa {
     /// # Errors
     /// [`TlsError::Make`] if a host is neither a name nor an address.
     pub fn issue(&self, region: &RegionName, hosts: &[String]) -> Result<IssuedCert, TlsError> {
-        self.issue_to(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?, region, hosts)
+        self.issue_to(new_key()?, region, hosts)
     }
 
     fn issue_to(
@@ -138,12 +166,26 @@ impl DevCa {
             }
         }
         params.distinguished_name = named(&format!("Anabranch node in {region}"));
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        self.sign(params, &key)
+    }
+
+    /// Issues a certificate with which a user logs in.
+    ///
+    /// # Errors
+    /// [`TlsError::Make`].
+    pub fn issue_user(&self, name: &str) -> Result<IssuedCert, TlsError> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = named(name);
+        self.sign(params, &new_key()?)
+    }
+
+    fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<IssuedCert, TlsError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params);
-        let cert_pem = params.signed_by(&key, &self.issuer)?.pem();
+        let cert_pem = params.signed_by(key, &self.issuer)?.pem();
         Ok(IssuedCert { cert_pem, key_pem: key.serialize_pem() })
     }
 
@@ -170,13 +212,17 @@ impl IssuedCert {
 
 /// Returns the parameters of the authority's certificate. They are always the same, so a stored key is
 /// enough to issue more certificates under the same name.
-fn ca_params() -> CertificateParams {
+fn ca_params(kind: &Kind) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = named(CA_NAME);
+    params.distinguished_name = named(kind.name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params);
     params
+}
+
+fn new_key() -> Result<KeyPair, TlsError> {
+    Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
 }
 
 fn set_validity(params: &mut CertificateParams) {
@@ -265,7 +311,7 @@ mod tests {
     #[test]
     fn certificates_of_earlier_releases_are_good_beside_new_ones() {
         let former_key = || KeyPair::generate_for(&PKCS_ED25519).unwrap();
-        let made = DevCa::of(former_key()).unwrap();
+        let made = DevCa::of(&OF_NODES, former_key()).unwrap();
         let ca = DevCa::from_pem(made.cert_pem(), made.key_pem()).unwrap();
         let eu = region("eu");
         let former = ca.issue_to(former_key(), &eu, &[]).unwrap();
@@ -318,10 +364,13 @@ mod tests {
     fn an_authority_whose_key_is_elsewhere_is_not_replaced() {
         let folder = tempfile::tempdir().unwrap();
         let ours = DevCa::load_or_generate(folder.path()).unwrap();
-        fs::remove_file(folder.path().join(CA_KEY_FILE)).unwrap();
-        let refused = DevCa::load_or_generate(folder.path()).unwrap_err();
-        assert!(refused.to_string().ends_with(CA_KEY_FILE), "{refused}");
-        assert_eq!(fs::read_to_string(folder.path().join(CA_CERT_FILE)).unwrap(), ours.cert_pem());
+        fs::remove_file(folder.path().join(OF_NODES.key_file)).unwrap();
+        let refused = DevCa::load_or_generate(folder.path()).err().unwrap();
+        assert!(refused.to_string().ends_with(OF_NODES.key_file), "{refused}");
+        assert_eq!(
+            fs::read_to_string(folder.path().join(OF_NODES.cert_file)).unwrap(),
+            ours.cert_pem()
+        );
     }
 
     #[test]

@@ -39,7 +39,9 @@ pub use driver::{Environment, Gossip, StartError};
 pub use question::Refusal;
 pub use resolver::SystemResolver;
 pub use shaped::{Cut, LinkRules, ShapedUdp};
-pub use tls::{TlsError, TlsIdentity, certified_region, region_server_name};
+pub use tls::{
+    Callers, Certified, LiveTls, TlsError, TlsIdentity, certified_region, region_server_name,
+};
 pub use traits::{
     Answer, BoxFuture, ClockAnswer, ClockTrust, NotReady, OfferError, Resolve, Served, Sink,
     Source, SourceError, WallClock,

@@ -4,6 +4,12 @@
 //! the name of the region that it wants, and rustls checks it. The accepting side reads the region from
 //! the certificate of the other side.
 
+mod live;
+mod trust;
+
+pub use live::LiveTls;
+pub use trust::{Callers, Certified};
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +25,8 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use webpki::EndEntityCert;
+
+use self::trust::Trust;
 
 /// Protocol name of gossip in TLS (ALPN). Its number is the version of the framing and of the first
 /// frame. That frame holds the version of everything else.
@@ -94,6 +102,12 @@ pub enum TlsError {
         /// Message of rustls.
         problem: String,
     },
+    /// The certificate of the other side is not accepted, or no longer.
+    #[error("certificate is refused: {problem}")]
+    Refused {
+        /// Reason, such as that it was withdrawn.
+        problem: String,
+    },
     /// A certificate could not be made.
     #[error("make a certificate")]
     Make(#[from] rcgen::Error),
@@ -105,6 +119,7 @@ pub struct TlsIdentity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
+    trust: Trust,
     time: Arc<dyn TimeProvider>,
 }
 
@@ -156,17 +171,12 @@ impl TlsIdentity {
         let name = ServerName::try_from(name).map_err(|e| certificate_error("certificate", e))?;
         let missing = || certificate_error("certificate", "the chain is empty");
         let (own, others) = self.chain.split_first().ok_or_else(missing)?;
-        let timeless = || certificate_error("certificate", "the time is not known");
-        let now = self.time.current_time().ok_or_else(timeless)?;
+        let now = self.now()?;
         let then = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + ahead);
-        let roots = &self.roots;
-        let provider = provider();
         let server =
-            WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        let client =
-            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build()?;
+            WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider()).build()?;
         let as_server = server.verify_server_cert(own, others, &name, &[], then).map(drop);
-        let as_client = || client.verify_client_cert(own, others, then).map(drop);
+        let as_client = || self.trust.recognise(&self.chain, then).map(drop);
         as_server.and_then(|()| as_client()).map_err(unbelieved)
     }
 
@@ -221,14 +231,18 @@ impl TlsIdentity {
         }
     }
 
+    fn now(&self) -> Result<UnixTime, TlsError> {
+        self.time
+            .current_time()
+            .ok_or_else(|| certificate_error("certificate", "the time is not known"))
+    }
+
     fn from_named_pem([ca, cert, key]: [(String, String); 3]) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for root in certificates(&ca.0, &ca.1)? {
-            roots.add(root).map_err(|e| certificate_error(&ca.0, e))?;
-        }
+        let roots = authorities(&ca.0, &ca.1)?;
+        let trust = Trust::of_nodes(&roots)?;
         let chain = certificates(&cert.0, &cert.1)?;
         let key = private_key(&key.0, &key.1)?;
-        Ok(Self { chain, key, roots: Arc::new(roots), time: Arc::new(DefaultTimeProvider) })
+        Ok(Self { chain, key, roots, trust, time: Arc::new(DefaultTimeProvider) })
     }
 }
 
@@ -255,6 +269,14 @@ pub fn certified_region(chain: &[CertificateDer<'_>]) -> Result<RegionName, TlsE
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
+}
+
+fn authorities(what: &str, pem: &str) -> Result<Arc<RootCertStore>, TlsError> {
+    let mut roots = RootCertStore::empty();
+    for root in certificates(what, pem)? {
+        roots.add(root).map_err(|e| certificate_error(what, e))?;
+    }
+    Ok(roots.into())
 }
 
 fn certificates(what: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {

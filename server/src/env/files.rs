@@ -1,4 +1,4 @@
-//! The limit on open files and connections of the process.
+//! Limits of the process: open files, connections and core dumps.
 
 use std::io;
 
@@ -22,4 +22,16 @@ pub fn raise_open_files() -> io::Result<u64> {
 pub(super) fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(files / 3).unwrap_or(usize::MAX)
+}
+
+/// Keeps the keys and passwords in this process's memory out of core dumps.
+///
+/// # Errors
+/// The system refuses.
+pub fn forbid_core_dumps() -> io::Result<()> {
+    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    // Linux ignores the limit if it hands dumps to a program.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
+    Ok(())
 }

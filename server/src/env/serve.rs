@@ -3,13 +3,15 @@
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
+use anabranch_gossip::Certified;
+use futures_util::future::{BoxFuture, Fuse, FusedFuture};
+use futures_util::{FutureExt, Stream, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
@@ -81,20 +83,82 @@ async fn place(places: &Arc<Semaphore>, whose: &str, open_max: usize) -> OwnedSe
 /// Value that is dropped when its connection closes.
 pub type Kept = Box<dyn Send + Sync>;
 
+/// Future that completes when a connection must end.
+pub(super) type Ending = Fuse<BoxFuture<'static, ()>>;
+
+/// Other side of a connection. Each request has it as an extension.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remote {
+    /// Its address.
+    pub address: SocketAddr,
+    /// True if the connection has TLS.
+    pub is_encrypted: bool,
+    /// Owner of the certificate that it has shown.
+    pub certified: Option<Certified>,
+}
+
+impl Remote {
+    const UNKNOWN: &Self = &Self {
+        address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
+        is_encrypted: false,
+        certified: None,
+    };
+
+    /// Returns the sender of a request. A call within the process may have none, and then has proved nothing.
+    pub fn of(extensions: &http::Extensions) -> &Self {
+        extensions.get().unwrap_or(Self::UNKNOWN)
+    }
+}
+
+impl From<SocketAddr> for Remote {
+    fn from(address: SocketAddr) -> Self {
+        Self { address, ..Self::UNKNOWN.clone() }
+    }
+}
+
 /// A connection on any kind of network.
 pub struct Connection {
     stream: BoxStream,
-    from: SocketAddr,
+    remote: Remote,
     /// Number of bytes that the caller still has to send, and the deadline for them. `None` once it has sent
     /// enough.
     greeting: Option<(usize, Pin<Box<Sleep>>)>,
+    ending: Option<Ending>,
     _kept: Kept,
 }
 
 impl Connection {
     fn new(stream: BoxStream, from: SocketAddr, kept: Kept, greeting_within: Duration) -> Self {
         let until = Box::pin(tokio::time::sleep(greeting_within));
-        Self { stream, from, greeting: Some((GREETING_BYTES, until)), _kept: kept }
+        Self {
+            stream,
+            remote: from.into(),
+            greeting: Some((GREETING_BYTES, until)),
+            ending: None,
+            _kept: kept,
+        }
+    }
+
+    /// Returns the connection that runs within an accepted one.
+    pub(super) fn within(stream: BoxStream, remote: Remote, ending: Option<Ending>) -> Self {
+        let new = Self::new(stream, remote.address, Box::new(()), GREETING_WITHIN);
+        Self { remote, ending, ..new }
+    }
+
+    /// Returns a connection that this node has opened.
+    pub(super) fn outgoing(stream: BoxStream, ending: Ending) -> Self {
+        Self {
+            stream,
+            remote: Remote::UNKNOWN.clone(),
+            greeting: None,
+            ending: Some(ending),
+            _kept: Box::new(()),
+        }
+    }
+
+    /// Returns the other side.
+    pub fn remote(&self) -> &Remote {
+        &self.remote
     }
 
     /// Counts received bytes. Fails if the caller has been silent for too long.
@@ -111,9 +175,9 @@ impl Connection {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = SocketAddr;
-    fn connect_info(&self) -> SocketAddr {
-        self.from
+    type ConnectInfo = Remote;
+    fn connect_info(&self) -> Remote {
+        self.remote.clone()
     }
 }
 
@@ -123,6 +187,14 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // HTTP/2 reads all the time, so this also ends a connection on which the other side only listens.
+        if self
+            .ending
+            .as_mut()
+            .is_some_and(|ending| ending.is_terminated() || ending.poll_unpin(cx).is_ready())
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         let came = buf.filled().len() - before;

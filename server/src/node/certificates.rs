@@ -3,20 +3,22 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anabranch_gossip::{TlsError, TlsIdentity, region_server_name};
+use anabranch_gossip::{LiveTls, TlsError, TlsIdentity, region_server_name};
+use tokio::time::sleep;
 
-use crate::config::{ConfigError, TlsFiles, ValidConfig};
-use crate::raft::RaftTls;
+use super::Node;
+use crate::config::{ConfigError, Tls, ValidConfig};
+use crate::env::blocking;
 
+const SEE: &str = "see docs/runbooks/certificates.md";
+/// Pause between two looks at the files.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time before the end of a certificate at which the node begins to warn.
 const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Certificates that prove the identity of this node, to other regions and to its own.
 #[derive(Debug)]
-pub struct Certificates {
-    pub(super) gossip: TlsIdentity,
-    pub(super) raft: RaftTls,
-}
+pub struct Certificates(TlsIdentity);
 
 impl Certificates {
     /// Reads the files that the configuration names.
@@ -27,9 +29,12 @@ impl Certificates {
     pub fn read(config: &ValidConfig) -> Result<Self, ConfigError> {
         let tls = &config.tls;
         let of_file = |error| wrong(tls, &error);
-        let gossip = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key).map_err(of_file)?;
+        let identity = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key).map_err(of_file)?;
+        let identity = identity
+            .trusting(tls.client_ca.as_deref(), tls.withdrawn.as_deref())
+            .map_err(of_file)?;
         let server_name = region_server_name(&config.region);
-        let region = gossip.region().map_err(of_file)?;
+        let region = identity.region().map_err(of_file)?;
         if region != config.region {
             let allowed = format!(
                 "the certificate names region {region}, but this node belongs to region {}; it must \
@@ -38,19 +43,12 @@ impl Certificates {
             );
             return Err(ConfigError::invalid("tls.cert", tls.cert.display(), allowed));
         }
-        gossip.server_config().map_err(of_file)?;
-        let read = |key: &str, path: &Path| {
-            std::fs::read(path).map_err(|error| {
-                ConfigError::invalid(key, path.display(), format!("cannot be read: {error}"))
-            })
-        };
-        let raft = RaftTls {
-            ca: read("tls.ca", &tls.ca)?,
-            certificate: read("tls.cert", &tls.cert)?,
-            key: read("tls.key", &tls.key)?,
-            server_name,
-        };
-        Ok(Self { gossip, raft })
+        identity.server_config().map_err(of_file)?;
+        Ok(Self(identity))
+    }
+
+    pub(super) fn live(self) -> LiveTls {
+        self.0.into()
     }
 
     /// Checks that other nodes would accept the certificate now.
@@ -58,15 +56,14 @@ impl Certificates {
     /// # Errors
     /// [`ConfigError::Invalid`]: the certificate is not valid at this time, or not signed by the authority.
     pub fn check(&self, config: &ValidConfig) -> Result<(), ConfigError> {
-        self.gossip.check(Duration::ZERO).map_err(|error| wrong(&config.tls, &error))
+        self.0.check(Duration::ZERO).map_err(|error| wrong(&config.tls, &error))
     }
 
     /// Logs a warning if the certificate has expired or expires soon. The node starts anyway: other nodes do
     /// not talk to it, but clients may, and the clock of this machine may be wrong instead.
     pub(super) fn watch_their_end(&self, config: &ValidConfig) -> Result<(), ConfigError> {
-        const SEE: &str = "see docs/runbooks/certificates.md";
         let cert = config.tls.cert.display();
-        match (self.gossip.check(Duration::ZERO), self.gossip.check(SOON)) {
+        match (self.0.check(Duration::ZERO), self.0.check(SOON)) {
             (Err(error @ TlsError::OutOfDate { .. }), _) => {
                 tracing::error!(%cert, %error, "other nodes refuse this certificate; {SEE}");
             }
@@ -80,8 +77,57 @@ impl Certificates {
     }
 }
 
+impl Node {
+    /// Uses the certificate files anew whenever they change. Never returns.
+    ///
+    /// Files count once they were the same at two looks, because they are not replaced all at once.
+    pub async fn follow_certificates(&self) {
+        let mut tried = None;
+        let mut seen = None;
+        loop {
+            let node = self.clone();
+            let now = Some(blocking(move || hash_of_files(&node.inner.config.tls)).await);
+            if now == seen && now != tried {
+                let node = self.clone();
+                // The files may have changed since the start, so the first look reads them too.
+                match blocking(move || node.reload_certificates()).await {
+                    Ok(()) if tried.is_none() => {}
+                    Ok(()) => {
+                        tracing::info!("the certificate files have changed, and are in use now")
+                    }
+                    Err(error) => {
+                        tracing::error!(%error, "the certificate files cannot be used; the node keeps what it has read before; {SEE}")
+                    }
+                }
+                tried = now;
+            }
+            seen = now;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn reload_certificates(&self) -> Result<(), ConfigError> {
+        let config = &self.inner.config;
+        let read = Certificates::read(config)?;
+        read.check(config)?;
+        self.inner.tls.replace(read.0);
+        Ok(())
+    }
+}
+
+fn hash_of_files(tls: &Tls) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new();
+    for file in
+        [&tls.ca, &tls.cert, &tls.key].into_iter().chain(&tls.client_ca).chain(&tls.withdrawn)
+    {
+        let content = std::fs::read(file);
+        hasher.update(&[content.is_ok().into()]).update(&content.unwrap_or_default());
+    }
+    hasher.finalize()
+}
+
 /// Converts an error of a file into one that names the key of the configuration.
-fn wrong(tls: &TlsFiles, error: &TlsError) -> ConfigError {
+fn wrong(tls: &Tls, error: &TlsError) -> ConfigError {
     let is = |path: &Path| match error {
         TlsError::File { file, .. } => file == path,
         TlsError::Pem { what, .. } | TlsError::Certificate { what, .. } => {
@@ -89,12 +135,19 @@ fn wrong(tls: &TlsFiles, error: &TlsError) -> ConfigError {
         }
         _ => false,
     };
-    let (key, path) = match error {
-        _ if is(&tls.ca) => ("tls.ca", &tls.ca),
-        _ if is(&tls.key) => ("tls.key", &tls.key),
-        TlsError::Rustls(_) => ("tls.key", &tls.key),
-        _ => ("tls.cert", &tls.cert),
-    };
+    let files = [
+        ("tls.ca", Some(&tls.ca)),
+        ("tls.key", Some(&tls.key)),
+        ("tls.client-ca", tls.client_ca.as_ref()),
+        ("tls.withdrawn", tls.withdrawn.as_ref()),
+    ];
+    let named =
+        files.into_iter().find_map(|(key, path)| Some((key, path.filter(|path| is(path))?)));
+    let (key, path) = named.unwrap_or(if let TlsError::Rustls(_) = error {
+        ("tls.key", &tls.key)
+    } else {
+        ("tls.cert", &tls.cert)
+    });
     let problem = match error {
         TlsError::File { source, .. } => format!("cannot be read: {source}"),
         TlsError::Pem { expected, problem, .. } => {
@@ -115,7 +168,7 @@ mod tests {
     use anabranch_gossip::DevCa;
 
     use super::*;
-    use crate::config::{Config, Member, Tls};
+    use crate::config::{Config, Member};
 
     /// Creates certificates of the regions `eu` and `us`, and some of another authority.
     fn folder() -> tempfile::TempDir {

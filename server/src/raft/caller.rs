@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anabranch_core::RegionName;
-use anabranch_gossip::certified_region;
+use anabranch_gossip::Certified;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::transport::server::TlsConnectInfo;
 use tonic::{Extensions, Status};
+
+use crate::env::Remote;
 
 /// Time for which an alarm stays silent after it was raised. A caller could otherwise raise it many times a
 /// second.
@@ -32,7 +33,7 @@ impl Alarm {
 
 /// Returns the address of the caller.
 pub(super) fn address(extensions: &Extensions) -> Option<SocketAddr> {
-    extensions.get().copied()
+    extensions.get::<Remote>().map(|remote| remote.address)
 }
 
 /// Refuses a call unless its certificate belongs to region `own`. One authority may sign the certificates of
@@ -65,8 +66,11 @@ pub(super) fn check_region(
 }
 
 fn shown_region(extensions: &Extensions) -> Result<RegionName, Status> {
-    let shown = extensions.get::<TlsConnectInfo<SocketAddr>>().and_then(TlsConnectInfo::peer_certs);
-    let chain =
-        shown.ok_or_else(|| Status::unauthenticated("the caller has shown no certificate"))?;
-    certified_region(&chain).map_err(|error| Status::permission_denied(error.to_string()))
+    match &Remote::of(extensions).certified {
+        Some(Certified::Region(region)) => Ok(region.clone()),
+        Some(Certified::Nameless(problem)) => Err(Status::permission_denied(problem)),
+        Some(Certified::Client(_)) | None => {
+            Err(Status::unauthenticated("the caller has shown no certificate of a region"))
+        }
+    }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anabranch_core::ShardId;
+use anabranch_gossip::LiveTls;
 use anabranch_log::{Log, Room};
 use anabranch_proto::internal::Frame;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -26,7 +27,7 @@ use super::encoding::vote_from;
 use super::fatal::Fatal;
 use super::healing::{self, Accounts, Debt};
 use super::identity::Identity;
-use super::link::{Dialer, RaftTls};
+use super::link::Dialer;
 use super::machine::{Machine, StateMachine};
 use super::memory::{self, Forgotten, HELD_AT_BIRTH};
 use super::network::Factory;
@@ -121,7 +122,7 @@ impl RaftGroup {
         log: Log,
         machine: Box<dyn Machine>,
         net: Arc<dyn Net>,
-        tls: Option<RaftTls>,
+        tls: Option<LiveTls>,
     ) -> Result<Self, StartError> {
         let settings = Arc::new(config.openraft()?);
         let fatal = Fatal::new();

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_gossip::LiveTls;
 use anabranch_proto::internal::raft_client::RaftClient;
 use tokio::time::Instant;
-use tonic::transport::{
-    Certificate, Channel, ClientTlsConfig, Endpoint, Identity as Pair, ServerTlsConfig,
-};
+use tonic::transport::{Channel, Endpoint};
 
-use crate::env::{GREETING_WITHIN, Net, dial};
+use crate::env::{Net, dial_node};
 
 /// Largest message that a node accepts, in bytes. Messages are smaller than 16 MiB. The rest allows for
 /// larger limits during a rolling upgrade.
@@ -18,72 +17,29 @@ pub(super) const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// once.
 pub(super) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// Mutual TLS between the nodes of a region. All files are PEM.
-#[derive(Clone)]
-pub struct RaftTls {
-    /// Certificates of the authorities that may sign the certificates of nodes.
-    pub ca: Vec<u8>,
-    /// This node's certificate chain.
-    pub certificate: Vec<u8>,
-    /// Private key of that certificate.
-    pub key: Vec<u8>,
-    /// Name in every node's certificate, whatever the node's address is.
-    pub server_name: String,
-}
-
-impl std::fmt::Debug for RaftTls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftTls").field("server_name", &self.server_name).finish_non_exhaustive()
-    }
-}
-
-impl RaftTls {
-    fn pair(&self) -> Pair {
-        Pair::from_pem(&self.certificate, &self.key)
-    }
-    /// Returns the settings for clients that connect to a node's Raft port.
-    pub fn client(&self) -> ClientTlsConfig {
-        ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&self.ca))
-            .identity(self.pair())
-            .domain_name(self.server_name.clone())
-    }
-    pub(super) fn server(&self) -> ServerTlsConfig {
-        ServerTlsConfig::new()
-            .identity(self.pair())
-            .client_ca_root(Certificate::from_pem(&self.ca))
-            .client_auth_optional(false)
-            .timeout(GREETING_WITHIN)
-    }
-}
-
 /// Opens connections to other nodes.
 #[derive(Clone)]
 pub(super) struct Dialer {
     net: Arc<dyn Net>,
-    tls: Option<RaftTls>,
+    tls: Option<LiveTls>,
     connect_timeout: Duration,
 }
 
 impl Dialer {
-    pub(super) fn new(net: Arc<dyn Net>, tls: Option<RaftTls>, connect_timeout: Duration) -> Self {
+    pub(super) fn new(net: Arc<dyn Net>, tls: Option<LiveTls>, connect_timeout: Duration) -> Self {
         Self { net, tls, connect_timeout }
     }
 
     /// Returns a channel to `address`. It connects when it is first used.
     ///
     /// # Errors
-    /// The address is not a valid `host:port`, or the TLS files cannot be used.
+    /// The address is not a valid `host:port`.
     fn dial(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .connect_timeout(self.connect_timeout)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
-        if let Some(tls) = &self.tls {
-            endpoint = endpoint.tls_config(tls.client())?;
-        }
-        Ok(dial(&endpoint, &self.net, address))
+        Ok(dial_node(&endpoint, &self.net, address, self.tls.clone()))
     }
 }
 

@@ -4,14 +4,15 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_gossip::{Callers, LiveTls};
 use tonic::Request;
 use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server;
 
 use super::caller::{Alarm, check_region};
-use super::link::{RaftTls, WINDOW_BYTES};
+use super::link::WINDOW_BYTES;
 use super::service::RaftService;
-use crate::env::{Listener, connections};
+use crate::env::{Listener, Secured, connections};
 
 /// Largest number of connections: two from each other node of the region, and some that are being closed.
 const CONNECTIONS_MAX: usize = 256;
@@ -23,11 +24,11 @@ const STREAMS_MAX: u32 = 4096;
 /// Serves `service` on `listener` until `stop` completes.
 ///
 /// # Errors
-/// The TLS files cannot be used. A broken connection does not affect the others.
+/// Serving failed. A broken connection does not affect the others.
 pub async fn serve(
     listener: Box<dyn Listener>,
     service: RaftService,
-    tls: Option<&RaftTls>,
+    tls: Option<&LiveTls>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     serve_beside(listener, service, Routes::default(), tls, stop).await
@@ -42,18 +43,15 @@ pub async fn serve_beside(
     listener: Box<dyn Listener>,
     service: RaftService,
     others: Routes,
-    tls: Option<&RaftTls>,
+    tls: Option<&LiveTls>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let mut server = Server::builder()
+    let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .http2_keepalive_interval(Some(KEEP_ALIVE.0))
         .http2_keepalive_timeout(Some(KEEP_ALIVE.1));
-    if let Some(tls) = tls {
-        server = server.tls_config(tls.server())?;
-    }
     let region = tls.map(|_| service.identity().region().clone());
     let alarm = Arc::new(Alarm::default());
     let of_region = InterceptorLayer::new(move |call: Request<()>| match &region {
@@ -61,6 +59,9 @@ pub async fn serve_beside(
         None => Ok(call),
     });
     let connections = connections(listener, "raft", CONNECTIONS_MAX, |_| Some(Box::new(())));
+    let connections = tls
+        .map_or(Secured::No, |tls| Secured::Always(tls.clone(), Callers::Nodes))
+        .apply(connections);
     let services = server.layer(of_region).add_routes(others.add_service(service.server()));
     services.serve_with_incoming_shutdown(connections, stop).await
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anabranch_core::region::Region;
 use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::Gossip;
+use anabranch_gossip::LiveTls;
 use anabranch_log::derived::Checkpoints;
 use anabranch_log::disk::Disk;
 use anabranch_log::store::{Store, StoreError, StoreOptions};
@@ -25,7 +26,7 @@ use super::wishes::Wishes;
 use super::{Inner, Shard, absent, order, room};
 use crate::env::{Clock, Net, Seeds, Storage};
 use crate::keys::Keys;
-use crate::raft::{GroupConfig, Identity, RaftGroup, RaftTls, StartError, Timings};
+use crate::raft::{GroupConfig, Identity, RaftGroup, StartError, Timings};
 use crate::views::aggregates::Aggregates;
 use crate::views::conflicts::Conflicts;
 use crate::views::states::SharedStates;
@@ -80,7 +81,7 @@ pub struct ShardParts {
     /// Network between the nodes.
     pub net: Arc<dyn Net>,
     /// Certificates for connections between the nodes.
-    pub tls: Option<RaftTls>,
+    pub tls: Option<LiveTls>,
     /// Source of time.
     pub clock: Arc<dyn Clock>,
     /// Source of randomness.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::{Incarnation, NodeId, RegionName, ShardId};
+use anabranch_gossip::LiveTls;
 use anabranch_log::disk::MemoryDisk;
 use anabranch_log::{Log, LogOptions};
 use anabranch_server::env::Net;
 use anabranch_server::raft::{
     GroupConfig, Identity, Leadership, MembershipError, Node, ProposeError, Proposed, RaftGroup,
-    RaftService, RaftTls, Timings, serve,
+    RaftService, Timings, serve,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -40,7 +41,7 @@ pub struct TestNode {
     pub address: String,
     pub disk: MemoryDisk,
     pub tally: Arc<Mutex<Tally>>,
-    pub tls: Option<RaftTls>,
+    pub tls: Option<LiveTls>,
     pub net: Cuttable,
     /// Bytes that may wait for the disk.
     pub queue_bytes: usize,

@@ -2,14 +2,14 @@
 
 use std::error::Error;
 
+use anabranch_gossip::{LiveTls, TlsIdentity};
 use anabranch_proto::internal::{Frame, raft_client::RaftClient};
-use anabranch_server::raft::RaftTls;
 use bytes::Bytes;
 use rcgen::{
     BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256,
     PKCS_ED25519, SignatureAlgorithm,
 };
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, TestNode};
@@ -32,25 +32,19 @@ impl Authority {
     }
 
     /// Returns a certificate of this authority, for a node of `eu` that trusts `trusted`.
-    fn issue(&self, trusted: &Self) -> RaftTls {
-        self.issue_as(NAME, &PKCS_ECDSA_P256_SHA256, trusted)
+    fn issue(&self, trusted: &Self) -> LiveTls {
+        trusted.trusted_by(self.issue_as(NAME, &PKCS_ECDSA_P256_SHA256))
     }
 
-    fn issue_as(
-        &self,
-        name: &str,
-        algorithm: &'static SignatureAlgorithm,
-        trusted: &Self,
-    ) -> RaftTls {
+    fn trusted_by(&self, [certificate, key]: [String; 2]) -> LiveTls {
+        TlsIdentity::from_pem(&self.pem, &certificate, &key).unwrap().into()
+    }
+
+    /// Returns a certificate and its key.
+    fn issue_as(&self, name: &str, algorithm: &'static SignatureAlgorithm) -> [String; 2] {
         let key = KeyPair::generate_for(algorithm).unwrap();
         let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        RaftTls {
-            ca: trusted.pem.clone().into_bytes(),
-            certificate: certificate.pem().into_bytes(),
-            key: key.serialize_pem().into_bytes(),
-            server_name: NAME.to_owned(),
-        }
+        [params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem()]
     }
 }
 
@@ -62,7 +56,7 @@ async fn nodes_with_certificates_of_one_authority_form_a_group_whatever_their_ke
         node.tls = Some(authority.issue(&authority));
     }
     // The kind of key that `certs init` created in earlier releases.
-    cluster.node(2).tls = Some(authority.issue_as(NAME, &PKCS_ED25519, &authority));
+    cluster.node(2).tls = Some(authority.trusted_by(authority.issue_as(NAME, &PKCS_ED25519)));
     cluster.begin().await;
     cluster.write("over tls").await.unwrap();
     cluster.converge().await;
@@ -99,7 +93,11 @@ async fn only_callers_with_a_certificate_of_the_region_are_accepted() {
     cluster.begin().await;
     let ca = Certificate::from_pem(&authority.pem);
     let bare = ClientTlsConfig::new().ca_certificate(ca).domain_name(NAME);
-    let unheard = ask_for_a_vote(&cluster, bare).await.unwrap_err();
+    let named = |name| {
+        let [certificate, key] = authority.issue_as(name, &PKCS_ECDSA_P256_SHA256);
+        bare.clone().identity(Identity::from_pem(certificate, key))
+    };
+    let unheard = ask_for_a_vote(&cluster, bare.clone()).await.unwrap_err();
     assert!(unheard.source().is_some(), "the connection ends without an answer: {unheard:?}");
     for (name, says) in [
         (
@@ -108,11 +106,9 @@ async fn only_callers_with_a_certificate_of_the_region_are_accepted() {
         ),
         ("client.example", "must name one region, but names 0"),
     ] {
-        let mut foreign = authority.issue_as(name, &PKCS_ECDSA_P256_SHA256, &authority);
-        foreign.server_name = NAME.to_owned();
-        let refused = ask_for_a_vote(&cluster, foreign.client()).await.unwrap_err();
+        let refused = ask_for_a_vote(&cluster, named(name)).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
         assert!(refused.message().contains(says), "{refused:?}");
     }
-    ask_for_a_vote(&cluster, authority.issue(&authority).client()).await.unwrap();
+    ask_for_a_vote(&cluster, named(NAME)).await.unwrap();
 }

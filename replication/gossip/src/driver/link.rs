@@ -18,7 +18,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::ask::OpenLine;
 use super::links::{Board, Measured};
 use super::stream::FrameReader;
-use super::{LinkError, Shared, now, timing, until};
+use super::{LinkError, Shared, now, timing, transport, until};
 use crate::block::{BLOCK_WIRE_BYTES_MAX, Block, BlockError};
 use crate::config::PeerRegion;
 use crate::frame::Report;
@@ -68,7 +68,11 @@ pub(super) async fn run(link: Link) {
         let address = link.address(number);
         let error = match dialled {
             Ok(connection) => {
-                let Err(error) = Session::run(&link, &connection, number, &mut spare).await;
+                let session = async {
+                    let Err(error) = Session::run(&link, &connection, number, &mut spare).await;
+                    error
+                };
+                let error = link.shared.while_trusted(&connection, |_| session).await;
                 connection.close(error.code(), error.report().as_bytes());
                 error
             }
@@ -131,7 +135,7 @@ impl Link {
         let turn = nth / self.peer.addresses.len();
         let remote = *resolved.get(turn % resolved.len().max(1)).ok_or_else(none)?;
         let endpoint = &self.shared.endpoint;
-        let client = self.shared.client.clone();
+        let client = transport::client_config(&self.shared.tls.now())?;
         let connecting = endpoint
             .connect_with(client, remote, &region_server_name(&self.peer.region))
             .map_err(|source| LinkError::Connect { address: remote, source })?;

@@ -30,7 +30,7 @@ use crate::config::{GossipConfig, PeerRegion};
 use crate::frame::{Hello, WIRE_VERSION};
 use crate::resolver::SystemResolver;
 use crate::session::SessionError;
-use crate::tls::{TlsError, TlsIdentity};
+use crate::tls::{Certified, LiveTls, TlsError, TlsIdentity};
 use crate::traits::{Answer, Resolve, Served, Sink, Source, SourceError, WallClock};
 
 /// Longest time that a shutdown waits for open answers, and again for peers to notice.
@@ -100,6 +100,8 @@ enum LinkError {
     Source(#[from] SourceError),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error(transparent)]
+    Settings(#[from] StartError),
     #[error("region {region} is not configured as a peer")]
     UnknownRegion { region: RegionName },
     #[error("this node does not serve shard {shard}, or has no log for it yet")]
@@ -163,7 +165,7 @@ impl Environment {
 struct Shared {
     config: GossipConfig,
     endpoint: Endpoint,
-    client: quinn::ClientConfig,
+    tls: LiveTls,
     resolver: Arc<dyn Resolve>,
     clock: WallClock,
     shards: BTreeMap<ShardId, Shard>,
@@ -188,6 +190,27 @@ impl Shared {
         invited
             .retain(|new| new.region != *own && peers.iter().all(|peer| peer.region != new.region));
         peers.iter().cloned().chain(invited).collect()
+    }
+
+    /// Runs a session with the region that the other side's certificate names, until it ends or the certificate is withdrawn.
+    async fn while_trusted<F>(
+        &self,
+        connection: &quinn::Connection,
+        session: impl FnOnce(RegionName) -> F,
+    ) -> LinkError
+    where
+        F: Future<Output = LinkError>,
+    {
+        let chain = connection.peer_identity().and_then(|chain| chain.downcast().ok());
+        match self.tls.admit(*chain.unwrap_or_default()) {
+            Ok((Certified::Region(region), until_refused)) => tokio::select! {
+                biased;
+                error = until_refused => error.into(),
+                error = session(region) => error,
+            },
+            Ok(_) => TlsError::Refused { problem: "it must name one region".to_owned() }.into(),
+            Err(error) => error.into(),
+        }
     }
 
     /// Returns the hello with which this node starts a session about `shard`.
@@ -221,14 +244,15 @@ impl Gossip {
     /// [`StartError`]. Nothing runs then.
     pub fn start(
         config: GossipConfig,
-        tls: &TlsIdentity,
+        tls: &LiveTls,
         environment: Environment,
         shards: BTreeMap<ShardId, Served>,
     ) -> Result<Self, StartError> {
-        check(&config, tls)?;
+        let mut identities = tls.subscribe();
+        let identity = identities.borrow_and_update().clone();
+        check(&config, &identity)?;
         let Environment { socket, runtime, resolver, clock } = environment;
-        let server = transport::server_config(tls, clock.clone(), &config.tuning)?;
-        let client = transport::client_config(tls)?;
+        let server = transport::server_config(&identity, clock.clone(), &config.tuning)?;
         let endpoint_config = transport::endpoint_config(&config);
         let endpoint =
             Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime)?;
@@ -239,9 +263,11 @@ impl Gossip {
         });
         let shards = shards.collect();
         let room = Room::new(config.tuning.questions_bytes_max);
-        let shared = Arc::new(Shared { config, endpoint, client, resolver, clock, shards, room });
+        let shared =
+            Arc::new(Shared { config, endpoint, tls: tls.clone(), resolver, clock, shards, room });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve::accept(shared.clone()));
+        tasks.spawn(show_newest(shared.clone(), identities));
         for id in shared.shards.keys() {
             tasks.spawn(pull::run(shared.clone(), *id));
         }
@@ -315,6 +341,19 @@ impl Gossip {
             .shards
             .get(&shard)
             .unwrap_or_else(|| panic!("gossip was not started for shard {shard}"))
+    }
+}
+
+/// Shows each new certificate to those who connect from then on.
+async fn show_newest(shared: Arc<Shared>, mut identities: watch::Receiver<Arc<TlsIdentity>>) {
+    while identities.changed().await.is_ok() {
+        let identity = identities.borrow_and_update().clone();
+        match transport::server_config(&identity, shared.clock.clone(), &shared.config.tuning) {
+            Ok(config) => shared.endpoint.set_server_config(Some(config)),
+            Err(error) => {
+                tracing::error!(%error, "other regions still get the earlier certificate")
+            }
+        }
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use anabranch_core::{Bundle, Origin, RegionName, Seq};
 use quinn::{Connection, Incoming, SendStream};
-use rustls_pki_types::CertificateDer;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -19,7 +18,6 @@ use crate::config::ReadOn;
 use crate::frame::{Frame, Report};
 use crate::session::SessionError;
 use crate::session::server::{Action, BLOCKS_UNDER_WAY, Input, ReadRequest, Server};
-use crate::tls::certified_region;
 use crate::traits::{Source, SourceError};
 
 /// Number of bytes after which gathered frames are written.
@@ -60,12 +58,17 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming) {
         Ok(Err(error)) => return log_end(&address, &error),
         Err(_) => return log_end(&address, &timeout()),
     };
-    let opening = Session::open(&shared, &connection);
-    let error = match tokio::time::timeout(patience, opening).await {
+    let session = async |region| match tokio::time::timeout(
+        patience,
+        Session::open(&shared, &connection, region),
+    )
+    .await
+    {
         Ok(Ok(session)) => session.run().await,
         Ok(Err(error)) => error,
         Err(_) => timeout(),
     };
+    let error = shared.while_trusted(&connection, session).await;
     connection.close(error.code(), error.report().as_bytes());
     log_end(&address, &error);
 }
@@ -100,8 +103,12 @@ struct Session<'a> {
 
 impl<'a> Session<'a> {
     /// Waits for the hello, which says what the session is about.
-    async fn open(shared: &'a Shared, connection: &'a Connection) -> Result<Self, LinkError> {
-        let region = peer_region(shared, connection)?;
+    async fn open(
+        shared: &'a Shared,
+        connection: &'a Connection,
+        region: RegionName,
+    ) -> Result<Self, LinkError> {
+        check_known(shared, &region)?;
         let (send, recv) = connection.accept_bi().await?;
         let mut frames = FrameReader::new(recv);
         let Frame::Hello(hello) = frames.next().await? else {
@@ -241,14 +248,6 @@ impl<'a> Session<'a> {
         });
         Ok(())
     }
-}
-
-/// Returns the region that the other side's certificate names, if it is a peer.
-fn peer_region(shared: &Shared, connection: &Connection) -> Result<RegionName, LinkError> {
-    let identity = connection.peer_identity();
-    let chain = identity.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let region = certified_region(&chain.unwrap_or_default())?;
-    check_known(shared, &region).map(|()| region)
 }
 
 fn check_known(shared: &Shared, region: &RegionName) -> Result<(), LinkError> {

@@ -294,7 +294,7 @@ fn start_with(
     let source: Arc<dyn Source> = log.clone();
     let answer: Arc<dyn Answer> = log.oracle.clone();
     let shards = BTreeMap::from([(SHARD, Served { source, answer: Some(answer) })]);
-    let gossip = Gossip::start(config, &tls, environment, shards).unwrap();
+    let gossip = Gossip::start(config, &tls.into(), environment, shards).unwrap();
     Region { log, gossip, rules, address }
 }
 

@@ -1,14 +1,15 @@
 //! `anabranch certs`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anabranch_core::RegionName;
+use anabranch_core::atlas::access::check_name;
 use anabranch_gossip::DevCa;
 use anabranch_server::config::{Config, Member};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 
-use super::Exit;
+use super::{Exit, WrongUsage};
 
 /// Make certificates for development
 #[derive(Debug, clap::Subcommand)]
@@ -21,6 +22,17 @@ pub enum Command {
     /// The certificates are valid until 2044, and the keys are stored without encryption. Use them for
     /// development, not in production.
     Init(Init),
+    /// Make a certificate with which a user logs in
+    ///
+    /// Writes users/NAME.pem and users/NAME-key.pem. The first call also makes the authority of users:
+    /// client-ca.pem, for the key tls.client-ca of the nodes, and client-ca-key.pem.
+    Client {
+        /// Name of the user
+        name: String,
+        /// Folder to write the files to
+        #[arg(long, value_name = "FOLDER", default_value = "certs")]
+        dir: PathBuf,
+    },
 }
 
 /// Certificates to make
@@ -45,7 +57,32 @@ type Hosts = BTreeMap<RegionName, BTreeSet<String>>;
 
 /// Makes certificates.
 pub fn run(command: Command) -> Result<Exit> {
-    let Command::Init(Init { dir, config, regions, hosts }) = command;
+    match command {
+        Command::Init(init) => for_regions(init),
+        Command::Client { name, dir } => for_user(&name, &dir),
+    }
+}
+
+fn for_user(name: &str, dir: &Path) -> Result<Exit> {
+    if check_name("name", name).is_err() || name.contains('/') {
+        bail!(WrongUsage(format!(
+            "{name:?} is not the name of a user: it needs 1 to 256 bytes, without spaces or '/'"
+        )));
+    }
+    let ca = DevCa::of_users(dir).context("make the authority of users")?;
+    let [cert, key] = ["", "-key"].map(|end| dir.join(format!("users/{name}{end}.pem")));
+    ensure!(
+        !cert.exists(),
+        "{} exists already; move it away first, and keep it if you want to withdraw it",
+        cert.display()
+    );
+    ca.issue_user(name)?.write(&cert, &key)?;
+    println!("{}", dir.join("client-ca.pem").display());
+    println!("{}  {}", cert.display(), key.display());
+    Ok(Exit::Done)
+}
+
+fn for_regions(Init { dir, config, regions, hosts }: Init) -> Result<Exit> {
     let mut named: Hosts = regions.into_iter().map(|region| (region, BTreeSet::new())).collect();
     for file in &config {
         gather(&Config::read(file)?, &mut named)
@@ -87,8 +124,6 @@ fn host(address: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anabranch_client::Channel;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{ChangeMembershipRequest, Member, StatusResponse};
 use anabranch_core::RegionName;
 use anabranch_gossip::region_server_name;
 use anabranch_server::config::{self, Config};
-use anabranch_server::raft::RaftTls;
 use anyhow::{Context, Result, bail};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
-use tonic::transport::{Channel, ClientTlsConfig};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use super::Exit;
 use super::connect::{Connect, answered, channel, connect};
@@ -97,13 +97,11 @@ impl Region {
             .with_context(|| format!("region {:?} of the configuration", config.region))?;
         let read =
             |path: &Path| std::fs::read(path).with_context(|| format!("read {}", path.display()));
-        let tls = RaftTls {
-            ca: read(&config.tls.ca)?,
-            certificate: read(&config.tls.cert)?,
-            key: read(&config.tls.key)?,
-            server_name: region_server_name(&region),
-        };
-        Ok(Self { nodes: config.nodes, routes: config.routes, tls: tls.client() })
+        let tls = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(read(&config.tls.ca)?))
+            .identity(Identity::from_pem(read(&config.tls.cert)?, read(&config.tls.key)?))
+            .domain_name(region_server_name(&region));
+        Ok(Self { nodes: config.nodes, routes: config.routes, tls })
     }
 
     async fn members(&self, args: &Args) -> Result<StatusResponse> {
@@ -178,7 +176,11 @@ impl Region {
     }
 
     /// Does the same as [`connect`](Self::connect), for any service at the Raft port.
-    pub(super) async fn channel(&self, at: &str, within: Duration) -> Result<Channel> {
+    pub(super) async fn channel(
+        &self,
+        at: &str,
+        within: Duration,
+    ) -> Result<tonic::transport::Channel> {
         channel(at, Some(self.tls.clone()), within).await
     }
 

@@ -38,7 +38,7 @@ async fn a_caller_with_too_many_connections_gets_no_more_and_the_next_one_is_ser
     let admit = move |from| (from != refused).then(|| Box::new(()) as Kept);
     let mut connections = std::pin::pin!(connections(listener, "test", 1, admit));
     let connection = connections.next().await.unwrap().unwrap();
-    assert_eq!(connection.connect_info(), served);
+    assert_eq!(connection.remote().address, served);
 }
 
 #[tokio::test]

@@ -1,0 +1,352 @@
+//! Owners of certificates: regions, and users. Each kind has authorities of its own, so the authority of users cannot
+//! make a region.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anabranch_core::RegionName;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls_pki_types::pem::{PemObject, SectionKind};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use webpki::EndEntityCert;
+
+use super::{
+    TlsError, TlsIdentity, authorities, certificate_error, certified_region, pem_error, provider,
+    read,
+};
+
+/// Identifier of the common name in a subject. Source: RFC 5280, appendix A.1.
+const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+/// Protocol name of HTTP/2 in TLS.
+const HTTP2: &[u8] = b"h2";
+
+/// Owner of a certificate that is trusted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Certified {
+    /// A node of this region, or one of its operators.
+    Region(RegionName),
+    /// The user with this name.
+    Client(String),
+    /// Nobody in particular. The text says what the certificate lacks.
+    Nameless(String),
+}
+
+/// Callers that a TCP port accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Callers {
+    /// Those with a certificate of the nodes' authority.
+    Nodes,
+    /// Those with a certificate of either authority.
+    WithCertificate,
+    /// All. They may show a certificate of either authority.
+    WithOrWithoutCertificate,
+    /// All. None is asked for a certificate.
+    Anonymous,
+}
+
+/// Checks of the certificates that others show.
+#[derive(Debug)]
+pub(super) struct Trust {
+    nodes: Arc<dyn ClientCertVerifier>,
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+    /// Authorities of both kinds.
+    all: Arc<RootCertStore>,
+    /// Public keys of withdrawn certificates. The holder of a certificate can alter its signature, but not its key.
+    withdrawn: BTreeSet<Vec<u8>>,
+}
+
+impl Trust {
+    pub(super) fn of_nodes(roots: &Arc<RootCertStore>) -> Result<Self, TlsError> {
+        Ok(Self {
+            nodes: verifier(roots, &[])?,
+            clients: None,
+            all: roots.clone(),
+            withdrawn: BTreeSet::new(),
+        })
+    }
+
+    pub(super) fn recognise(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Certified, rustls::Error> {
+        let (own, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        if chain
+            .iter()
+            .filter_map(|one| public_key(one).ok())
+            .any(|key| self.withdrawn.contains(&key))
+        {
+            return Err(CertificateError::Revoked.into());
+        }
+        let nameless = Certified::Nameless;
+        match (self.nodes.verify_client_cert(own, others, now), &self.clients) {
+            (Ok(_), _) => Ok(certified_region(chain)
+                .map_or_else(|error| nameless(error.to_string()), Certified::Region)),
+            (Err(error), Some(clients)) => {
+                clients.verify_client_cert(own, others, now).map_err(|of_clients| {
+                    if of_clients == CertificateError::UnknownIssuer.into() {
+                        error
+                    } else {
+                        of_clients
+                    }
+                })?;
+                Ok(common_name(own).map_or_else(
+                    || nameless("certificate must have one common name".to_owned()),
+                    Certified::Client,
+                ))
+            }
+            (Err(error), None) => Err(error),
+        }
+    }
+}
+
+impl TlsIdentity {
+    /// Reads two more files: `client_ca` with the authorities of users, and `withdrawn` with certificates that are refused.
+    /// That file may also hold revocation lists (CRLs), or be empty.
+    ///
+    /// # Errors
+    /// [`TlsError`], which names the file.
+    pub fn trusting(
+        self,
+        client_ca: Option<&Path>,
+        withdrawn: Option<&Path>,
+    ) -> Result<Self, TlsError> {
+        let (lists, keys) = withdrawn.map(read_withdrawn).transpose()?.unwrap_or_default();
+        let mut trust = Trust {
+            nodes: verifier(&self.roots, &lists)?,
+            clients: None,
+            all: self.roots.clone(),
+            withdrawn: keys,
+        };
+        if let Some(file) = client_ca {
+            let name = file.display().to_string();
+            let clients = authorities(&name, &read(file)?)?;
+            let shares_key = |of_clients: &rustls_pki_types::TrustAnchor<'_>| {
+                self.roots
+                    .roots
+                    .iter()
+                    .any(|root| root.subject_public_key_info == of_clients.subject_public_key_info)
+            };
+            if clients.roots.iter().any(shares_key) {
+                return Err(certificate_error(
+                    &name,
+                    "it holds an authority of the nodes; users need one of their own",
+                ));
+            }
+            trust.clients = Some(verifier(&clients, &lists)?);
+            Arc::make_mut(&mut trust.all).extend(clients.roots.iter().cloned());
+        }
+        Ok(Self { trust, ..self })
+    }
+
+    pub(super) fn recognise(&self, chain: &[CertificateDer<'_>]) -> Result<Certified, TlsError> {
+        self.trust
+            .recognise(chain, self.now()?)
+            .map_err(|error| TlsError::Refused { problem: error.to_string() })
+    }
+
+    /// Returns the TLS settings of a TCP port. Give the chain of each caller to [`LiveTls::admit`](super::LiveTls::admit).
+    ///
+    /// # Errors
+    /// [`TlsError`] if the key does not belong to the certificate.
+    pub fn tcp_server_config(&self, callers: Callers) -> Result<ServerConfig, TlsError> {
+        let of_all =
+            || WebPkiClientVerifier::builder_with_provider(self.trust.all.clone(), provider());
+        let verifier = match callers {
+            Callers::Nodes => self.trust.nodes.clone(),
+            Callers::WithCertificate => of_all().build()?,
+            Callers::WithOrWithoutCertificate => of_all().allow_unauthenticated().build()?,
+            Callers::Anonymous => WebPkiClientVerifier::no_client_auth(),
+        };
+        let mut config = ServerConfig::builder_with_details(provider(), self.time.clone())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = vec![HTTP2.to_vec()];
+        Ok(config)
+    }
+
+    /// Returns the TLS settings for gRPC calls to other nodes.
+    ///
+    /// # Errors
+    /// [`TlsError`] if the key does not belong to the certificate.
+    pub fn tcp_client_config(&self) -> Result<ClientConfig, TlsError> {
+        let mut config = self.client_config()?;
+        config.alpn_protocols = vec![HTTP2.to_vec()];
+        Ok(config)
+    }
+}
+
+fn verifier(
+    roots: &Arc<RootCertStore>,
+    lists: &[CertificateRevocationListDer<'static>],
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+    // An authority without a list has withdrawn nothing.
+    Ok(builder.with_crls(lists.to_vec()).allow_unknown_revocation_status().build()?)
+}
+
+type Withdrawn = (Vec<CertificateRevocationListDer<'static>>, BTreeSet<Vec<u8>>);
+
+fn read_withdrawn(file: &Path) -> Result<Withdrawn, TlsError> {
+    let name = file.display().to_string();
+    let wrong = |problem: &dyn ToString| {
+        pem_error(&name, "certificate or revocation list", problem.to_string())
+    };
+    let text = read(file)?;
+    let (mut lists, mut keys) = Withdrawn::default();
+    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
+        match section.map_err(|error| wrong(&error))? {
+            (SectionKind::Certificate, der) => {
+                keys.extend([public_key(&der.into()).map_err(|error| wrong(&error))?])
+            }
+            (SectionKind::Crl, der) => {
+                webpki::OwnedCertRevocationList::from_der(&der).map_err(|error| wrong(&error))?;
+                lists.push(der.into());
+            }
+            _ => return Err(wrong(&"it holds something else, perhaps a key")),
+        }
+    }
+    if lists.is_empty() && keys.is_empty() && !text.trim().is_empty() {
+        return Err(wrong(&"nothing found"));
+    }
+    Ok((lists, keys))
+}
+
+fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, webpki::Error> {
+    Ok(EndEntityCert::try_from(certificate)?.subject_public_key_info().to_vec())
+}
+
+fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let certificate = EndEntityCert::try_from(certificate).ok()?;
+    let subject = yasna::construct_der(|der| {
+        der.write_sequence(|parts| parts.next().write_der(certificate.subject()))
+    });
+    let parts = yasna::parse_der(&subject, |der| {
+        der.collect_sequence_of(|part| {
+            part.collect_set_of(|pair| {
+                pair.read_sequence(|pair| {
+                    Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?))
+                })
+            })
+        })
+    });
+    let mut names =
+        parts.ok()?.into_iter().flatten().filter(|(id, _)| **id.components() == COMMON_NAME);
+    let (_, name) = names.next()?;
+    name.as_str().filter(|_| names.next().is_none()).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use rcgen::{
+        CertificateParams, CertificateRevocationListParams, DnType, KeyIdMethod, KeyPair,
+        RevokedCertParams, date_time_ymd,
+    };
+
+    use super::*;
+    use crate::{DevCa, LiveTls, region_server_name};
+
+    struct Authorities {
+        dir: tempfile::TempDir,
+        nodes: DevCa,
+        users: DevCa,
+    }
+
+    impl Authorities {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            Self {
+                nodes: DevCa::generate().unwrap(),
+                users: DevCa::of_users(dir.path()).unwrap(),
+                dir,
+            }
+        }
+
+        fn identity(&self, withdrawn: &str) -> Result<TlsIdentity, TlsError> {
+            let [users, file] =
+                ["client-ca.pem", "withdrawn.pem"].map(|name| self.dir.path().join(name));
+            std::fs::write(&file, withdrawn).unwrap();
+            self.nodes.identity(&eu(), &[])?.trusting(Some(&users), Some(&file))
+        }
+    }
+
+    fn eu() -> RegionName {
+        RegionName::new("eu").unwrap()
+    }
+
+    fn chain(pem: &str) -> Vec<CertificateDer<'static>> {
+        super::super::certificates("test", pem).unwrap()
+    }
+
+    #[test]
+    fn neither_authority_makes_a_certificate_of_the_other_kind() {
+        let all = Authorities::new();
+        let identity = all.identity("").unwrap();
+        let owner = |pem: String| identity.recognise(&chain(&pem));
+        assert_eq!(
+            owner(all.nodes.issue(&eu(), &[]).unwrap().cert_pem).unwrap(),
+            Certified::Region(eu())
+        );
+        assert_eq!(
+            owner(all.users.issue_user("zoë").unwrap().cert_pem).unwrap(),
+            Certified::Client("zoë".into())
+        );
+        let with_name_of_region = all.users.issue(&eu(), &[region_server_name(&eu())]).unwrap();
+        assert!(matches!(owner(with_name_of_region.cert_pem), Ok(Certified::Client(_))));
+        assert!(matches!(
+            owner(all.nodes.issue_user("root").unwrap().cert_pem),
+            Ok(Certified::Nameless(_))
+        ));
+        assert!(owner(Authorities::new().users.issue_user("root").unwrap().cert_pem).is_err());
+
+        std::fs::write(all.dir.path().join("client-ca.pem"), all.nodes.cert_pem()).unwrap();
+        assert!(all.identity("").unwrap_err().to_string().contains("users need one of their own"));
+    }
+
+    #[test]
+    fn a_certificate_is_withdrawn_by_itself_or_by_a_list_and_others_stay() {
+        let all = Authorities::new();
+        let [ann, bob, eve] = [("ann", 1), ("bob", 2), ("eve", 3)].map(|(name, serial)| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.serial_number = Some(u64::into(serial));
+            params.signed_by(&KeyPair::generate().unwrap(), &all.users.issuer).unwrap().pem()
+        });
+        let day = |day| date_time_ymd(2025, 1, day);
+        let list = CertificateRevocationListParams {
+            this_update: day(1),
+            next_update: day(2),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![RevokedCertParams {
+                serial_number: 2.into(),
+                revocation_time: day(1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&all.users.issuer).unwrap().pem().unwrap();
+        let live = LiveTls::from(all.identity("").unwrap());
+        let mut open = [&ann, &bob, &eve].map(|pem| live.admit(chain(pem)).unwrap().1.boxed());
+        live.replace(all.identity(&(list + &eve)).unwrap());
+        assert_eq!(
+            open.each_mut().map(|ended| ended.now_or_never().is_some()),
+            [false, true, true]
+        );
+        assert_eq!(
+            [&ann, &bob, &eve].map(|pem| live.admit(chain(pem)).is_err()),
+            [false, true, true]
+        );
+        for wrong in ["eve", all.users.key_pem(), &eve[..200]] {
+            assert!(all.identity(wrong).unwrap_err().to_string().contains("withdrawn.pem"));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! TLS on connections, with the certificates that the node has at that moment.
+
+use std::io;
+use std::sync::Arc;
+
+use anabranch_gossip::{Callers, Certified, LiveTls, region_server_name};
+use futures_util::{FutureExt, Stream, StreamExt};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::serve::{Connection, Ending, GREETING_WITHIN, Remote};
+use super::{BoxStream, ByteStream};
+
+/// First byte of a TLS handshake. Source: RFC 8446, section 5.1.
+const HANDSHAKE: u8 = 22;
+
+/// Protection of a port.
+#[derive(Clone)]
+pub enum Secured {
+    /// None.
+    No,
+    /// TLS, and HTTP/2 within it.
+    Always(LiveTls, Callers),
+    /// TLS for those who begin with it, and HTTP/1.1.
+    ForBrowsers(LiveTls),
+}
+
+impl Secured {
+    /// Shakes hands on all new connections at once. Leaves out those on which that fails.
+    pub fn apply(
+        self,
+        connections: impl Stream<Item = io::Result<Connection>> + Send + 'static,
+    ) -> futures_util::stream::BoxStream<'static, io::Result<Connection>> {
+        if let Self::No = self {
+            return connections.boxed();
+        }
+        let greet = move |connection: io::Result<Connection>| {
+            let secured = self.clone();
+            async move {
+                let connection = connection.ok()?;
+                let from = connection.remote().address;
+                let greeted = timeout(GREETING_WITHIN, secured.accept(connection)).await.ok()?;
+                greeted
+                    .inspect_err(|error| tracing::debug!(%from, %error, "refused a TLS connection"))
+                    .ok()
+                    .map(Ok)
+            }
+        };
+        // The listener limits the number of connections.
+        connections.map(greet).buffer_unordered(usize::MAX).filter_map(std::future::ready).boxed()
+    }
+
+    async fn accept(&self, connection: Connection) -> io::Result<Connection> {
+        let address = connection.remote().address;
+        let (tls, config, stream): (_, _, BoxStream) = match self {
+            Self::No => return Ok(connection),
+            Self::Always(tls, callers) => {
+                (tls, tls.now().tcp_server_config(*callers), Box::new(connection))
+            }
+            Self::ForBrowsers(tls) => {
+                let mut stream = BufReader::new(connection);
+                if stream.fill_buf().await?.first() != Some(&HANDSHAKE) {
+                    return Ok(Connection::within(Box::new(stream), address.into(), None));
+                }
+                let mut config = tls.now().tcp_server_config(Callers::Anonymous);
+                config.iter_mut().for_each(|config| config.alpn_protocols.clear());
+                (tls, config, Box::new(stream))
+            }
+        };
+        let stream =
+            TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(stream).await?;
+        let (certified, ending) = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .map(|chain| admit(tls, chain))
+            .transpose()?
+            .unzip();
+        Ok(Connection::within(
+            Box::new(stream),
+            Remote { address, is_encrypted: true, certified },
+            ending,
+        ))
+    }
+}
+
+/// Shakes hands with another node of this region.
+pub(super) async fn connect(tls: &LiveTls, stream: impl ByteStream) -> io::Result<BoxStream> {
+    let identity = tls.now();
+    let name = region_server_name(&identity.region().map_err(io::Error::other)?);
+    let name = ServerName::try_from(name).map_err(io::Error::other)?;
+    let config = identity.tcp_client_config().map_err(io::Error::other)?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+    let (_, ending) = admit(tls, stream.get_ref().1.peer_certificates().unwrap_or_default())?;
+    Ok(Box::new(Connection::outgoing(Box::new(stream), ending)))
+}
+
+fn admit(tls: &LiveTls, chain: &[CertificateDer<'static>]) -> io::Result<(Certified, Ending)> {
+    let (certified, until_refused) = tls.admit(chain.to_vec()).map_err(io::Error::other)?;
+    let owner = certified.clone();
+    let ending =
+        until_refused.map(move |error| tracing::warn!(?owner, %error, "closed a connection"));
+    Ok((certified, ending.boxed().fuse()))
+}
