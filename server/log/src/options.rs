@@ -21,6 +21,8 @@ pub struct LogOptions {
     pub queue_bytes: usize,
     /// Bytes reserved for when the disk is full, see [`Room`](crate::log::Room). 0 reserves nothing.
     pub reserve_bytes: u64,
+    /// True to let small batches overwrite zeroes that were written ahead, so that they sync faster.
+    pub zeroes_ahead: bool,
     /// Largest payload of a record, in bytes.
     pub max_record_bytes: usize,
     /// Place for old segments. A log that has moved some there cannot be opened without it.
@@ -36,6 +38,7 @@ impl LogOptions {
             cache_bytes: 64 * 1024 * 1024,
             queue_bytes: 64 * 1024 * 1024,
             reserve_bytes: 8 * 1024 * 1024,
+            zeroes_ahead: true,
             archive: None,
             max_record_bytes: 32 * 1024 * 1024,
         }

@@ -334,7 +334,9 @@ impl Writer {
         let active = self.active.as_mut().expect("made above");
         let seed = active.id.seed();
         let most = record::MARK_BYTES + records.iter().map(Record::stored_bytes).sum::<usize>();
-        let ahead = active.ahead(most, self.shared.options.segment_bytes);
+        let options = &self.shared.options;
+        let ahead =
+            if options.zeroes_ahead { active.ahead(most, options.segment_bytes) } else { 0 };
         let mut bytes = Vec::with_capacity(most + ahead);
         if !active.marked {
             record::put_mark(&mut bytes, seed, active.offset, self.end);

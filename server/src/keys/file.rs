@@ -127,7 +127,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, master: &Master) -> Result<Tabl
     Ok(parse(&content(&*disk.open(path, OpenMode::Read)?)?, master)?.0)
 }
 
-fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+pub(super) fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     // The mark is read before the length, because a node may be appending.
     let header = file.len()?.min(HEADER_BYTES) as usize;
     let mut bytes = vec![0; header];

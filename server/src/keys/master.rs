@@ -14,10 +14,11 @@ use crate::hex::from_hex;
 /// Longest wait for the file or the command.
 const READ_WITHIN: Duration = Duration::from_secs(30);
 /// Most bytes that are read from them.
-const TEXT_BYTES: u64 = 1024;
+const TEXT_BYTES: u64 = 65 * 100;
+const FORM: &str = "it must be 64 hexadecimal digits";
 
 /// A master key.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Master([u8; 32]);
 
 impl From<[u8; 32]> for Master {
@@ -38,6 +39,9 @@ pub(super) enum Purpose {
     Recognise = 1,
     Sign = 2,
     Wrap = 3,
+    WrapDataKeys = 4,
+    File = 5,
+    State = 6,
 }
 
 impl Master {
@@ -53,15 +57,15 @@ impl Master {
     }
 }
 
-/// Source of the master key.
+/// Source of the master key, or of the disk keys.
 #[derive(Debug, Clone)]
 pub enum MasterSource {
-    /// A file with 64 hexadecimal digits.
+    /// A file with 64 hexadecimal digits for each key.
     File(PathBuf),
     /// A program that prints these digits, and its arguments.
     Command(String, Vec<String>),
-    /// The key itself, for simulations.
-    Given(Master),
+    /// The keys themselves, for simulations.
+    Given(Vec<Master>),
 }
 
 impl MasterSource {
@@ -70,13 +74,19 @@ impl MasterSource {
     /// # Errors
     /// [`KeyError::Source`].
     pub async fn read(&self) -> Result<Master, KeyError> {
-        let read = tokio::time::timeout(READ_WITHIN, self.ask()).await;
-        read.unwrap_or_else(|late| Err(late.into())).map_err(KeyError::Source)
+        let all = self.read_all().await.map_err(KeyError::Source)?;
+        let [master] = all.try_into().map_err(|_| KeyError::Source(io::Error::other(FORM)))?;
+        Ok(master)
     }
 
-    async fn ask(&self) -> io::Result<Master> {
+    /// Returns at least one key.
+    pub(super) async fn read_all(&self) -> io::Result<Vec<Master>> {
+        tokio::time::timeout(READ_WITHIN, self.ask()).await?
+    }
+
+    async fn ask(&self) -> io::Result<Vec<Master>> {
         match self {
-            Self::Given(master) => Ok(master.clone()),
+            Self::Given(keys) => Ok(keys.clone()),
             Self::File(path) => parse(tokio::fs::File::open(path).await?).await,
             Self::Command(program, arguments) => {
                 let mut child = Command::new(program)
@@ -97,9 +107,10 @@ impl MasterSource {
     }
 }
 
-async fn parse(from: impl AsyncRead + Unpin) -> io::Result<Master> {
+async fn parse(from: impl AsyncRead + Unpin) -> io::Result<Vec<Master>> {
     let mut text = String::new();
     from.take(TEXT_BYTES).read_to_string(&mut text).await?;
-    let bytes = from_hex(text.trim()).and_then(|bytes| bytes[..].try_into().ok());
-    bytes.map(Master).ok_or_else(|| io::Error::other("it must be 64 hexadecimal digits"))
+    let key = |word| Some(Master(from_hex(word)?[..].try_into().ok()?));
+    let keys: Option<Vec<_>> = text.split_whitespace().map(key).collect();
+    keys.filter(|keys| !keys.is_empty()).ok_or_else(|| io::Error::other(FORM))
 }

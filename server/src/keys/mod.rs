@@ -8,6 +8,7 @@
 //! messages bring the keys of their entries, and a region asks for keys before it imports. Keys are therefore as
 //! durable as their events, without a quorum of their own.
 
+pub mod at_rest;
 mod file;
 mod master;
 mod payload;
@@ -76,6 +77,14 @@ pub enum KeyError {
     /// Nothing is written any more until the file is opened again.
     #[error("failed to sync the file of keys: {0}")]
     SyncFailed(Arc<io::Error>),
+}
+
+fn random<const N: usize>(seeds: &dyn Seeds) -> [u8; N] {
+    let mut bytes = [0; N];
+    for part in bytes.chunks_mut(8) {
+        part.copy_from_slice(&seeds.next_u64().to_le_bytes()[..part.len()]);
+    }
+    bytes
 }
 
 /// The keys that a node holds. Methods that write wait for the disk.

@@ -131,10 +131,6 @@ impl Keys {
     }
 
     fn random<const N: usize>(&self) -> [u8; N] {
-        let mut bytes = [0; N];
-        for part in bytes.chunks_mut(8) {
-            part.copy_from_slice(&self.seeds.next_u64().to_le_bytes()[..part.len()]);
-        }
-        bytes
+        super::random(&*self.seeds)
     }
 }

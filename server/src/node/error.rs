@@ -38,6 +38,9 @@ pub enum StartError {
     /// The master key is missing or wrong, or the keys of subjects are damaged.
     #[error("the keys of subjects cannot be used (docs/forgetting.md)")]
     Keys(#[from] crate::keys::KeyError),
+    /// The disk key is missing or wrong.
+    #[error("the data folder cannot be opened (docs/encryption.md)")]
+    AtRest(#[from] crate::keys::at_rest::AtRestError),
     /// A shard cannot be opened.
     #[error(transparent)]
     Shard(#[from] shard::OpenError),

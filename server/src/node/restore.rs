@@ -4,6 +4,7 @@
 //! wrote. One that is killed leaves an identity without a log, and no node starts with that.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
@@ -14,6 +15,7 @@ use super::{SHARDS, shard_config};
 use crate::config::ValidConfig;
 use crate::env::{OsSeeds, RealStorage, Seeds, Storage};
 use crate::identity::{DataFolder, FolderError, Owner};
+use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{hard_state, nodes_in, take_over};
 
 const SHARD: ShardId = ShardId(0);
@@ -71,6 +73,9 @@ pub enum RestoreError {
     /// The identity cannot be written.
     #[error(transparent)]
     Folder(#[from] FolderError),
+    /// The disk key cannot be used.
+    #[error(transparent)]
+    AtRest(#[from] AtRestError),
     /// The log cannot be created.
     #[error("failed to create the log")]
     Open(#[from] OpenError),
@@ -103,7 +108,7 @@ impl Restore {
     ///
     /// # Errors
     /// [`RestoreError`], as for all steps.
-    pub fn begin(config: ValidConfig, scope: Scope) -> Result<Self, RestoreError> {
+    pub async fn begin(config: ValidConfig, scope: Scope) -> Result<Self, RestoreError> {
         check(&config, scope)?;
         let disk = RealStorage.disk(&config.data_dir);
         let owner = Owner {
@@ -113,6 +118,9 @@ impl Restore {
         };
         let folder = DataFolder::open(&config.data_dir, disk.clone(), &owner, &OsSeeds)?;
         let claim = Claim { folder, is_kept: false };
+        let at_rest =
+            AtRest::of_node(disk.clone(), config.disk_key.as_ref(), Arc::new(OsSeeds)).await?;
+        let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
         let options = shard_config(&config, SHARD).log;
         let (log, writer, _) = Log::open(disk, &Path::new(UNFINISHED).join("log"), options)?;
         RealStorage.drive(writer)?;
@@ -205,6 +213,7 @@ impl Drop for Claim {
         }
         // The caller reports the error that led here. The next restore refuses a folder with remains.
         let _ = fs::remove_dir_all(self.folder.path().join(UNFINISHED));
+        let _ = fs::remove_file(self.folder.path().join(at_rest::FILE));
         let _ = self.folder.disown();
     }
 }

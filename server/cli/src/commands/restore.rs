@@ -54,7 +54,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     if args.scope == Scope::Node {
         check_may_join(&args.config, node, &manifest).await?;
     }
-    let mut restore = Restore::begin(config, args.scope)?;
+    let mut restore = Restore::begin(config, args.scope).await?;
     let newest = fill(&mut restore, &place, &manifest, args.until_ms.unwrap_or(u64::MAX)).await?;
     restore.finish().await?;
     println!("restored {}", content(&manifest.owner, newest));

@@ -26,7 +26,7 @@ fn restart_with_master_key(node: &mut Region) {
 }
 
 /// Searches the files of a node that is stopped.
-fn holds(path: &Path, bytes: &[u8]) -> bool {
+pub fn holds(path: &Path, bytes: &[u8]) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), bytes)),
         Err(_) => std::fs::read(path).unwrap().windows(bytes.len()).any(|found| found == bytes),

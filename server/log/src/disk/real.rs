@@ -54,7 +54,7 @@ impl Disk for RealDisk {
         Ok(names)
     }
 
-    /// Only the owner may access a new folder, because the log is not encrypted. Existing folders are left as
+    /// Only the owner may access a new folder, because the log may not be encrypted. Existing folders are left as
     /// they are.
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(self.full(dir)?)

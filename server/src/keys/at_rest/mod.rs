@@ -1,0 +1,202 @@
+//! Encryption at rest (ADR 0029).
+//!
+//! The operator has the *disk key*. It wraps the node's *data keys*, which are in one small file. Every other file and
+//! every state has a key of its own, derived from the data key that was the newest when it was written. So a new disk key
+//! rewrites only the small file.
+//!
+//! ```text
+//!   version | nonce (12) | ChaCha20-Poly1305 of all data keys, oldest first (32 each) | tag (16)
+//! ```
+
+mod files;
+mod states;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_log::derived::States;
+use anabranch_log::disk::{Disk, OpenMode};
+use parking_lot::{Mutex, RwLock};
+use ring::aead::NONCE_LEN;
+
+use super::master::Purpose;
+use super::record::{Secret, decrypt, encrypt};
+use super::{Master, MasterSource, random};
+use crate::env::{Seeds, blocking};
+
+/// Name of the file with the data keys, in the data folder.
+pub const FILE: &str = "data-keys";
+const NEW_FILE: &str = "data-keys.new";
+const VERSION: u8 = 1;
+/// Pauses between two looks at the disk key. A command may ask a service that charges for each call.
+const FILE_EVERY: Duration = Duration::from_secs(1);
+const COMMAND_EVERY: Duration = Duration::from_secs(60);
+
+/// Reason why a data folder cannot be used with these keys. Nothing in it was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum AtRestError {
+    /// The folder is encrypted, and there is no key.
+    #[error("the data folder is encrypted; set disk-key-file or disk-key-command")]
+    NoKey,
+    /// The folder has a log, but no data keys.
+    #[error(
+        "the data folder is not encrypted, or has lost its file {FILE}; only a new node can begin to encrypt"
+    )]
+    NotEncrypted,
+    /// The file or the command has given no key.
+    #[error("cannot get the disk key: {0}")]
+    Source(io::Error),
+    /// No key opens the data keys.
+    #[error("none of the disk keys is the one of this data folder, or its file {FILE} is damaged")]
+    WrongKey,
+    /// The disk has refused.
+    #[error("cannot use the file {FILE}: {0}")]
+    Disk(#[from] io::Error),
+}
+
+/// Data keys of a node.
+pub struct AtRest {
+    plain: Arc<dyn Disk>,
+    seeds: Arc<dyn Seeds>,
+    /// Oldest first. A key is durable before it is here.
+    data_keys: RwLock<Vec<Secret>>,
+    /// Disk key that wraps them. Locked while the file is replaced.
+    wrapped_by: Mutex<Option<Master>>,
+}
+
+impl AtRest {
+    /// Opens the data keys of a folder, or makes the first one. Returns `None` for a node that does not encrypt.
+    ///
+    /// # Errors
+    /// [`AtRestError`].
+    pub async fn of_node(
+        plain: Arc<dyn Disk>,
+        source: Option<&MasterSource>,
+        seeds: Arc<dyn Seeds>,
+    ) -> Result<Option<Arc<Self>>, AtRestError> {
+        let Some(source) = source else {
+            return if read(&*plain)?.is_some() { Err(AtRestError::NoKey) } else { Ok(None) };
+        };
+        let disk_keys = source.read_all().await.map_err(AtRestError::Source)?;
+        blocking(move || Self::open(plain, &disk_keys, seeds))
+            .await
+            .map(|opened| Some(opened.into()))
+    }
+
+    fn open(
+        plain: Arc<dyn Disk>,
+        disk_keys: &[Master],
+        seeds: Arc<dyn Seeds>,
+    ) -> Result<Self, AtRestError> {
+        let Some(wrapped) = read(&*plain)? else {
+            if plain.list(Path::new(""))?.iter().any(|name| name.starts_with("shard-")) {
+                return Err(AtRestError::NotEncrypted);
+            }
+            let new =
+                Self { plain, seeds, data_keys: RwLock::default(), wrapped_by: Mutex::default() };
+            return Ok(new.rotate(&disk_keys[0]).map(|()| new)?);
+        };
+        let opened = disk_keys.iter().find_map(|key| Some((unwrap(&wrapped, key)?, key.clone())));
+        let (data_keys, key) = opened.ok_or(AtRestError::WrongKey)?;
+        // The last process may have been killed before the name of a new file was durable.
+        plain.sync_dir(Path::new(""))?;
+        Ok(Self { plain, seeds, data_keys: data_keys.into(), wrapped_by: Some(key).into() })
+    }
+
+    /// Returns the data folder, with files that are encrypted.
+    pub fn disk(self: &Arc<Self>) -> Arc<dyn Disk> {
+        Arc::new(files::EncryptedDisk(Arc::clone(self)))
+    }
+
+    /// Returns a store that keeps its states encrypted in `plain`. Their keys stay readable, because they are kept in order.
+    pub fn states(self: &Arc<Self>, plain: Arc<dyn States>) -> Arc<dyn States> {
+        Arc::new(states::EncryptedStates { keys: Arc::clone(self), plain })
+    }
+
+    /// Changes to the first key of `source` whenever that is a new one. Never returns.
+    pub async fn follow(self: Arc<Self>, source: MasterSource) {
+        let mut said = None;
+        loop {
+            let problem = self.take_up(&source).await.err().map(|error| error.to_string());
+            if let Some(error) = problem.as_ref().filter(|_| problem != said) {
+                tracing::error!(
+                    error,
+                    "the node keeps its disk key, and needs that key at its next start; see docs/encryption.md"
+                );
+            }
+            said = problem;
+            tokio::time::sleep(if let MasterSource::Command(..) = source {
+                COMMAND_EVERY
+            } else {
+                FILE_EVERY
+            })
+            .await;
+        }
+    }
+
+    async fn take_up(self: &Arc<Self>, source: &MasterSource) -> Result<(), AtRestError> {
+        let key = source.read_all().await.map_err(AtRestError::Source)?.swap_remove(0);
+        if self.wrapped_by.lock().as_ref() != Some(&key) {
+            let keys = Arc::clone(self);
+            blocking(move || keys.rotate(&key)).await?;
+            tracing::info!("the new disk key is in use; this node no longer needs the old one");
+        }
+        Ok(())
+    }
+
+    /// Adds a data key, and wraps all of them with `disk_key`.
+    fn rotate(&self, disk_key: &Master) -> io::Result<()> {
+        let mut wrapped_by = self.wrapped_by.lock();
+        // After a failure, the file may belong to either key. It is then written again, whichever key comes next.
+        *wrapped_by = None;
+        let mut data_keys = self.data_keys.read().clone();
+        data_keys.push(random(&*self.seeds));
+        let nonce = random(&*self.seeds);
+        let mut bytes = [&[VERSION][..], &nonce].concat();
+        encrypt(
+            &disk_key.derive(Purpose::WrapDataKeys, &[]),
+            nonce,
+            data_keys.as_flattened(),
+            &mut bytes,
+        );
+        let file = self.plain.open(Path::new(NEW_FILE), OpenMode::ReadWrite)?;
+        file.set_len(0)?;
+        file.write_all_at(0, &[&bytes])?;
+        file.sync()?;
+        self.plain.rename(Path::new(NEW_FILE), Path::new(FILE))?;
+        self.plain.sync_dir(Path::new(""))?;
+        *self.data_keys.write() = data_keys;
+        *wrapped_by = Some(disk_key.clone());
+        Ok(())
+    }
+
+    /// Returns the number of the newest data key, as it is stored.
+    fn newest(&self) -> [u8; 4] {
+        (self.data_keys.read().len() as u32 - 1).to_le_bytes()
+    }
+
+    /// Derives a key from a data key. A damaged number gives a wrong key, and so bytes that their readers find damaged.
+    fn derive(&self, number: [u8; 4], purpose: Purpose, from: &[u8]) -> Secret {
+        let data_keys = self.data_keys.read();
+        let data_key = data_keys.get(u32::from_le_bytes(number) as usize).unwrap_or(&data_keys[0]);
+        Master::from(*data_key).derive(purpose, from)
+    }
+}
+
+fn read(plain: &dyn Disk) -> io::Result<Option<Vec<u8>>> {
+    match plain.open(Path::new(FILE), OpenMode::Read) {
+        Ok(file) => super::file::content(&*file).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn unwrap(wrapped: &[u8], disk_key: &Master) -> Option<Vec<Secret>> {
+    let (nonce, encrypted) = wrapped.strip_prefix(&[VERSION])?.split_first_chunk::<NONCE_LEN>()?;
+    let keys = decrypt(&disk_key.derive(Purpose::WrapDataKeys, &[]), *nonce, encrypted)?;
+    Some(keys.as_chunks().0.to_vec())
+}
