@@ -1,7 +1,7 @@
 // Called by scripts/console.sh: starts three regions with a relay on each link, and does in the browser what
 // a person would do.
 
-const { execFile, spawn } = require("node:child_process");
+const { execFile, execFileSync, spawn } = require("node:child_process");
 const assert = require("node:assert/strict");
 const dgram = require("node:dgram");
 const fs = require("node:fs");
@@ -68,7 +68,7 @@ async function startRegions() {
     const own = ports[name];
     let config = `cluster = "console"\nregion = "${name}"\nnode = 1\ndata-dir = "data-${name}"\n` +
       `[listen]\nconsole = "127.0.0.1:${own.console}"\n` +
-      `[tls]\nca = "ca.pem"\ncert = "${name}.pem"\nkey = "${name}-key.pem"\n` +
+      `[access]\nenabled = false\n[tls]\nca = "ca.pem"\ncert = "${name}.pem"\nkey = "${name}-key.pem"\n` +
       `[[nodes]]\nid = 1\napi = "127.0.0.1:${own.api}"\nraft = "127.0.0.1:${own.raft}"\ngossip = "127.0.0.1:${own.gossip}"\n`;
     for (const other of REGIONS.filter((other) => other !== name)) {
       const link = await relay(ports[other].gossip);
@@ -257,6 +257,53 @@ async function tour(regions, browser) {
   assert.deepEqual(complaints, []);
 }
 
+// Starts a node with access control, and logs in over TLS as an administrator and as a clerk.
+async function logIn(browser) {
+  const [api, raft, gossip, port] = [await freePort(), await freePort(), await freePort(), await freePort()];
+  fs.writeFileSync(`${work}/guarded.toml`, `cluster = "guarded"\nregion = "eu"\nnode = 1\ndata-dir = "data-guarded"\n` +
+    `[listen]\nconsole = "127.0.0.1:${port}"\n[tls]\nca = "ca.pem"\ncert = "eu.pem"\nkey = "eu-key.pem"\n` +
+    `[[nodes]]\nid = 1\napi = "127.0.0.1:${api}"\nraft = "127.0.0.1:${raft}"\ngossip = "127.0.0.1:${gossip}"\n`);
+  const node = spawn(binary, ["serve", "--config", `${work}/guarded.toml`], { stdio: "ignore", env: {} });
+  const password = "correct horse";
+  const env = { ANABRANCH_ENDPOINT: `https://127.0.0.1:${api}`, ANABRANCH_CA: `${work}/ca.pem`, ANABRANCH_CERT: `${work}/eu.pem`, ANABRANCH_KEY: `${work}/eu-key.pem` };
+  const asRegion = (command) => execFileSync(binary, command.split(" "), { env, input: password });
+  const visit = async (username, path) => {
+    const context = await browser.newContext({ ignoreHTTPSErrors: true, httpCredentials: { username, password } });
+    const page = await context.newPage();
+    await page.goto(`https://127.0.0.1:${port}${path}`, { waitUntil: "domcontentloaded" });
+    return [page, (text) => page.getByText(text).first().waitFor({ timeout: SOON })];
+  };
+  try {
+    await untilReady(port);
+    ["allow admins administer", "allow clerks read orders", "assign root admins", "assign ann clerks", "password root", "password ann"]
+      .forEach((change) => asRegion(`access ${change}`));
+    ["orders-1 OrderPlaced", "wages-1 WageRaised"].forEach((event) => asRegion(`append ${event}`));
+    for (const path of ["/", "/data/regions", "/data/live", "/data/events"]) assert.equal(await get(port, path), 401, path);
+    assert.equal(await get(port, "/metrics"), 200);
+
+    const [admin, adminSees] = await visit("root", "/access");
+    await adminSees("password, role clerks");
+    await adminSees("allowed: role clerks gets: read orders");
+    await admin.getByLabel("User").fill("ann");
+    await admin.getByLabel("Stream or category").fill("wages-1");
+    await admin.getByRole("button", { name: "Explain" }).click();
+    await adminSees("Denied: no role of ann allows `read wages-1`");
+    if (pictures) await admin.screenshot({ path: `${pictures}/access.png` });
+    await admin.setViewportSize({ width: 390, height: 844 });
+    assert(await admin.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page is too wide for a phone");
+
+    const [clerk, clerkSees] = await visit("ann", "/streams");
+    await clerkSees("OrderPlaced");
+    assert.doesNotMatch(await clerk.locator("main").innerText(), /wage/i);
+    await clerk.getByRole("link", { name: "Access" }).click();
+    await clerkSees("Not shown: no role of ann allows `administer`");
+    asRegion("access remove user ann");
+    await clerkSees("the user or the password is wrong");
+  } finally {
+    node.kill("SIGKILL");
+  }
+}
+
 async function main() {
   const regions = await startRegions();
   let browser;
@@ -270,7 +317,8 @@ async function main() {
     assert.equal(await get(regions.console, "/data/regions", { host: "evil.example" }), 403);
     browser = await chromium.launch({ executablePath: "/usr/bin/chromium" });
     await tour(regions, browser);
-    console.log("the console shows three regions, a cut, and what comes of it");
+    await logIn(browser);
+    console.log("the console shows three regions, a cut, and what comes of it; each user sees what a rule allows");
   } catch (error) {
     for (const name of REGIONS) console.error(fs.readFileSync(`${work}/${name}.log`, "utf8").split("\n").slice(-12).join("\n"));
     throw error;

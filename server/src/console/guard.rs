@@ -3,35 +3,47 @@
 //!
 //! - A site can point its own name at this address, and so read answers ("DNS rebinding"). So the name in the
 //!   `Host` header must be an IP address, `localhost`, or a name without a dot, which no site can own.
+//!   With TLS any name will do, because the browser compares it with the certificate.
 //! - A site can send requests without reading the answers. So data is only given to requests that the browser
 //!   marks as coming from these pages. Changes also need a JSON body, which other sites cannot send.
 
 use std::net::IpAddr;
 
-use axum::extract::Request;
+use axum::extract::{ConnectInfo, Request};
 use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use crate::env::Remote;
+
 /// Header in which browsers say where a request comes from.
 const FETCH_SITE: &str = "sec-fetch-site";
 
 /// Serves the request, unless another site may have caused it.
-pub(super) async fn own_pages_only(request: Request, next: Next) -> Response {
+pub(super) async fn own_pages_only(
+    ConnectInfo(remote): ConnectInfo<Remote>,
+    request: Request,
+    next: Next,
+) -> Response {
     let is_data = request.uri().path().starts_with("/data/");
-    match refusal(request.method(), request.headers(), is_data) {
+    match refusal(&remote, request.method(), request.headers(), is_data) {
         None => next.run(request).await,
         Some(problem) => (StatusCode::FORBIDDEN, format!("{problem}\n")).into_response(),
     }
 }
 
-fn refusal(method: &Method, headers: &HeaderMap, is_data: bool) -> Option<&'static str> {
+fn refusal(
+    remote: &Remote,
+    method: &Method,
+    headers: &HeaderMap,
+    is_data: bool,
+) -> Option<&'static str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = text(HOST.as_str()).unwrap_or_default();
-    if !is_own_name(host) {
+    if !remote.is_encrypted && !is_own_name(host) {
         return Some(
-            "the console answers to IP addresses, to localhost and to names without a dot: open it with \
+            "without https, the console answers to IP addresses, to localhost and to names without a dot: open it with \
              one of these, or let your proxy send such a name as the Host header",
         );
     }
@@ -70,7 +82,7 @@ mod tests {
         let headers = headers.iter().map(|(name, value)| {
             (axum::http::HeaderName::from_static(name), value.parse().unwrap())
         });
-        refusal(method, &headers.collect(), path_is_data).is_some()
+        refusal(Remote::of(&Default::default()), method, &headers.collect(), path_is_data).is_some()
     }
 
     #[test]

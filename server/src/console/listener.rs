@@ -4,11 +4,13 @@ use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 
+use anabranch_gossip::LiveTls;
+use axum::extract::connect_info::Connected;
+use axum::serve::IncomingStream;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use tonic::transport::server::Connected;
 
-use crate::env::{Connection, Kept, Listener, connections};
+use crate::env::{Connection, Kept, Listener, Remote, Secured, connections};
 
 /// Largest number of open connections: a few dozen browsers, and those who scrape and probe.
 const CONNECTIONS_MAX: usize = 256;
@@ -20,23 +22,28 @@ pub(super) struct Bounded {
 }
 
 impl Bounded {
-    pub(super) fn new(listener: Box<dyn Listener>) -> io::Result<Self> {
+    pub(super) fn new(listener: Box<dyn Listener>, tls: LiveTls) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let admit = |_| Some(Box::new(()) as Kept);
-        let connections = connections(listener, "console", CONNECTIONS_MAX, admit).boxed();
+        let connections = Secured::ForBrowsers(tls).apply(connections(
+            listener,
+            "console",
+            CONNECTIONS_MAX,
+            admit,
+        ));
         Ok(Self { connections, address })
     }
 }
 
 impl axum::serve::Listener for Bounded {
     type Io = Connection;
-    type Addr = SocketAddr;
+    type Addr = Remote;
 
-    async fn accept(&mut self) -> (Connection, SocketAddr) {
+    async fn accept(&mut self) -> (Connection, Remote) {
         loop {
             match self.connections.next().await {
                 Some(Ok(connection)) => {
-                    let from = connection.connect_info();
+                    let from = connection.remote().clone();
                     return (connection, from);
                 }
                 // The failure was logged, and the next connection may work.
@@ -46,7 +53,13 @@ impl axum::serve::Listener for Bounded {
         }
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
+    fn local_addr(&self) -> io::Result<Remote> {
+        Ok(self.address.into())
+    }
+}
+
+impl Connected<IncomingStream<'_, Bounded>> for Remote {
+    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Self {
+        stream.remote_addr().clone()
     }
 }

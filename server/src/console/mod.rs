@@ -1,15 +1,16 @@
 //! The port for people and for machines that watch a node: pages, metrics and probes, over HTTP.
 //!
-//! It has no TLS and no passwords yet, so it belongs on a loopback address or a private network.
-//! A node opens it only if `listen.console` is set.
+//! A node opens it only if `listen.console` is set. It serves HTTP and HTTPS alike. With access control, the pages need a
+//! log-in ([`log_in`]); metrics and probes never do.
 //!
-//! The pages show what any client can ask for. Their data comes from the node's own services, which are
+//! The pages show what the same user can ask for as a client. Their data comes from the node's own services, which are
 //! called within the process ([`Services`]). These also pass questions on to other regions, so that a browser
 //! needs to reach one node only.
 
 mod data;
 mod guard;
 mod listener;
+mod log_in;
 mod pages;
 mod probes;
 
@@ -17,12 +18,14 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 
+use anabranch_gossip::LiveTls;
 use axum::Router;
-use axum::middleware::from_fn;
+use axum::middleware::{from_fn, from_fn_with_state};
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 
-use crate::env::Listener;
+use crate::env::{Listener, Remote};
+use crate::gateway::Gateway;
 use crate::telemetry::Readings;
 use listener::Bounded;
 
@@ -36,6 +39,10 @@ pub struct Parts {
     pub readings: Readings,
     /// Services of the node.
     pub services: Services,
+    /// Door for the users of the pages.
+    pub gateway: Gateway,
+    /// Certificates of the node.
+    pub tls: LiveTls,
 }
 
 /// Serves the console on `listener` until `stop` is done. Requests that have begun may end. An answer without
@@ -48,12 +55,16 @@ pub async fn serve(
     parts: Parts,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let listener = Bounded::new(listener)?;
-    axum::serve(listener, router(parts)).with_graceful_shutdown(stop).await
+    let listener = Bounded::new(listener, parts.tls.clone())?;
+    axum::serve(listener, router(parts).into_make_service_with_connect_info::<Remote>())
+        .with_graceful_shutdown(stop)
+        .await
 }
 
 /// Returns everything that the port serves. Each part of it is a router of its own, merged here.
 fn router(parts: Parts) -> Router {
     let for_people = pages::router().merge(data::router(parts.clone()));
+    let for_people =
+        for_people.layer(from_fn_with_state(parts.gateway.clone(), log_in::users_only));
     probes::router(parts).merge(for_people.layer(from_fn(guard::own_pages_only)))
 }

@@ -13,7 +13,7 @@ const POLICY: &str = "default-src 'self'; object-src 'none'; base-uri 'none'; fr
                       form-action 'self'";
 
 /// Addresses of the pages. The document is the same for all of them.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 9] = [
     "/",
     "/region/{name}",
     "/streams",
@@ -21,6 +21,7 @@ const PAGES: [&str; 8] = [
     "/aggregates",
     "/conflicts",
     "/proof",
+    "/access",
     "/runbook/{name}",
 ];
 
@@ -33,7 +34,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 28] = files! {
+static FILES: [(&str, &str, &str); 29] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -48,6 +49,7 @@ static FILES: [(&str, &str, &str); 28] = files! {
     "/conflicts.js", SCRIPT, "pages/conflicts.js";
     "/groups.js", SCRIPT, "pages/groups.js";
     "/proof.js", SCRIPT, "pages/proof.js";
+    "/access.js", SCRIPT, "pages/access.js";
     "/runbook.js", SCRIPT, "pages/runbook.js";
     "/runbooks/calls-fail.md", TEXT, "../../../docs/runbooks/calls-fail.md";
     "/runbooks/certificates.md", TEXT, "../../../docs/runbooks/certificates.md";

@@ -3,7 +3,6 @@
 use anabranch_proto::v1::{
     Aggregate, DefinitionsRequest, GetAggregateRequest, QueryRequest, StatusRequest,
 };
-use axum::extract::State;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -11,7 +10,7 @@ use tonic::Status;
 use super::{Answer, Asked, Data, Json, of_region};
 
 /// Returns the definitions that this node knows.
-pub(super) async fn definitions(State(data): State<Data>) -> Answer {
+pub(super) async fn definitions(data: Data) -> Answer {
     let answer = data.aggregates().definitions(DefinitionsRequest::default()).await?.into_inner();
     let position = answer.position;
     let definitions = answer.definitions.iter().filter_map(|known| {
@@ -30,7 +29,7 @@ pub(super) async fn definitions(State(data): State<Data>) -> Answer {
 }
 
 /// Returns a page of the aggregates of a category.
-pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn list(data: Data, asked: Asked) -> Answer {
     let category = asked.text("category");
     let request =
         QueryRequest { category, after: asked.text("after"), limit: 50, ..Default::default() };
@@ -40,7 +39,7 @@ pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
 }
 
 /// Returns the aggregate of one stream, asked in each region.
-pub(super) async fn in_each_region(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn in_each_region(data: Data, asked: Asked) -> Answer {
     let status = data.cluster().status(StatusRequest { shard: 0 }).await?.into_inner();
     let stream = asked.text("stream");
     let ask = |region: String| {

@@ -6,7 +6,6 @@ use anabranch_proto::v1::{
     Conflict, Direction, EventRun, ListConflictsRequest, ReadRequest, RecordedEvent, ResolveRequest,
 };
 use axum::body::Bytes;
-use axum::extract::State;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,7 +23,7 @@ const EVENTS_READ: u64 = 200;
 const EVENTS_SHOWN: usize = 3;
 
 /// Returns a page of conflicts, oldest first.
-pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn list(data: Data, asked: Asked) -> Answer {
     let request = ListConflictsRequest {
         stream: asked.text("stream"),
         after: asked.bytes("after")?,
@@ -88,7 +87,7 @@ struct Decision {
 }
 
 /// Records which event counts, for all regions.
-pub(super) async fn resolve(State(data): State<Data>, body: Bytes) -> Answer {
+pub(super) async fn resolve(data: Data, body: Bytes) -> Answer {
     let Decision { stream, winner, observed, id } = sent::read(&body)?;
     let request =
         ResolveRequest { stream, winner: Some(winner.into()), observed, id, ..Default::default() };

@@ -7,7 +7,6 @@ use anabranch_proto::v1::{
     Concurrency, ConflictStanding, Direction, Dot, EventRun, ListStreamsRequest, Order,
     ReadRequest, RecordedEvent,
 };
-use axum::extract::State;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::Status;
@@ -21,7 +20,7 @@ const PAGE: usize = 50;
 const PAYLOAD_SHOWN: usize = 8 * 1024;
 
 /// Returns a page of streams or categories.
-pub(super) async fn streams(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn streams(data: Data, asked: Asked) -> Answer {
     let request = ListStreamsRequest {
         prefix: asked.text("prefix"),
         after: asked.text("after"),
@@ -36,7 +35,7 @@ pub(super) async fn streams(State(data): State<Data>, asked: Asked) -> Answer {
 }
 
 /// Returns a page of events, newest first. `before` is the position to continue from.
-pub(super) async fn events(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn events(data: Data, asked: Asked) -> Answer {
     let target = match (asked.text("stream"), asked.text("category")) {
         (stream, _) if !stream.is_empty() => Target::Stream(stream),
         (_, category) if !category.is_empty() => Target::Category(category),

@@ -8,7 +8,6 @@ use anabranch_proto::v1::{
     ChangeGroupRequest, Delivery, DescribeGroupRequest, Dot, FetchRequest, GroupStart,
     SavepointRequest, SettleRequest, Settlement,
 };
-use axum::extract::State;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::json;
@@ -55,7 +54,7 @@ enum Place {
 }
 
 /// Carries out one action.
-pub(super) async fn act(State(data): State<Data>, body: Bytes) -> Answer {
+pub(super) async fn act(data: Data, body: Bytes) -> Answer {
     let Order { group, action, id } = sent::read(&body)?;
     let parked =
         |events: Vec<SentDot>| Parked { events: events.into_iter().map(Dot::from).collect() };

@@ -1,7 +1,6 @@
 //! Consumer groups, as this region knows them.
 
 use anabranch_proto::v1::{DescribeGroupRequest, GroupSummary, ListGroupsRequest, ParkedEvent};
-use axum::extract::State;
 use serde_json::{Value, json};
 
 use super::events::dot;
@@ -11,7 +10,7 @@ use super::{Answer, Asked, Data, Json};
 const PAGE: u32 = 100;
 
 /// Returns a page of the groups.
-pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn list(data: Data, asked: Asked) -> Answer {
     let request =
         ListGroupsRequest { after: asked.text("after"), limit: PAGE, ..Default::default() };
     let groups = data.groups().list(request).await?.into_inner().groups;
@@ -20,7 +19,7 @@ pub(super) async fn list(State(data): State<Data>, asked: Asked) -> Answer {
 }
 
 /// Returns the lag of one group, and its first parked and failing events.
-pub(super) async fn one(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn one(data: Data, asked: Asked) -> Answer {
     let request = DescribeGroupRequest {
         group: asked.text("group"),
         parked_limit: PAGE,

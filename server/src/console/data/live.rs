@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use anabranch_proto::convert::refusal_status;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use futures_util::{StreamExt, stream};
@@ -26,6 +26,8 @@ pub(super) struct Latest(Option<(Instant, Arc<Value>)>);
 impl Data {
     /// Returns an overview. Pages that ask at the same time get the same one.
     async fn overview(&self) -> Result<Arc<Value>, Failure> {
+        // An open page outlives the log-in with which it began.
+        self.visitor.check().await.map_err(refusal_status)?;
         let mut latest = self.overview.lock().await;
         if let Some((made, overview)) = &latest.0
             && made.elapsed() < FRESH
@@ -38,12 +40,12 @@ impl Data {
     }
 }
 
-pub(super) async fn once(State(data): State<Data>) -> Answer {
+pub(super) async fn once(data: Data) -> Answer {
     Ok(Json(Value::clone(&*data.overview().await?)))
 }
 
 /// Sends an overview every second, until the page is closed or the node stops.
-pub(super) async fn live(State(data): State<Data>) -> impl IntoResponse {
+pub(super) async fn live(data: Data) -> impl IntoResponse {
     let readings = data.readings.clone();
     let stopping = async move { readings.stopping().await };
     let updates = stream::unfold(true, move |is_first| {

@@ -1,5 +1,6 @@
 //! Data of the pages, as JSON. Each path has one question; its parameters are in the query.
 
+mod access;
 mod aggregates;
 mod conflicts;
 mod events;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_proto::convert::REGION;
+use anabranch_proto::v1::access_client::AccessClient;
 use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::conflicts_client::ConflictsClient;
@@ -33,6 +35,7 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Status};
 
 use super::Services;
+use super::log_in::Visitor;
 use crate::hex::from_hex;
 use crate::telemetry::Readings;
 
@@ -41,17 +44,37 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Time that a region has to answer a question of a page.
 const WITHIN: Duration = Duration::from_secs(3);
 
-/// Source of all data.
+/// Source of all data, for one visitor.
 #[derive(Clone)]
 pub(super) struct Data {
+    visitor: Visitor,
     services: Services,
     readings: Readings,
     /// Newest overview. All open pages share it.
     overview: Arc<tokio::sync::Mutex<live::Latest>>,
 }
 
+type Shared = (super::Parts, Arc<tokio::sync::Mutex<live::Latest>>);
+
+impl FromRequestParts<Shared> for Data {
+    type Rejection = StatusCode;
+
+    async fn from_request_parts(
+        request: &mut Parts,
+        (node, overview): &Shared,
+    ) -> Result<Self, StatusCode> {
+        let visitor: Visitor = request.extensions.remove().ok_or(StatusCode::UNAUTHORIZED)?;
+        let services = visitor.clone().calling(node.services.clone());
+        Ok(Self {
+            visitor,
+            services,
+            readings: node.readings.clone(),
+            overview: Arc::clone(overview),
+        })
+    }
+}
+
 pub(super) fn router(parts: super::Parts) -> Router {
-    let super::Parts { readings, services } = parts;
     Router::new()
         .route("/data/live", get(live::live))
         .route("/data/regions", get(live::once))
@@ -66,10 +89,16 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/groups", get(groups::list))
         .route("/data/group", get(groups::one).post(group_actions::act))
         .route("/data/proof", get(proof::proof))
-        .with_state(Data { services, readings, overview: Arc::default() })
+        .route("/data/access", get(access::list))
+        .route("/data/explain", get(access::explain))
+        .route("/data/audit", get(access::audit))
+        .with_state((parts, Arc::default()))
 }
 
 impl Data {
+    fn access(&self) -> AccessClient<Services> {
+        AccessClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
     fn events(&self) -> EventsClient<Services> {
         EventsClient::new(self.services.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -172,6 +201,7 @@ impl From<Status> for Failure {
     fn from(status: Status) -> Self {
         let code = match status.code() {
             Code::InvalidArgument | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+            Code::PermissionDenied | Code::Unauthenticated => StatusCode::FORBIDDEN,
             Code::NotFound => StatusCode::NOT_FOUND,
             Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
             Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use anabranch_core::compare::{Agreement, Difference, Held, compare, differing_streams};
 use anabranch_proto::convert;
 use anabranch_proto::v1::{FingerprintRequest, StatusRequest};
-use axum::extract::State;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -14,7 +13,7 @@ use super::{Answer, Data, Json, of_region};
 use crate::hex::to_hex;
 
 /// Compares all regions that answer, once.
-pub(super) async fn proof(State(data): State<Data>) -> Answer {
+pub(super) async fn proof(data: Data) -> Answer {
     let status = data.cluster().status(StatusRequest { shard: 0 }).await?.into_inner();
     let names: Vec<_> = status.regions.into_iter().map(|region| region.region).collect();
     let mut held = Vec::new();

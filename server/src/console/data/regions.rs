@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use anabranch_core::Stamp;
 use anabranch_proto::v1::{RegionStatus, StatusRequest, StatusResponse};
-use axum::extract::State;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -127,7 +126,7 @@ fn link(from: &str, other: &RegionStatus) -> Value {
 }
 
 /// Returns everything that the leader of one region knows of it.
-pub(super) async fn region(State(data): State<Data>, asked: Asked) -> Answer {
+pub(super) async fn region(data: Data, asked: Asked) -> Answer {
     let status = status_of(&data, &asked.text("name")).await?;
     let nodes = status.nodes.iter().map(|node| {
         json!({

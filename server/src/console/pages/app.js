@@ -2,6 +2,7 @@
 
 import { h, show } from "./dom.js";
 import { know, region } from "./say.js";
+import * as access from "./access.js";
 import * as aggregates from "./aggregates.js";
 import * as conflicts from "./conflicts.js";
 import * as groups from "./groups.js";
@@ -18,9 +19,10 @@ const MENU = [
   ["/aggregates", "Aggregates"],
   ["/conflicts", "Conflicts"],
   ["/proof", "Proof"],
+  ["/access", "Access"],
 ];
 const PAGES = {
-  "": regions, region: regionPage, streams, groups, aggregates, conflicts, proof, runbook,
+  "": regions, region: regionPage, streams, groups, aggregates, conflicts, proof, access, runbook,
 };
 
 const main = document.getElementById("page");
