@@ -217,6 +217,16 @@ pub(super) fn take_transfer_reply(body: Bytes) -> Result<Result<(), TransferErro
     Ok(reply)
 }
 
+/// Returns true if the bytes are any message of Raft. It lets a fuzzer reach all decoders of this file.
+pub fn is_message(body: &Bytes) -> bool {
+    take_append_request(body.clone()).is_ok()
+        | take_append_reply(body.clone()).is_ok()
+        | take_vote_request(body.clone()).is_ok()
+        | take_vote_reply(body.clone()).is_ok()
+        | take_transfer_request(body.clone()).is_ok()
+        | take_transfer_reply(body.clone()).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
@@ -254,6 +264,16 @@ mod tests {
         let heartbeat = AppendEntriesRequest { entries: Vec::new(), ..request() };
         let read = take_append_request(append_request(&heartbeat)).unwrap();
         assert_eq!(format!("{read:?}"), format!("{heartbeat:?}"));
+    }
+
+    #[test]
+    fn the_recorded_append_request_keeps_its_bytes() {
+        let recording = concat!(env!("CARGO_MANIFEST_DIR"), "/recorded/raft-append.hex");
+        let written = crate::hex::to_hex(&append_request(&request())) + "\n";
+        if std::env::var_os("ANABRANCH_RECORD").is_some() && !std::fs::exists(recording).unwrap() {
+            std::fs::write(recording, &written).unwrap();
+        }
+        assert_eq!(std::fs::read_to_string(recording).unwrap(), written);
     }
 
     #[test]
