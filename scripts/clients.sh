@@ -19,7 +19,7 @@ finish() {
 trap finish EXIT
 
 # A build writes beside its sources, so it gets a copy without the results of earlier builds.
-tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client | tar -x -C "$work"
+tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client server/login/testdata | tar -x -C "$work"
 cd "$work"
 mkdir python typescript
 

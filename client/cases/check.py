@@ -24,6 +24,10 @@ def perform(step, cluster, client):
             cluster.kill(cluster.ports[step["region"]])
         case "kill":
             cluster.kill(cluster.ports["eu"][:1])
+        case "operator":
+            flags = ["--endpoint", cluster.endpoints["eu"][0], "--ca", "ca.pem", "--cert", "app.pem", "--key", "app-key.pem"]
+            for command in step["runs"]:
+                check_output([BINARY, *command.split(), *flags], input="correct hörse".encode(), timeout=SOON)
         case "mute":
             for pipe in cluster.relay.answers:
                 pipe.muted = True

@@ -1,6 +1,7 @@
 """Real nodes on this machine, and a relay that loses answers. All files are in the current folder."""
 import math
 import os
+import shutil
 import socket
 import subprocess
 import time
@@ -34,7 +35,7 @@ def succeeds(*args):
 
 
 class Cluster:
-    """Region eu with three nodes and TLS, and region us with one node. Each node uses three ports."""
+    """Region eu with three nodes, TLS and access control, and region us with one node. Each node uses three ports."""
 
     def __init__(self, port):
         self.ports = {"eu": [port, port + 3, port + 6], "us": [port + 9]}
@@ -46,7 +47,12 @@ class Cluster:
             "relay": [f"https://localhost:{self.relay.listen(each)}" for each in self.ports["eu"]],
             "nobody": ["https://localhost:1"],
         }
-        assert succeeds("certs", "init", ".", "--regions", "eu,us,app")
+        assert succeeds("certs", "init", ".", "--regions", "eu,us")
+        # The region's certificate may do everything.
+        for end in [".pem", "-key.pem"]:
+            shutil.copy(f"eu{end}", f"app{end}")
+        for name in ["jwks.json", "alice.jwt"]:
+            shutil.copy(Path(__file__).parents[2] / "server/login/testdata" / name, name)
         assert succeeds("certs", "init", "other", "--regions", "eu")
         self.configure("eu", other="us", tls="true")
         self.configure("us", other="eu", tls="false")
@@ -64,6 +70,9 @@ class Cluster:
             regions = [{{name = "{other}", gossip = {[f"127.0.0.1:{at + 2}" for at in self.ports[other]]}}}]
             # A busy machine must not cause an election, which can turn a refusal into an unknown outcome.
             raft = {{election-min = "1s", election-max = "1500ms"}}
+            [access]
+            enabled = {tls}
+            issuers.corp = {{issuer = "https://login.example", audience = "anabranch", keys-file = "jwks.json", roles-claim = "roles"}}
             [tls]
             ca = "ca.pem"
             cert = "{region}.pem"

@@ -19,12 +19,13 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 const steps: Record<string, (step: any) => Promise<object | void>> = {
-  async connect({ to, endpoints, ca = "ca.pem", anonymous, session, timeout = 60, attempt_timeout = 30 }) {
+  async connect({ to, endpoints, ca = "ca.pem", anonymous, session, timeout = 60, attempt_timeout = 30, user, password, jwt }) {
+    const login = user ? { user, password } : jwt && { token: () => readFileSync(jwt, "utf8") };
     const identity = anonymous ? {} : { cert: readFileSync("app.pem"), key: readFileSync("app-key.pem") };
     const tls = to === "us" ? undefined : { ca: readFileSync(ca), ...identity };
     const token = session ? await client.sessionToken() : undefined;
     client?.close();
-    const options = { tls, timeoutMs: timeout * 1000, attemptTimeoutMs: attempt_timeout * 1000 };
+    const options = { tls, login, timeoutMs: timeout * 1000, attemptTimeoutMs: attempt_timeout * 1000 };
     client = new Client(endpoints, options).withSession(token);
   },
   async append({ stream, types, data, size = 0, id, expect, regions, within = 0, timeout }) {

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from uuid import UUID
 
-from anabranch import AnabranchError, Client, Conflict, Refused, Tls, Unknown, event
+from anabranch import AnabranchError, Client, Conflict, Login, Refused, Tls, Unknown, event
 
 
 def appended(result):
@@ -17,13 +17,16 @@ def appended(result):
 class Steps:
     client = None
 
-    def connect(self, to, endpoints, ca="ca.pem", anonymous=False, session=False, timeout=60, attempt_timeout=30):
+    def connect(self, to, endpoints, ca="ca.pem", anonymous=False, session=False, timeout=60, attempt_timeout=30,
+                user=None, password=None, jwt=None):
+        login = Login.password(user, password) if user else jwt and Login.token(Path(jwt).read_text)
         files = [ca] if anonymous else [ca, "app.pem", "app-key.pem"]
         tls = None if to == "us" else Tls(*(Path(file).read_bytes() for file in files))
         token = self.client.session_token() if session else b""
         if self.client:
             self.client.close()
-        self.client = Client(endpoints, tls=tls, timeout=timeout, attempt_timeout=attempt_timeout).with_session(token)
+        client = Client(endpoints, tls=tls, login=login, timeout=timeout, attempt_timeout=attempt_timeout)
+        self.client = client.with_session(token)
 
     def append(self, stream, types, data=None, size=0, id=None, expect=None, within=0, **options):
         events = [event(stream, type, data or "x" * size, id=id and UUID(id)) for type in types]

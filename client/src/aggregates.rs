@@ -19,7 +19,6 @@ use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 use tonic::Code;
-use tonic::transport::Channel;
 
 pub use define::{DefineError, Defined, DefinitionStatus, Settled};
 pub use operate::Operate;
@@ -30,6 +29,7 @@ pub use watch::Aggregates;
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::{Malformed, ReadError};
+use crate::login::Channel;
 use field::Field;
 
 /// State of a stream, computed from its events.

@@ -13,6 +13,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::client::{Client, Options};
 use crate::connect::Connector;
+use crate::login::Login;
 use crate::nodes::{Dialer, Node, Region};
 use crate::producer::Line;
 use crate::session::Session;
@@ -48,6 +49,12 @@ pub enum BuildError {
         /// Address of the node.
         address: String,
     },
+    /// A password or a token would travel without TLS.
+    #[error("address {address} has no TLS, so others could read the password or token; use https")]
+    SecretWithoutTls {
+        /// Address of the node.
+        address: String,
+    },
     /// An address or the TLS settings are not valid.
     #[error("address {address} of region {region} cannot be used")]
     Address {
@@ -71,6 +78,7 @@ pub struct Builder {
     own: Vec<Given>,
     fallback: Vec<Given>,
     tls: Option<ClientTlsConfig>,
+    login: Login,
     connector: Option<Connector>,
     connect_timeout: Duration,
     keep_alive: Duration,
@@ -85,6 +93,7 @@ impl Builder {
             own: Vec::new(),
             fallback: Vec::new(),
             tls: None,
+            login: Login::default(),
             connector: None,
             connect_timeout: Duration::from_secs(2),
             keep_alive: Duration::from_secs(5),
@@ -134,6 +143,12 @@ impl Builder {
         self.tls = Some(tls.identity(Identity::from_pem(certificate, key)));
         self
     }
+    /// Sends a password or a token with each call. This needs TLS.
+    pub fn login(mut self, login: Login) -> Self {
+        self.login = login;
+        self
+    }
+
     /// Uses the function `dial` to open connections instead of TCP. Useful for simulations and tunnels.
     pub fn connector<F, Fut, C>(mut self, dial: F) -> Self
     where
@@ -205,7 +220,8 @@ impl Builder {
         };
         let connector = self.connector.unwrap_or_else(|| Connector::tcp(self.connect_timeout));
         let connector = connector.with_patience(self.connect_timeout);
-        let dialer = Dialer { connector, tls: self.tls, keep_alive: self.keep_alive };
+        let dialer =
+            Dialer { connector, tls: self.tls, login: self.login, keep_alive: self.keep_alive };
         let mut regions: Vec<Region> = Vec::new();
         for given in self.own.into_iter().chain(self.fallback) {
             if regions.iter().any(|region| region.name == given.name) {
@@ -235,6 +251,12 @@ fn region(given: Given, dialer: &Dialer, first: usize) -> Result<Region, BuildEr
     let no_tls = |address: &&String| dialer.tls.is_none() && address.starts_with("https://");
     if let Some(address) = given.addresses.iter().find(no_tls).cloned() {
         return Err(BuildError::NoAuthority { region: name, address });
+    }
+    let is_plain = |address: &&String| !dialer.with_scheme(address).starts_with("https://");
+    if let Some(address) =
+        given.addresses.iter().find(is_plain).filter(|_| dialer.login.has_secret())
+    {
+        return Err(BuildError::SecretWithoutTls { address: address.clone() });
     }
     let node = |address: String| match Node::new(&address, dialer) {
         Ok(node) => Ok(node.into()),

@@ -7,12 +7,12 @@ use std::time::Duration;
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
 use crate::failure::ReadFailure;
+use crate::login::Channel;
 use crate::nodes::Node;
 use crate::retry::{Policy, ReadRetry, Step, Whom};
 

@@ -10,12 +10,12 @@ use anabranch_proto::v1::classes_client::ClassesClient;
 use anabranch_proto::v1::hand_over_request::What;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::failure::is_in_doubt;
+use crate::login::Channel;
 
 /// Interval between checks whether all regions have confirmed a home.
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -15,7 +15,6 @@ use anabranch_proto::convert::{ConvertError, Problem, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_client::ConflictsClient;
 use bytes::Bytes;
-use tonic::transport::Channel;
 
 pub use policy::{Counted, DeclaredPolicy, PoliciesKnown, PolicySet, SetPolicyError};
 pub use watch::{ConflictFeed, ConflictNews};
@@ -24,6 +23,7 @@ use crate::append::Append;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
 use crate::event::event;
+use crate::login::Channel;
 
 /// Conflict: events of one stream that were appended together, and earlier events that they are
 /// concurrent with. "Earlier" refers to the order of the list.

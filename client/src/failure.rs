@@ -216,7 +216,7 @@ impl ReadFailure {
             }
             Some(Reason::NotMember(_)) => Self::Misfit(status),
             // Another node of the region says the same, and the region will for a while.
-            Some(Reason::HomeUnreachable(_)) => {
+            Some(Reason::HomeUnreachable(_) | Reason::NotLoggedIn(_) | Reason::Denied(_)) => {
                 let code = status.code();
                 let message = status.message().to_owned();
                 Self::Final(ReadError::Refused { code, message })

@@ -14,13 +14,13 @@ use anabranch_proto::v1::group_start;
 use anabranch_proto::v1::groups_client::GroupsClient;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tonic::transport::Channel;
 
 pub use consume::Consume;
 pub use member::{Delivery, Member};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
+use crate::login::Channel;
 use crate::read::{Filter, From};
 
 /// Largest number of groups or parked events in one answer.

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::client::MESSAGE_BYTES_MAX;
+use crate::login::Channel;
 
 /// Number of appends that may wait for the connection.
 const QUEUE: usize = 64;

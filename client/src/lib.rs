@@ -37,6 +37,7 @@
 //! Start with the programs in `examples/`.
 #![deny(missing_docs)]
 
+pub mod access;
 mod aggregates;
 mod append;
 mod base;
@@ -53,6 +54,7 @@ mod failure;
 mod feed;
 mod groups;
 mod lane;
+mod login;
 mod nodes;
 mod plain;
 mod producer;
@@ -93,6 +95,7 @@ pub use conflicts::{
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
+pub use login::{Channel, Login};
 pub use producer::Producer;
 pub use read::{Events, Filter, From, Read};
 pub use session::{BadToken, Session};

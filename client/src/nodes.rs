@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{ClientTlsConfig, Endpoint};
 
 use crate::connect::Connector;
 use crate::lane::Lane;
+use crate::login::{Channel, Login};
 
 /// Most addresses of leaders that a region remembers in addition to its configured nodes. The oldest is
 /// forgotten first.
@@ -23,6 +24,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 1024 * CALL_WINDOW_BYTES;
 pub(crate) struct Dialer {
     pub(crate) connector: Connector,
     pub(crate) tls: Option<ClientTlsConfig>,
+    pub(crate) login: Login,
     pub(crate) keep_alive: Duration,
 }
 
@@ -38,11 +40,14 @@ impl Dialer {
         if let Some(tls) = &self.tls {
             endpoint = endpoint.tls_config(tls.clone())?;
         }
-        Ok(endpoint.connect_with_connector_lazy(self.connector.clone()))
+        Ok(Channel::new(
+            endpoint.connect_with_connector_lazy(self.connector.clone()),
+            self.login.clone(),
+        ))
     }
 
     /// Adds the scheme that an address lacks. Nodes announce their addresses as plain `host:port`.
-    fn with_scheme(&self, address: &str) -> String {
+    pub(crate) fn with_scheme(&self, address: &str) -> String {
         match (address.contains("://"), self.tls.is_some()) {
             (true, _) => address.to_owned(),
             (false, true) => format!("https://{address}"),

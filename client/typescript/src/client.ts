@@ -25,7 +25,7 @@ export class Client {
 
   /** Takes nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, a call tries the next one. */
   constructor(endpoints: string[], options: ClientOptions = {}) {
-    this.nodes = new Nodes(endpoints, options.tls);
+    this.nodes = new Nodes(endpoints, options);
     this.timeoutMs = options.timeoutMs ?? 10_000;
     this.attemptTimeoutMs = options.attemptTimeoutMs ?? 4000;
   }

@@ -4,7 +4,7 @@
 // answer may still be on its way. After such an attempt, a write either succeeds or is unknown.
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { Client as Node, credentials, status as Code, type ServiceError } from "@grpc/grpc-js";
+import { Client as Node, credentials, Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
 import { loadSync, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
 import {
   Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, type Refusal, Refused, Unavailable, Unknown,
@@ -14,7 +14,7 @@ import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import type { Status__Output as Status } from "./generated/Status.js";
-import type { RetryKey, Tls } from "./types.js";
+import type { ClientOptions, Login, RetryKey } from "./types.js";
 
 const files = ["aggregates", "groups", "transactions"].map((name) => `anabranch/v1/${name}.proto`);
 // Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
@@ -46,11 +46,23 @@ const REFUSING = [
 /** Only the text tells that gRPC had no connection. If gRPC changes it, the outcome is unknown, which is safe. */
 const NEVER_SENT = /^(No connection established|Name resolution failed)/;
 
-function connect(endpoint: string, tls?: Tls): Node {
+function connect(endpoint: string, { tls, login }: ClientOptions): Node {
   const [scheme, address] = endpoint.replace(/\/$/, "").split("://");
-  if (scheme === "https") return new Node(address, credentials.createSsl(tls?.ca, tls?.key, tls?.cert), OPTIONS);
-  if (scheme === "http" && !tls) return new Node(address, credentials.createInsecure(), OPTIONS);
-  throw new TypeError(`${endpoint} must begin with https://, or with http:// if there are no certificates`);
+  if (scheme === "https") {
+    const secure = credentials.createSsl(tls?.ca, tls?.key, tls?.cert);
+    return new Node(address, login ? secure.compose(ofCalls(login)) : secure, OPTIONS);
+  }
+  if (scheme === "http" && !tls && !login) return new Node(address, credentials.createInsecure(), OPTIONS);
+  throw new TypeError(`${endpoint} must begin with https://, or with http:// if there is no tls and no login`);
+}
+
+function ofCalls(login: Login) {
+  return credentials.createFromMetadataGenerator((_, done) => {
+    const metadata = new Metadata();
+    if ("token" in login) metadata.set("authorization", `Bearer ${login.token().trim()}`);
+    else metadata.set("authorization", `Basic ${Buffer.from(`${login.user}:${login.password}`).toString("base64")}`);
+    done(null, metadata);
+  });
 }
 
 /** Nodes of one region. Calls go to the same node until it fails. */
@@ -61,10 +73,10 @@ export class Nodes {
   readonly reads = new Set<{ cancel(): void }>();
   current: Node;
 
-  constructor(endpoints: string[], tls?: Tls) {
+  constructor(endpoints: string[], options: ClientOptions) {
     if (endpoints.length === 0) throw new TypeError("endpoints must be a list of at least one address");
     this.endpoints = endpoints.join();
-    this.all = endpoints.map((endpoint) => connect(endpoint, tls));
+    this.all = endpoints.map((endpoint) => connect(endpoint, options));
     this.current = this.all[0];
   }
 }

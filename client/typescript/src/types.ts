@@ -16,8 +16,15 @@ export interface Tls {
   key?: Buffer;
 }
 
+/**
+ * Password or token of a user. It is sent with each call, and only over https.
+ * Each call asks `token`, which should return a new JWT before the old one expires.
+ */
+export type Login = { user: string; password: string } | { token: () => string };
+
 export interface ClientOptions {
   tls?: Tls;
+  login?: Login;
   /** Time after which a call begins no new attempt. Default: 10 s. */
   timeoutMs?: number;
   /** Time that a node has to answer, before the next one is asked. Default: 4 s. */

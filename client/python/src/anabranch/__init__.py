@@ -5,12 +5,12 @@ from ._errors import (
     Unknown,
 )
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, NewEvent, Order, RetryKey, Tls, event,
+    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls, event,
 )
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
     "Aggregate", "AnabranchError", "Appended", "Batch", "Client", "Comparison", "Conflict", "Delivery", "Event",
-    "Expected", "Forgotten", "GroupRefused", "Invalid", "NewEvent", "NoDefinition", "Order", "Park", "Refused",
-    "RegionsShort", "RetryKey", "Tls", "Transaction", "Unavailable", "Unknown", "event",
+    "Expected", "Forgotten", "GroupRefused", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park",
+    "Refused", "RegionsShort", "RetryKey", "Tls", "Transaction", "Unavailable", "Unknown", "event",
 ]

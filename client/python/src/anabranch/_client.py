@@ -15,7 +15,9 @@ from ._errors import RegionsShort
 from ._member import Member
 from ._nodes import Attempts, Node, Nodes, refusal_of
 from ._session import Session
-from ._types import Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, NewEvent, Order, RetryKey, Tls
+from ._types import (
+    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
+)
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, transactions_pb2
 
 Method = Callable[[Node], Any]
@@ -29,9 +31,15 @@ class Client:
     """
 
     def __init__(
-        self, endpoints: Sequence[str], *, tls: Tls | None = None, timeout: float = 10, attempt_timeout: float = 4
+        self,
+        endpoints: Sequence[str],
+        *,
+        tls: Tls | None = None,
+        login: Login | None = None,
+        timeout: float = 10,
+        attempt_timeout: float = 4,
     ) -> None:
-        self._nodes = Nodes(endpoints, tls)
+        self._nodes = Nodes(endpoints, tls, login)
         self._timeout = timeout
         self._attempt_timeout = attempt_timeout
         self._session = Session()

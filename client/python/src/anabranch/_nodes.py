@@ -5,14 +5,14 @@ answer may still be on its way. After such an attempt, a write either succeeds o
 """
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import grpc
 from google.rpc.status_pb2 import Status
 from grpc import StatusCode as Code
 
 from ._errors import Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown
-from ._types import RetryKey, Tls
+from ._types import Login, RetryKey, Tls
 from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.events_pb2 import Refusal
 from .v1.events_pb2_grpc import EventsStub
@@ -42,30 +42,37 @@ NEVER_SENT = ("failed to connect to all addresses", "errors resolving")
 class Node:
     """Connection to one node. It opens with the first call."""
 
-    def __init__(self, endpoint: str, tls: Tls | None) -> None:
+    def __init__(self, endpoint: str, tls: Tls | None, login: Login | None) -> None:
         scheme, _, address = endpoint.rstrip("/").partition("://")
         if scheme == "https":
             tls = tls or Tls()
             credentials = grpc.ssl_channel_credentials(tls.ca, tls.key, tls.cert)
             self.channel = grpc.secure_channel(address, credentials, OPTIONS)
-        elif scheme == "http" and not tls:
+        elif scheme == "http" and not tls and not login:
             self.channel = grpc.insecure_channel(address, OPTIONS)
         else:
-            raise ValueError(f"{endpoint} must begin with https://, or with http:// if there are no certificates")
+            raise ValueError(f"{endpoint} must begin with https://, or with http:// if there is no tls and no login")
         self.events = EventsStub(self.channel)
         self.aggregates = AggregatesStub(self.channel)
         self.groups = GroupsStub(self.channel)
         self.transactions = TransactionsStub(self.channel)
+        # gRPC's own credentials for calls would start a thread for each call.
+        for stub in (self.events, self.aggregates, self.groups, self.transactions) if login else ():
+            vars(stub).update({name: logged_in(method, login) for name, method in vars(stub).items()})
+
+
+def logged_in(method: Callable, login: Login) -> Callable:
+    return lambda *args, **options: method(*args, metadata=[("authorization", login.authorization())], **options)
 
 
 class Nodes:
     """Nodes of one region. Calls go to the same node until it fails."""
 
-    def __init__(self, endpoints: Sequence[str], tls: Tls | None) -> None:
+    def __init__(self, endpoints: Sequence[str], tls: Tls | None, login: Login | None) -> None:
         if not endpoints or isinstance(endpoints, str):
             raise ValueError("endpoints must be a list of at least one address")
         self.endpoints = tuple(endpoints)
-        self.all = [Node(endpoint, tls) for endpoint in endpoints]
+        self.all = [Node(endpoint, tls, login) for endpoint in endpoints]
         self.current = self.all[0]
 
 

@@ -1,6 +1,7 @@
 """Values that calls take and return."""
+import base64
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 from uuid import UUID
@@ -20,6 +21,24 @@ class Tls:
     ca: bytes | None = None  # authority of the nodes' certificates; None: the public authorities
     cert: bytes | None = None  # certificate of the client, if the nodes ask for one
     key: bytes | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True)
+class Login:
+    """Password or token of a user. It is sent with each call, and only over https."""
+
+    authorization: Callable[[], str] = field(repr=False)
+
+    @staticmethod
+    def password(user: str, password: str) -> "Login":
+        """Logs in as a built-in user."""
+        value = "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+        return Login(lambda: value)
+
+    @staticmethod
+    def token(newest: Callable[[], str]) -> "Login":
+        """Logs in with a JWT. Each call asks `newest`, which should return a new token before the old one expires."""
+        return Login(lambda: "Bearer " + newest().strip())
 
 
 @dataclass(frozen=True)

@@ -6,16 +6,19 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_client::Login;
 use anabranch_client::{
     Aggregates, Append, AppendError, Client, Comparison, Cursor, Delivery, EventId, Expect, Filter,
     From as Start, NewEvent, Operation, Order, Outcome, ReadError, Refusal, Regions, RetryKey,
     Subscription, event,
 };
+use anabranch_server::config::Config;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
+use crate::access::{in_repository, issuer};
 use crate::region::{Region, eventually, two_regions_down};
 use crate::{anabranch, certificates};
 
@@ -69,6 +72,11 @@ impl Case {
                 cluster.eu.kill();
                 cluster.start("eu");
             }
+            "operator" => step["runs"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .for_each(|command| cluster.operator(text(command))),
             "mute" => cluster.relay.inject(Fault::Mute),
             "break" => cluster.relay.inject(Fault::BreakAfter(step["bytes"].as_u64().unwrap())),
             "connect" => {
@@ -264,6 +272,7 @@ fn append_error(error: AppendError) -> Json {
         AppendError::Unavailable { .. } => ("Unavailable", None),
         AppendError::RegionsShort { .. } => ("RegionsShort", None),
         AppendError::Unknown { .. } => ("Unknown", None),
+        AppendError::Refused(_) => ("Refused", None),
         _ => ("another error", None),
     };
     let message = error.to_string();
@@ -275,12 +284,13 @@ fn read_error(error: ReadError) -> Json {
         ReadError::Invalid { .. } => "Invalid",
         ReadError::NoDefinition { .. } => "NoDefinition",
         ReadError::NotCaughtUp { .. } | ReadError::Unavailable { .. } => "Unavailable",
+        ReadError::Refused { .. } => "Refused",
         _ => "another error",
     };
     json!({ "error": name, "message": error.to_string() })
 }
 
-/// Region eu with TLS and client certificates, and region us without. Each has one node.
+/// Region eu with client certificates and access control, and region us without. Each has one node.
 struct Cluster {
     eu: Region,
     us: Region,
@@ -291,11 +301,20 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let (dir, [mut eu, us]) = two_regions_down();
-        certificates(dir.path(), "app");
+        // The region's certificate may do everything.
+        for end in [".pem", "-key.pem"] {
+            std::fs::copy(
+                dir.path().join(format!("eu{end}")),
+                dir.path().join(format!("app{end}")),
+            )
+            .unwrap();
+        }
         certificates(&dir.path().join("other"), "eu");
-        let config = std::fs::read_to_string(eu.config()).unwrap();
-        let config = config.replace("[tls]", "[tls]\napi = true\nclient-certificates = true");
-        std::fs::write(eu.config(), config).unwrap();
+        let mut config = Config::read(eu.config().as_ref()).unwrap();
+        config.access = Default::default();
+        config.access.issuers.insert("corp".into(), issuer());
+        config.tls.client_certificates = true;
+        std::fs::write(eu.config(), config.to_toml()).unwrap();
         let relay = Relay::new(eu.endpoint.replace("http://", ""));
         eu.endpoint = eu.endpoint.replace("http://", "https://");
         let mut cluster = Self { eu, us, relay, dir };
@@ -338,7 +357,36 @@ impl Cluster {
                 builder = builder.identity_pem(file("app.pem"), file("app-key.pem"));
             }
         }
+        if let Some(user) = step["user"].as_str() {
+            builder = builder.login(Login::password(user, text(&step["password"])));
+        }
+        if let Some(jwt) = step["jwt"].as_str() {
+            let file = in_repository("server/login/testdata").join(jwt);
+            builder = builder.login(Login::token(move || std::fs::read_to_string(&file).unwrap()));
+        }
         builder.build().unwrap()
+    }
+
+    fn operator(&self, command: &str) {
+        let flags = [
+            "--endpoint",
+            &self.eu.endpoint,
+            "--ca",
+            "ca.pem",
+            "--cert",
+            "app.pem",
+            "--key",
+            "app-key.pem",
+        ];
+        let input = self.dir.path().join("password");
+        std::fs::write(&input, "correct hörse").unwrap();
+        let input = std::fs::File::open(input).unwrap();
+        let output = anabranch(command.split(' ').chain(flags))
+            .current_dir(self.dir.path())
+            .stdin(input)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{command}: {output:?}");
     }
 }
 

@@ -1,0 +1,57 @@
+//! Users, roles and quotas: docs/access.md.
+
+pub use anabranch_core::atlas::access::{
+    AUDIT, Change, Holder, Limit, Rule, Setting, Streams, Verb,
+};
+use anabranch_proto::v1;
+use anabranch_proto::v1::access_client::AccessClient;
+
+use crate::client::{Client, MESSAGE_BYTES_MAX};
+use crate::error::ReadError;
+
+impl Client {
+    /// Makes all of the changes or none. Give passwords in plain text: the node stores their hashes.
+    ///
+    /// # Errors
+    /// After [`ReadError::Unavailable`], the changes may have been made. They can be repeated.
+    pub async fn change_access(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Result<(), ReadError> {
+        let changes = changes.into_iter().map(Into::into).collect();
+        let request = &v1::ChangeAccessRequest {
+            changes,
+            session_token: self.session().to_send(),
+            id: self.request_id(),
+        };
+        let ask = |channel| async { AccessClient::new(channel).change(request.clone()).await };
+        Ok(self.session().merge_answer(&self.ask(self.asking(false), ask).await?.session_token)?)
+    }
+
+    /// Returns the settings of all users and roles. Each converts into a [`Change`].
+    pub async fn list_access(&self) -> Result<v1::ListAccessResponse, ReadError> {
+        let request = &v1::ListAccessRequest { session_token: self.session().to_send() };
+        let ask = |channel| async {
+            AccessClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .list(request.clone())
+                .await
+        };
+        self.ask(self.asking(false), ask).await
+    }
+
+    /// Says if a user may do something, and why. An empty name stands for this client's own user.
+    pub async fn explain_access(
+        &self,
+        user: &str,
+        wanted: Rule,
+    ) -> Result<v1::ExplainAccessResponse, ReadError> {
+        let request = &v1::ExplainAccessRequest {
+            user: user.to_owned(),
+            wanted: Some(wanted.into()),
+            session_token: self.session().to_send(),
+        };
+        let ask = |channel| async { AccessClient::new(channel).explain(request.clone()).await };
+        self.ask(self.asking(false), ask).await
+    }
+}

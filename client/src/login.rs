@@ -1,0 +1,47 @@
+//! Passwords and tokens, which a client sends with each call.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::{Request, Status};
+
+/// Connection whose calls carry a [`Login`].
+pub type Channel = InterceptedService<tonic::transport::Channel, Login>;
+
+/// Password or token of a user. The default has neither.
+#[derive(Clone, Default)]
+pub struct Login(Option<Arc<dyn Fn() -> String + Send + Sync>>);
+
+impl Login {
+    /// Logs in as a built-in user.
+    pub fn password(user: &str, password: &str) -> Self {
+        let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        Self(Some(Arc::new(move || value.clone())))
+    }
+
+    /// Logs in with a JWT. Each call asks `token`, so it must be quick. Let it return a new token before the old one expires.
+    pub fn token(token: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(move || format!("Bearer {}", token().trim()))))
+    }
+
+    /// Returns true if there is a password or a token.
+    pub fn has_secret(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl Interceptor for Login {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(value) = &self.0 {
+            let mut value = AsciiMetadataValue::try_from(value())
+                .map_err(|_| Status::unauthenticated("the token has a control character"))?;
+            value.set_sensitive(true);
+            request.metadata_mut().insert("authorization", value);
+        }
+        Ok(request)
+    }
+}
