@@ -85,7 +85,7 @@ def start(folder: str) -> dict[int, subprocess.Popen]:
     run = {"cwd": folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     subprocess.run([BINARY, "certs", "init", "certs", "--regions", "eu,us"], check=True, **run)
     config = 'cluster = "runbooks"\nregion = "eu"\n'
-    config += '[tls]\nca = "certs/ca.pem"\ncert = "certs/eu.pem"\nkey = "certs/eu-key.pem"\n'
+    config += '[access]\nenabled = false\n[tls]\nca = "certs/ca.pem"\ncert = "certs/eu.pem"\nkey = "certs/eu-key.pem"\n'
     for node in NODES:
         at = f"{HOST}.{node}"
         config += f'[[nodes]]\nid = {node}\napi = "{at}:7101"\nraft = "{at}:7102"\ngossip = "{at}:7103"\n'

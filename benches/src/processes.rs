@@ -308,7 +308,7 @@ impl Papers<'_> {
         let ca = self.folder.join("ca/ca.pem").display().to_string();
         let mut toml = format!(
             "cluster = \"bench\"\nregion = \"{region}\"\nnode = {node}\ndata-dir = \"{data}\"\n\n\
-             [tls]\nca = \"{ca}\"\ncert = \"{cert}\"\nkey = \"{key}\"\n"
+             [access]\nenabled = false\n[tls]\nca = \"{ca}\"\ncert = \"{cert}\"\nkey = \"{key}\"\n"
         );
         if self.is_guest {
             toml.insert_str(0, "guest = true\n");

@@ -34,10 +34,12 @@ const STEPS: usize = 4;
 /// Longest wait for room, while the caller reads data that was already sent.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// A caller: an address, until there are users.
+/// A caller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caller {
-    /// All clients at an address.
+    /// A user, from any address.
+    User(Arc<str>),
+    /// All clients at an address that are not logged in as a user.
     Address(IpAddr),
     /// Another region, on behalf of its clients.
     Region(RegionName),
@@ -100,6 +102,7 @@ impl Admission {
             connections: Arc::new(Semaphore::new(CONNECTIONS)),
             steps: Arc::new(Semaphore::new(STEPS)),
             long: Arc::new(Semaphore::new(1)),
+            log_ins: Arc::new(Semaphore::new(1)),
             appends: Arc::new(Semaphore::new(STEPS)),
         });
         accounts.insert(caller, Arc::downgrade(&account));
@@ -133,6 +136,7 @@ pub struct Account {
     steps: Arc<Semaphore>,
     long: Arc<Semaphore>,
     appends: Arc<Semaphore>,
+    log_ins: Arc<Semaphore>,
 }
 
 impl Account {
@@ -259,6 +263,11 @@ impl Account {
         work: impl FnOnce(&Awaited) -> T + Send + 'static,
     ) -> T {
         in_turn(&self.appends, work).await
+    }
+
+    /// Waits for the turn to have a password checked.
+    pub async fn log_in(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.log_ins).acquire_owned().await.expect("it is never closed")
     }
 
     /// Returns the bytes held for this caller.

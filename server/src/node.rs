@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::{Incarnation, ShardId};
-use anabranch_gossip::{Gossip, GossipConfig, ReadOn, Served, Tuning, WallClock};
+use anabranch_gossip::{Callers, Gossip, GossipConfig, LiveTls, ReadOn, Served, Tuning, WallClock};
 use anabranch_log::LogOptions;
 use anabranch_log::archive::ArchiveOptions;
-use anabranch_log::derived::Opened;
+use anabranch_log::derived::{FileCheckpoints, Opened};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -36,13 +36,14 @@ use crate::api::{self, Api};
 use crate::config::ValidConfig;
 use crate::console;
 use crate::env::{
-    Clock, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage, SystemClock, TokioNet,
-    blocking,
+    CHECKPOINTS, Clock, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage, SystemClock,
+    TokioNet, blocking,
 };
 use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::Keys;
-use crate::raft::{self, Identity, RaftService, RaftTls};
+use crate::keys::at_rest::AtRest;
+use crate::raft::{self, Identity, RaftService};
 use crate::regions;
 use crate::shard::{Shard, ShardConfig, ShardParts};
 use crate::telemetry::{ReadingParts, Readings};
@@ -99,6 +100,7 @@ struct Inner {
     folder: Arc<DataFolder>,
     shards: BTreeMap<ShardId, Shard>,
     gossip: Gossip,
+    tls: LiveTls,
     service: RaftService,
     failed: watch::Sender<Option<String>>,
     /// Ends the tasks that watch the node.
@@ -135,8 +137,13 @@ impl Node {
             None => None,
         };
         let folder = open_folder(&config, &environment).await?;
+        let plain = environment.storage.disk(&config.data_dir);
+        let at_rest =
+            AtRest::of_node(plain, config.disk_key.as_ref(), Arc::clone(&environment.seeds))
+                .await?;
         let certificates = Certificates::read(&config)?;
         certificates.watch_their_end(&config)?;
+        let tls = certificates.live();
         let gossip_world = open_gossip(&config, &environment).await?;
         let (publish, gossip_known) = watch::channel(None);
         let identity = Identity::new(config.region.clone(), config.node);
@@ -146,7 +153,7 @@ impl Node {
             None => Traces::default(),
         };
         let known = gossip_known.clone();
-        let parts = parts(&config, &environment, &identity, &certificates, known).await?;
+        let parts = parts(&config, &environment, &identity, &tls, at_rest.as_ref(), known).await?;
         let shards = open_shards(&config, &folder, parts).await?;
         let gateway = Gateway::new(gateway::Parts {
             identity: Arc::clone(&identity),
@@ -154,8 +161,9 @@ impl Node {
             gossip: gossip_known,
             net: Arc::clone(&environment.net),
             clock: Arc::clone(&environment.clock),
-            tls: config.tls.api.then(|| api_tls(&config, &certificates.raft)),
+            tls: config.tls.api.then(|| api_tls(&config, &tls)),
             settings: api_settings(&config),
+            seeds: Arc::clone(&environment.seeds),
             traces: traces.clone(),
         });
         let api = Api::new(gateway.clone());
@@ -166,8 +174,7 @@ impl Node {
             )
         };
         let served = shards.iter().map(served).collect();
-        let gossip =
-            start_gossip(&config, &folder, &environment, &certificates, gossip_world, served);
+        let gossip = start_gossip(&config, &folder, &environment, &tls, gossip_world, served);
         let gossip = match gossip {
             Ok(gossip) => gossip,
             Err(error) => {
@@ -180,9 +187,8 @@ impl Node {
         let service = RaftService::new(Arc::clone(&identity));
         shards.values().for_each(|shard| service.mount(shard.raft()));
         let failed = watch::Sender::new(None);
-        let certificate_end = certificates.gossip.expires_unix_s();
         let served = (service.clone(), api.operator());
-        let raft = serve_raft(raft_listener, served, certificates.raft, &failed);
+        let raft = serve_raft(raft_listener, served, tls.clone(), &failed);
         let ended = CancellationToken::new();
         let console = console.map(|listener| {
             let shard = shards.values().next().expect("a node has one shard").clone();
@@ -193,11 +199,14 @@ impl Node {
                 api: api.clone(),
                 clock: environment.clock,
                 data_dir: config.data_dir.clone(),
-                certificate_end,
+                tls: tls.clone(),
                 stopping: ended.clone(),
             });
             let services = console::Services::new(api.services());
-            serve_console(listener, console::Parts { readings, services })
+            serve_console(
+                listener,
+                console::Parts { readings, services, gateway: gateway.clone(), tls: tls.clone() },
+            )
         });
         let api = serve_api(api_listener, api, &failed);
         let inner = Inner {
@@ -205,6 +214,7 @@ impl Node {
             folder,
             shards,
             gossip,
+            tls,
             service,
             failed,
             ended,
@@ -215,6 +225,12 @@ impl Node {
         };
         let node = Self { inner: Arc::new(inner) };
         node.watch_over();
+        tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));
+        if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
+            tokio::spawn(
+                node.inner.ended.clone().run_until_cancelled_owned(at_rest.follow(source)),
+            );
+        }
         if let Err(error) = node.bootstrap().await {
             node.drain().await;
             return Err(error);
@@ -356,7 +372,8 @@ async fn parts(
     config: &ValidConfig,
     environment: &Environment,
     identity: &Arc<Identity>,
-    certificates: &Certificates,
+    tls: &LiveTls,
+    at_rest: Option<&Arc<AtRest>>,
     gossip: watch::Receiver<Option<Gossip>>,
 ) -> Result<ShardParts, StartError> {
     let disk = environment.storage.disk(&config.data_dir);
@@ -373,6 +390,16 @@ async fn parts(
             "the store of states was damaged and has been moved; states are rebuilt from the log"
         );
     }
+    let (disk, checkpoints) = match at_rest {
+        Some(at_rest) => {
+            let states = at_rest.states(checkpoints.beside());
+            (
+                at_rest.disk(),
+                Arc::new(FileCheckpoints::new(at_rest.disk(), CHECKPOINTS, states)) as _,
+            )
+        }
+        None => (disk, checkpoints),
+    };
     Ok(ShardParts {
         identity: Arc::clone(identity),
         disk,
@@ -381,7 +408,7 @@ async fn parts(
         checkpoints,
         storage: Arc::clone(&environment.storage),
         net: Arc::clone(&environment.net),
-        tls: Some(certificates.raft.clone()),
+        tls: Some(tls.clone()),
         clock: Arc::clone(&environment.clock),
         seeds: Arc::clone(&environment.seeds),
         gossip,
@@ -453,6 +480,8 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         cache_bytes: config.log.cache_size.bytes(),
         queue_bytes: config.log.queue_size.bytes(),
         reserve_bytes: config.log.reserve_size.0,
+        // Encrypted zeroes would show the key stream of the records that overwrite them.
+        zeroes_ahead: config.disk_key.is_none(),
         ..LogOptions::new(log_id(config, shard))
     };
     ShardConfig {
@@ -486,7 +515,7 @@ fn start_gossip(
     config: &ValidConfig,
     folder: &DataFolder,
     environment: &Environment,
-    certificates: &Certificates,
+    tls: &LiveTls,
     world: anabranch_gossip::Environment,
     served: BTreeMap<ShardId, Served>,
 ) -> Result<Gossip, StartError> {
@@ -502,7 +531,7 @@ fn start_gossip(
         reset_key: folder.reset_key(),
         tuning: Tuning { read_on: read_on(), ..Tuning::DEFAULT },
     };
-    Ok(Gossip::start(gossip, &certificates.gossip, world, served)?)
+    Ok(Gossip::start(gossip, tls, world, served)?)
 }
 
 /// A single-threaded runtime means a simulation, in which everything happens in one order.
@@ -516,7 +545,7 @@ fn read_on() -> ReadOn {
 fn serve_raft(
     listener: Box<dyn Listener>,
     (service, operator): (RaftService, Routes),
-    tls: RaftTls,
+    tls: LiveTls,
     failed: &watch::Sender<Option<String>>,
 ) -> Serving {
     let stop = CancellationToken::new();
@@ -561,6 +590,7 @@ fn serve_console(listener: Box<dyn Listener>, parts: console::Parts) -> Serving 
 
 fn api_settings(config: &ValidConfig) -> gateway::Settings {
     gateway::Settings {
+        access: config.access.clone(),
         limits: config.limits.clone(),
         held_bytes_max: config.admission_bytes,
         membership_on_api: config.membership_on_api,
@@ -568,14 +598,15 @@ fn api_settings(config: &ValidConfig) -> gateway::Settings {
     }
 }
 
-fn api_tls(config: &ValidConfig, raft: &RaftTls) -> gateway::Tls {
-    gateway::Tls {
-        ca: raft.ca.clone(),
-        certificate: raft.certificate.clone(),
-        key: raft.key.clone(),
-        server_name: raft.server_name.clone(),
-        clients_need_certificate: config.tls.client_certificates,
-    }
+fn api_tls(config: &ValidConfig, tls: &LiveTls) -> gateway::Tls {
+    let callers = if config.tls.client_certificates {
+        Callers::WithCertificate
+    } else if config.access.is_some() {
+        Callers::WithOrWithoutCertificate
+    } else {
+        Callers::Anonymous
+    };
+    gateway::Tls { certificates: tls.clone(), callers }
 }
 
 /// Stores the reason of a failure. Only the first reason counts.

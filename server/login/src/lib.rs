@@ -51,6 +51,8 @@ pub enum KeySource {
 /// The holder of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
+    /// The [`Issuer::issuer`] whose key has signed the token.
+    pub issuer: String,
     /// A name of 1 to 256 bytes, without control characters. Two issuers can give the same name.
     pub user: String,
     /// The roles that the issuer gave, in its words.

@@ -83,8 +83,12 @@ async fn tokens_from_pyjwt_are_accepted_until_they_are_changed() {
         serde_json::from_str(include_str!("../testdata/tokens.json")).unwrap();
     let weak = made.remove("weak RS256").unwrap();
     assert_eq!(tokens.verify(weak, NOW).await, Err(TokenError::Signature));
-    let alice =
-        Bearer { user: "alice".into(), roles: vec!["readers".into()], expires_secs: 4_102_444_800 };
+    let alice = Bearer {
+        issuer: "https://login.example".into(),
+        user: "alice".into(),
+        roles: vec!["readers".into()],
+        expires_secs: 4_102_444_800,
+    };
     let root = sign(1, json!({}), json!({"sub": "root"}));
     for (name, token) in made {
         assert_eq!(tokens.verify(token, NOW).await.as_ref(), Ok(&alice), "{name}");

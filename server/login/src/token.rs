@@ -71,7 +71,7 @@ impl<'a> Token<'a> {
             Some(claim) => self.optional(claim, texts)?.unwrap_or_default(),
             None => Vec::new(),
         };
-        Ok(Bearer { user, roles, expires_secs })
+        Ok(Bearer { issuer: issuer.issuer.clone(), user, roles, expires_secs })
     }
 
     fn required<'t, T>(

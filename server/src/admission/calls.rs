@@ -8,7 +8,7 @@ use anabranch_core::Durations;
 const PATH: &str = "/anabranch.v1.";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 40] = [
+const METHODS: [(&str, &str); 43] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -45,6 +45,9 @@ const METHODS: [(&str, &str); 40] = [
     ("Conflicts", "Resolve"),
     ("Conflicts", "Policies"),
     ("Conflicts", "SetPolicy"),
+    ("Access", "Change"),
+    ("Access", "List"),
+    ("Access", "Explain"),
     ("Cluster", "Status"),
     ("Cluster", "Fingerprint"),
     ("Cluster", "ChangeMembership"),

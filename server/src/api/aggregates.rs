@@ -6,15 +6,16 @@ use std::time::Duration;
 use anabranch_core::aggregate::{
     Action, Definition, EVENT_TYPE, Kind, OPERATIONS, Operation, Operations,
 };
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::event::category;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::rights;
 use anabranch_core::{Context, SessionToken};
-use anabranch_proto::convert::{self, Problem, invalid};
+use anabranch_proto::convert::{self, Problem, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
+use futures_util::stream;
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, stream};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
@@ -26,7 +27,7 @@ use super::page::page_size;
 use super::read::session_token;
 use super::refusal::{of_aggregate, write_lost};
 use crate::admission::Account;
-use crate::gateway::seen_in;
+use crate::gateway::{Pass, seen_in};
 use crate::shard::{Shard, ShardState};
 use crate::views::aggregates::{AggregateError, Aggregates, Shown};
 
@@ -55,6 +56,9 @@ impl Service for Api {
             .map_err(|error| invalid("definition", &format!("is not valid JSON: {error}"), 0, 0))?;
         let definition = Definition::from_json(&json)
             .map_err(|error| invalid("definition", &error.to_string(), 0, 0))?;
+        self.pass(&extensions)
+            .check(&Verb::Declare.on(Streams::Category(definition.category.clone())))
+            .map_err(refusal_status)?;
         let shard = self.gateway.shards().only("category", "one definition")?;
         let session_token = message.session_token;
         self.await_session(shard, session_token.clone(), message.deadline_ms).await?;
@@ -86,27 +90,33 @@ impl Service for Api {
         &self,
         request: Request<v1::DefinitionsRequest>,
     ) -> Result<Response<v1::DefinitionsResponse>, Status> {
+        let pass = self.pass(request.extensions());
         let wanted = request.into_inner().category;
         let mut response = v1::DefinitionsResponse::default();
         for shard in self.gateway.shards().iter() {
             response.position += shard.state().region(|region| region.position());
             let of = shard.clone();
             for status in crate::env::blocking(move || of.aggregates().definitions()).await {
-                if !wanted.is_empty() && wanted != status.definition.category {
+                let streams = Streams::Category(status.definition.category.clone());
+                if !pass.sees(&streams)
+                    || (!wanted.is_empty() && wanted != status.definition.category)
+                {
                     continue;
                 }
+                let reads_all = pass.may(&Verb::Read.on(streams));
+                let told = |event| if reads_all { event } else { String::new() };
                 response.definitions.push(v1::DefinitionStatus {
                     definition: status.definition.to_json().to_string().into(),
                     serving: status.serving,
                     position: status.position,
                     events: status.tally.events,
                     bad_events: status.tally.bad,
-                    last_bad_event: status.tally.last_bad,
+                    last_bad_event: told(status.tally.last_bad),
                     settled: status.settled.map(|settled| v1::SettledStatus {
                         position: settled.position,
                         events: settled.tally.events,
                         bad_events: settled.tally.bad,
-                        last_bad_event: settled.tally.last_bad,
+                        last_bad_event: told(settled.tally.last_bad),
                     }),
                 });
             }
@@ -118,7 +128,8 @@ impl Service for Api {
         &self,
         request: Request<v1::PrepareRequest>,
     ) -> Result<Response<v1::PrepareResponse>, Status> {
-        let event = self.operations_event(request.into_inner()).await?;
+        let event =
+            self.operations_event(&self.pass(request.extensions()), request.into_inner()).await?;
         Ok(Response::new(v1::PrepareResponse { event: Some(event) }))
     }
 
@@ -129,7 +140,7 @@ impl Service for Api {
         let (metadata, extensions, message) = request.into_parts();
         let operations = message.operations.ok_or_else(|| Problem::Missing.of("operations"))?;
         let session_token = [&*operations.session_token, &*operations.observed].concat().into();
-        let mut event = self.operations_event(operations).await?;
+        let mut event = self.operations_event(&self.pass(&extensions), operations).await?;
         event.id = message.id;
         let append = v1::AppendRequest {
             events: vec![event],
@@ -146,10 +157,10 @@ impl Service for Api {
         &self,
         request: Request<v1::GetAggregateRequest>,
     ) -> Result<Response<v1::Aggregate>, Status> {
-        let account = self.account(request.extensions());
-        let reading = self.reading(Arc::clone(&account), request.into_inner())?;
+        let pass = self.pass(request.extensions());
+        let reading = self.reading(&pass, request.into_inner())?;
         let answer = reading.get().await?;
-        account.check()?;
+        pass.account.check()?;
         Ok(Response::new(answer))
     }
 
@@ -157,8 +168,9 @@ impl Service for Api {
         &self,
         request: Request<v1::GetAggregateRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let account = self.account(request.extensions());
-        let reading = self.reading(account, request.into_inner())?;
+        let pass = self.pass(request.extensions());
+        let reading = self.reading(&pass, request.into_inner())?;
+        let quotas = pass.subscription().map_err(refusal_status)?;
         let api = self.clone();
         let moved = reading.shard.aggregates().moved();
         let open = Some((reading, moved, None::<v1::Aggregate>));
@@ -197,15 +209,18 @@ impl Service for Api {
                 }
             }
         });
-        Ok(Response::new(watch.boxed()))
+        Ok(Response::new(self.while_allowed(pass, quotas, watch)))
     }
 
     async fn query(
         &self,
         request: Request<v1::QueryRequest>,
     ) -> Result<Response<v1::QueryResponse>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
+        let account = &pass.account;
         let request = request.into_inner();
+        pass.check_some(&Verb::Read.on(Streams::Category(request.category.clone())))
+            .map_err(refusal_status)?;
         let shard = self.gateway.shards().only("category", "one definition")?;
         let limit = page_size(request.limit)?;
         let session = session(request.session_token, shard)?;
@@ -216,15 +231,18 @@ impl Service for Api {
         let conditions = Conditions::read(&request.conditions, &definition)?;
         let mut response = v1::QueryResponse::default();
         let mut after = Some(request.after).filter(|after| !after.is_empty());
+        // Unlike `after`, this may name a stream that the caller must not learn of.
+        let mut passed = after.clone();
         let mut looked_at = 0;
         let mut bytes = 0;
         loop {
             let page = aggregates
-                .page(&request.category, after.clone(), READ_AT_ONCE, &session, deadline)
+                .page(&request.category, passed, READ_AT_ONCE, &session, deadline)
                 .await
                 .map_err(refused)?;
             let full = page.len() == READ_AT_ONCE;
-            for shown in page {
+            passed = page.last().map(|last| last.stream.clone());
+            for shown in page.into_iter().filter(|shown| pass.may_on(Verb::Read, &shown.stream)) {
                 looked_at += 1;
                 let enough = response.aggregates.len() == limit
                     || looked_at > LOOKED_AT_MAX
@@ -252,12 +270,10 @@ impl Service for Api {
 }
 
 impl Api {
-    fn reading(
-        &self,
-        account: Arc<Account>,
-        request: v1::GetAggregateRequest,
-    ) -> Result<Reading, Status> {
+    fn reading(&self, pass: &Pass, request: v1::GetAggregateRequest) -> Result<Reading, Status> {
         let stream = self.name("stream", request.stream)?;
+        pass.check_on(Verb::Read, &stream).map_err(refusal_status)?;
+        let account = Arc::clone(&pass.account);
         let shard = self.gateway.shards().only("category", "one definition")?.clone();
         let session = session(request.session_token, &shard)?;
         let within = self.session_wait(request.deadline_ms);
@@ -265,8 +281,13 @@ impl Api {
     }
 
     /// Makes the event that carries operations, after a check against the definition.
-    async fn operations_event(&self, request: v1::PrepareRequest) -> Result<v1::NewEvent, Status> {
+    async fn operations_event(
+        &self,
+        pass: &Pass,
+        request: v1::PrepareRequest,
+    ) -> Result<v1::NewEvent, Status> {
         let stream = self.name("stream", request.stream)?;
+        pass.check_on(Verb::Append, &stream).map_err(refusal_status)?;
         let shard = self.gateway.shards().only("category", "one definition")?;
         let aggregates = shard.aggregates();
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);

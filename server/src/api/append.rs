@@ -9,9 +9,8 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::admission::Account;
-use crate::gateway::forward::{hops, was_forwarded};
-use crate::gateway::{Call, Failed, wire};
+use crate::gateway::forward::{checked_by_version, hops, was_forwarded};
+use crate::gateway::{Call, Failed, Pass, wire};
 use crate::traces::TraceParent;
 
 impl Api {
@@ -21,7 +20,10 @@ impl Api {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let call = Call {
-            account: self.account(&extensions),
+            pass: self.pass(&extensions),
+            // Only nodes get this mark past `Guarded`.
+            is_checked: was_forwarded(&metadata),
+            checked_by_version: checked_by_version(&metadata),
             within: within(&metadata),
             is_forwarded: was_forwarded(&metadata),
             hops: hops(&metadata),
@@ -38,11 +40,11 @@ impl Api {
     /// Appends for a caller who sends many appends in one call.
     pub(super) async fn append_within(
         &self,
-        account: Arc<Account>,
+        pass: Arc<Pass>,
         within: Option<Duration>,
         message: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
-        Ok(self.append(Call::new(account, within), None, message).await?)
+        Ok(self.append(Call::new(pass, within), None, message).await?)
     }
 
     async fn append(

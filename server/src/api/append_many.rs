@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_proto::convert::required;
+use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::append_many_response::Outcome;
 use futures_util::future::BoxFuture;
@@ -15,7 +15,8 @@ use tonic::{Status, Streaming};
 use super::Api;
 use super::malformed::in_words_of_ours;
 use super::measured::outcome_of;
-use crate::admission::{Account, Method, Outcome as CallOutcome};
+use crate::admission::{Method, Outcome as CallOutcome};
+use crate::gateway::Pass;
 
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;
@@ -23,7 +24,7 @@ pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Stat
 /// One call.
 struct Many {
     api: Api,
-    account: Arc<Account>,
+    pass: Arc<Pass>,
     /// Requests of the caller; `None` once no more are taken.
     asked: Option<Streaming<v1::AppendManyRequest>>,
     working: FuturesUnordered<BoxFuture<'static, v1::AppendManyResponse>>,
@@ -34,13 +35,13 @@ struct Many {
 impl Api {
     pub(super) fn handle_append_many(
         &self,
-        account: Arc<Account>,
+        pass: Arc<Pass>,
         asked: Streaming<v1::AppendManyRequest>,
     ) -> Answers {
         let over = self.clone().over().boxed();
         let api = self.clone();
         let working = FuturesUnordered::new();
-        let many = Many { api, account, asked: Some(asked), working, over };
+        let many = Many { api, pass, asked: Some(asked), working, over };
         unfold(many, |mut many| async {
             let answer = many.next().await?;
             Some((answer, many))
@@ -50,18 +51,18 @@ impl Api {
 
     async fn append_one(
         self,
-        account: Arc<Account>,
+        pass: Arc<Pass>,
         asked: v1::AppendManyRequest,
     ) -> v1::AppendManyResponse {
         let began = Instant::now();
         let v1::AppendManyRequest { number, within_ms, append } = asked;
         let within = (within_ms > 0).then(|| Duration::from_millis(within_ms.into()));
         let result = match required("append", append) {
-            Ok(message) => self.append_within(Arc::clone(&account), within, message).await,
+            Ok(message) => self.append_within(Arc::clone(&pass), within, message).await,
             Err(error) => Err(error.into()),
         };
         let ended = result.as_ref().map_or_else(outcome_of, |_| CallOutcome::Ok);
-        account.calls().count(Method::APPEND, ended, began.elapsed());
+        pass.account.calls().count(Method::APPEND, ended, began.elapsed());
         let outcome = match result {
             Ok(response) => Outcome::Appended(response),
             Err(status) => Outcome::Failed((&status).into()),
@@ -84,8 +85,13 @@ impl Many {
                 Some(answer) = self.working.next() => return Some(Ok(answer)),
                 asked = next(&mut self.asked), if takes => match asked {
                     Ok(Some(asked)) => {
-                        let account = Arc::clone(&self.account);
-                        self.working.push(self.api.clone().append_one(account, asked).boxed());
+                        if let Err(over) = self.api.gateway.renew(&mut self.pass) {
+                            self.asked = None;
+                            let outcome = Some(Outcome::Failed((&refusal_status(over)).into()));
+                            return Some(Ok(v1::AppendManyResponse { number: asked.number, outcome }));
+                        }
+                        let pass = Arc::clone(&self.pass);
+                        self.working.push(self.api.clone().append_one(pass, asked).boxed());
                     }
                     Ok(None) => self.asked = None,
                     Err(status) => {

@@ -3,6 +3,7 @@
 //! Only the leader knows what the other regions hold. So a node that is not the leader passes questions on
 //! to it, as it does with appends.
 
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::class::{Change, Declared, Home};
 use anabranch_core::event::category;
 use anabranch_core::{Context, Digest, RegionName};
@@ -19,7 +20,7 @@ use super::append::within;
 use super::page::page_size;
 use super::read::session_token;
 use super::refusal::{not_caught_up, write_lost};
-use crate::gateway::forward::{passed_on, was_forwarded};
+use crate::gateway::forward::{passed_on, set_on_behalf, was_forwarded};
 use crate::gateway::seen_in;
 use crate::shard::Shard;
 
@@ -31,6 +32,7 @@ impl Service for Api {
     ) -> Result<Response<v1::ChangeHomeResponse>, Status> {
         let message = request.get_ref().clone();
         let category = self.name("category", message.category)?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
         let home = region("home", &message.home)?;
         let shard = self.gateway.shards().of_homes(&category)?;
         self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
@@ -62,6 +64,7 @@ impl Service for Api {
             }
             None => return Err(Problem::Missing.of("what").into()),
         };
+        self.check(&request, &Verb::Declare.on(Streams::Category(of.clone())))?;
         let to = region("to", &message.to)?;
         let asked = message.epoch;
         let shard = self.gateway.shards().of_homes(&of)?;
@@ -94,6 +97,7 @@ impl Service for Api {
         let message = request.get_ref().clone();
         let asked = message.epoch;
         let category = self.name("category", message.category)?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
         let shard = self.gateway.shards().of_homes(&category)?;
         self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
         let (is_homed, next) = shard.state().region(|region| {
@@ -115,6 +119,7 @@ impl Service for Api {
         request: Request<v1::ListClassesRequest>,
     ) -> Result<Response<v1::ListClassesResponse>, Status> {
         let limit = page_size(request.get_ref().limit)?;
+        let pass = self.pass(request.extensions());
         // A category's changes are in one shard, and the categories of all are listed.
         let shard = self.gateway.shards().only("category", "one list")?;
         if let Some(address) = self.leader_elsewhere(shard, &request) {
@@ -128,7 +133,9 @@ impl Service for Api {
         let heard = shard.heard();
         let mut response = v1::ListClassesResponse::default();
         shard.state().region(|region| {
-            let after = |(name, _): &(&str, &Declared)| *name > message.after.as_str();
+            let after = |(name, _): &(&str, &Declared)| {
+                *name > message.after.as_str() && pass.sees(&Streams::Category((*name).to_owned()))
+            };
             let mut categories = region.homes().categories().filter(after);
             let wire = |(name, declared)| homed(region, &heard, name, declared);
             response.categories = categories.by_ref().take(limit).map(wire).collect();
@@ -146,6 +153,11 @@ impl Service for Api {
     ) -> Result<Response<v1::GetClassResponse>, Status> {
         let limit = page_size(request.get_ref().limit)?;
         let category = self.name("category", request.get_ref().category.clone())?;
+        let pass = self.pass(request.extensions());
+        let streams = Streams::Category(category.clone());
+        if !pass.sees(&streams) {
+            self.check(&request, &Verb::Read.on(streams))?;
+        }
         let shard = self.gateway.shards().of_homes(&category)?;
         if let Some(address) = self.leader_elsewhere(shard, &request) {
             let get = async |mut leader: ClassesClient<_>, request| leader.get(request).await;
@@ -159,7 +171,9 @@ impl Service for Api {
         let response = shard.state().region(|region| {
             let homes = region.homes();
             let declared = homes.of_category(&category);
-            let mut moved = homes.moved_of(&category, &message.after);
+            let mut moved = homes
+                .moved_of(&category, &message.after)
+                .filter(|(stream, _)| pass.sees(&Streams::Stream((*stream).to_owned())));
             let wire = |(stream, home): (&str, &Home)| v1::HomedStream {
                 stream: stream.to_owned(),
                 home: Some(wire(home)),
@@ -250,7 +264,10 @@ impl Api {
         let leader = ClassesClient::new(self.gateway.leaders().channel(address)?);
         let leadership = shard.raft().leadership();
         let deadline = Instant::now() + left;
-        let asked = ask(leader, passed_on(request.into_inner(), left));
+        let pass = self.pass(request.extensions());
+        let mut request = passed_on(request.into_inner(), left);
+        set_on_behalf(request.metadata_mut(), &pass.on_behalf());
+        let asked = ask(leader, request);
         self.gateway.leaders().hear(address, leadership, deadline, asked).await
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::RegionName;
+use anabranch_core::atlas::access::Rule;
 use anabranch_proto::convert::{invalid, shard};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_region_request::Goal as Wanted;
@@ -38,6 +39,7 @@ impl Cluster for Api {
         &self,
         request: Request<v1::FingerprintRequest>,
     ) -> Result<Response<v1::FingerprintResponse>, Status> {
+        self.check(&request, &Rule::OPERATE)?;
         let account = self.account(request.extensions());
         let request = request.into_inner();
         let shard = self.shard_at(request.shard)?.clone();
@@ -52,22 +54,46 @@ impl Cluster for Api {
         &self,
         request: Request<v1::ChangeMembershipRequest>,
     ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
+        self.check(&request, &Rule::OPERATE)?;
         if !self.gateway.settings().membership_on_api {
             return Err(Status::permission_denied(NOT_HERE));
         }
-        let may_pass_on = !was_forwarded(request.metadata());
-        self.change_members(request, may_pass_on).await
+        if was_forwarded(request.metadata()) {
+            return self.change_members(request, false).await;
+        }
+        let pass = self.pass(request.extensions());
+        self.gateway
+            .audited(&pass, &of_members(request.get_ref()), self.change_members(request, true))
+            .await
     }
 
     async fn change_region(
         &self,
         request: Request<v1::ChangeRegionRequest>,
     ) -> Result<Response<v1::ChangeRegionResponse>, Status> {
+        self.check(&request, &Rule::OPERATE)?;
         if !self.gateway.settings().membership_on_api {
             return Err(Status::permission_denied(REGIONS_NOT_HERE));
         }
-        self.change_region_here(request).await
+        let pass = self.pass(request.extensions());
+        self.gateway
+            .audited(&pass, &of_region(request.get_ref()), self.change_region_here(request))
+            .await
     }
+}
+
+/// Describes a change of the members for the audit log.
+pub(super) fn of_members(request: &v1::ChangeMembershipRequest) -> String {
+    format!(
+        "set the voters to {:?}",
+        Vec::from_iter(request.voters.iter().map(|member| member.node))
+    )
+}
+
+/// Describes a change of a region for the audit log.
+pub(super) fn of_region(request: &v1::ChangeRegionRequest) -> String {
+    let alone = if request.accept_loss.is_empty() { "" } else { ", without a majority" };
+    format!("{:?} region {:.63}{alone}", request.goal(), request.region)
 }
 
 /// Answer to a change of the members that comes to the API's port.

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken};
-use anabranch_proto::convert::{self, Problem, invalid, read_order};
+use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_server::Conflicts as Service;
 use anabranch_proto::v1::refusal::{Invalid, Reason};
 use bytes::Bytes;
+use futures_util::stream;
 use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Request, Response, Status};
 
@@ -21,9 +22,8 @@ use super::declare::declaring;
 use super::page::{PAGE_DEFAULT, page_size};
 use super::read::session_token;
 use super::refusal::{of_conflict, write_lost};
-use crate::admission::Account;
 use crate::env::blocking;
-use crate::gateway::seen_in;
+use crate::gateway::{Pass, seen_in};
 use crate::shard::Shard;
 use crate::views::conflicts::{Page, Query, Shown};
 use crate::views::read::Target;
@@ -36,11 +36,11 @@ impl Service for Api {
         &self,
         request: Request<v1::ListConflictsRequest>,
     ) -> Result<Response<v1::ListConflictsResponse>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let request = request.into_inner();
         let shard = self.gateway.shards().only("category", "one list")?;
         let query = Query {
-            target: self.whose(request.category, request.stream)?,
+            target: self.whose(&pass, request.category, request.stream)?,
             order: read_order("order", request.order)?,
             after: cursor(request.after, request.order, shard)?,
             from: None,
@@ -53,15 +53,15 @@ impl Service for Api {
         let within = self.session_wait(request.deadline_ms);
         let page = shard.conflicts().page(&query, Instant::now() + within).await;
         let page = page.map_err(|error| of_conflict(error, within))?;
-        account.check()?;
-        Ok(Response::new(wire(page, &query.session)))
+        pass.account.check()?;
+        Ok(Response::new(wire(readable(page, &pass), &query.session)))
     }
 
     async fn subscribe(
         &self,
         request: Request<v1::SubscribeConflictsRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let request = request.into_inner();
         let shard = self.gateway.shards().only("category", "one list")?.clone();
         let order = read_order("order", request.order)?;
@@ -73,7 +73,7 @@ impl Service for Api {
             after = Some(shard.conflicts().now(order));
         }
         let query = Query {
-            target: self.whose(request.category, request.stream)?,
+            target: self.whose(&pass, request.category, request.stream)?,
             order,
             after,
             from: None,
@@ -89,7 +89,9 @@ impl Service for Api {
         };
         let within = self.session_wait(request.deadline_ms);
         let moved = shard.conflicts().moved(order);
-        let feed = Feed { account, shard, query, within, heartbeat, moved, spoke: None };
+        let quotas = pass.subscription().map_err(refusal_status)?;
+        let feed =
+            Feed { pass: Arc::clone(&pass), shard, query, within, heartbeat, moved, spoke: None };
         let api = self.clone();
         let frames = stream::unfold(Some(feed), move |open| {
             let over = api.clone().over();
@@ -106,7 +108,7 @@ impl Service for Api {
                 }
             }
         });
-        Ok(Response::new(frames.boxed()))
+        Ok(Response::new(self.while_allowed(pass, quotas, frames)))
     }
 
     async fn set_policy(
@@ -115,6 +117,9 @@ impl Service for Api {
     ) -> Result<Response<v1::SetPolicyResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let category = self.name("category", message.category)?;
+        self.pass(&extensions)
+            .check(&Verb::Declare.on(Streams::Category(category.clone())))
+            .map_err(refusal_status)?;
         let shard = self.gateway.shards().only("category", "one list")?;
         let policy = policy(&message.policy, &message.regions)?;
         let session_token = message.session_token;
@@ -147,9 +152,13 @@ impl Service for Api {
         &self,
         request: Request<v1::PoliciesRequest>,
     ) -> Result<Response<v1::PoliciesResponse>, Status> {
+        let pass = self.pass(request.extensions());
         let request = request.into_inner();
         let order = read_order("order", request.order)?;
-        let wanted = |category: &str| request.category.is_empty() || request.category == category;
+        let wanted = |category: &str| {
+            (request.category.is_empty() || request.category == category)
+                && pass.sees(&Streams::Category(category.to_owned()))
+        };
         let within = self.session_wait(request.deadline_ms);
         let deadline = Instant::now() + within;
         let mut response = v1::PoliciesResponse::default();
@@ -183,6 +192,7 @@ impl Service for Api {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let stream = self.name("stream", message.stream)?;
+        self.pass(&extensions).check_on(Verb::Append, &stream).map_err(refusal_status)?;
         let shard = self.gateway.shards().only("category", "one list")?;
         let winner = message.winner.ok_or_else(|| Problem::Missing.of("winner"))?;
         let winner = Dot::try_from(winner)?;
@@ -216,21 +226,28 @@ impl Service for Api {
 }
 
 impl Api {
-    fn whose(&self, category: String, stream: String) -> Result<Target, Status> {
-        Ok(match (category.is_empty(), stream.is_empty()) {
+    fn whose(&self, pass: &Pass, category: String, stream: String) -> Result<Target, Status> {
+        let target = match (category.is_empty(), stream.is_empty()) {
             (true, true) => Target::All,
             (false, true) => Target::Category(self.name("category", category)?),
             (true, false) => Target::Stream(self.name("stream", stream)?),
             (false, false) => {
                 return Err(invalid("stream", "is given beside a category: one of them", 0, 0));
             }
-        })
+        };
+        pass.check_some(&Verb::Read.on(target.streams())).map_err(refusal_status)?;
+        Ok(target)
     }
+}
+
+fn readable(mut page: Page, pass: &Pass) -> Page {
+    page.shown.retain(|shown| pass.may_on(Verb::Read, &shown.conflict.stream));
+    page
 }
 
 /// A subscription under way.
 struct Feed {
-    account: Arc<Account>,
+    pass: Arc<Pass>,
     shard: Shard,
     query: Query,
     within: Duration,
@@ -243,11 +260,11 @@ struct Feed {
 impl Feed {
     async fn next(&mut self) -> Result<v1::ListConflictsResponse, Status> {
         loop {
-            self.account.room().await?;
+            self.pass.account.room().await?;
             // A conflict that is found from here on wakes the wait below, also if the page does not show it.
             self.moved.borrow_and_update();
             let page = self.shard.conflicts().page(&self.query, Instant::now() + self.within).await;
-            let page = page.map_err(|error| of_conflict(error, self.within))?;
+            let page = readable(page.map_err(|error| of_conflict(error, self.within))?, &self.pass);
             let session = std::mem::take(&mut self.query.session);
             self.query.after = Some(page.cursor.clone());
             self.query.from = Some(page.next);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::SessionToken;
+use anabranch_core::atlas::access::Verb;
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
@@ -19,12 +20,11 @@ use super::Api;
 use super::groups::named;
 use super::refusal::{of_read, short_ms};
 use super::subjects::reveal;
-use crate::admission::Account;
 use crate::env::blocking;
 use crate::gateway::forward::passed_on;
 use crate::gateway::validate::at_most;
 use crate::gateway::wire::read_receipts;
-use crate::gateway::{Call, ClaimError, Failed};
+use crate::gateway::{Call, ClaimError, Failed, Pass};
 use crate::shard::{Shard, ShardState};
 use crate::views::read::groups::by_dots;
 use crate::views::read::is_deleted;
@@ -39,13 +39,14 @@ const CLAIM_WITHIN: Duration = Duration::from_secs(2);
 impl Api {
     pub(super) async fn handle_fetch(
         &self,
-        account: Arc<Account>,
+        mut pass: Arc<Pass>,
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
-        let (shard, _) = self.enter_group(&request.group, request.session_token.clone()).await?;
+        let (shard, _) =
+            self.enter_as_member(&pass, &request.group, request.session_token.clone()).await?;
         let upcast = request.upcast;
         let group = request.group.clone();
-        let mut answer = self.claim_there(shard, request).await?;
+        let mut answer = self.claim_there(&pass, shard, request).await?;
         if answer.deliveries.is_empty() {
             return Ok(answer);
         }
@@ -54,7 +55,7 @@ impl Api {
         let receipts = read_receipts("receipt", receipts).map_err(Failed::from)?;
         let dots = receipts.iter().map(|receipt| receipt.dot.clone()).collect();
         let state = Arc::clone(shard.state());
-        let turn = account.step().await?;
+        let turn = pass.account.step().await?;
         let events = blocking(move || {
             let kept = |one| (!is_deleted(&*state, &one)).then(|| recorded(&state, one));
             let found = by_dots(state.store(), dots, kept)?.into_iter();
@@ -69,6 +70,12 @@ impl Api {
         let deleted: Vec<_> = deleted.map(|receipt| (receipt.clone(), Outcome::Done)).collect();
         let mut events: BTreeMap<_, _> =
             events.into_iter().filter_map(|(dot, event)| Some((dot, event?))).collect();
+        // The group or the permissions may have changed during the wait.
+        self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        events
+            .values()
+            .try_for_each(|event| pass.check_on(Verb::Consume, &event.stream))
+            .map_err(refusal_status)?;
         if upcast {
             let (dots, stored): (Vec<_>, _) = events.into_iter().unzip();
             events = dots.into_iter().zip(self.upcast(shard, stored).await?).collect();
@@ -80,7 +87,7 @@ impl Api {
         if !deleted.is_empty() {
             // They were deleted while they waited, or were parked.
             answer.deliveries.retain(|delivery| delivery.event.is_some());
-            let call = Call::new(account, Some(CLAIM_WITHIN));
+            let call = Call::new(pass, Some(CLAIM_WITHIN));
             let mut seen = shard.state().frontier();
             if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
             {
@@ -96,6 +103,7 @@ impl Api {
     /// Asks the leader of the region that hands the events out.
     async fn claim_there(
         &self,
+        pass: &Pass,
         shard: &Shard,
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
@@ -105,7 +113,9 @@ impl Api {
         if region != *self.gateway.identity().region() {
             return self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await;
         }
-        let Some(address) = self.other_leader() else { return self.handle_claim(request).await };
+        let Some(address) = self.other_leader() else {
+            return self.handle_claim(pass, request).await;
+        };
         let leaders = self.gateway.leaders();
         let mut leader = GroupsClient::new(leaders.channel(&address)?);
         let asked = leader.claim(passed_on(request, CLAIM_WITHIN));
@@ -117,6 +127,7 @@ impl Api {
 
     pub(super) async fn handle_claim(
         &self,
+        pass: &Pass,
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
         let v1::FetchRequest {
@@ -143,7 +154,7 @@ impl Api {
             held: read_receipts("held", receipts).map_err(Failed::from)?,
             credits,
         };
-        let (shard, seen) = self.enter_group(&group, session_token).await?;
+        let (shard, seen) = self.enter_as_member(pass, &group, session_token).await?;
         let known = shard.state().frontier();
         request.held.retain(|receipt| known.covers_dot(&receipt.dot));
         let timeout = shard
@@ -192,7 +203,7 @@ impl Api {
                 Asked::Park => Ok((receipt, Outcome::Park(one.reason))),
             });
         let settled = settled.collect::<Result<_, _>>()?;
-        let (shard, mut context) = self.enter_group(&group, session_token).await?;
+        let (shard, mut context) = self.enter_as_member(&call.pass, &group, session_token).await?;
         let refused = self.gateway.settle(shard, call, &group, settled, &mut context).await?;
         Ok(v1::SettleResponse {
             refused: refused.into_iter().map(Into::into).collect(),

@@ -18,6 +18,7 @@ use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::{AskError, Gossip};
 use anabranch_proto::convert::{REGION, invalid};
 use anabranch_proto::internal::Call;
+use anabranch_proto::v1::access_server::AccessServer;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
 use anabranch_proto::v1::classes_server::ClassesServer;
 use anabranch_proto::v1::cluster_server::ClusterServer;
@@ -40,11 +41,11 @@ use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::{Service, service_fn};
 
-use super::Api;
 use super::append::within;
-use crate::admission::{Account, Caller};
-use crate::gateway::Gateway;
-use crate::gateway::forward::{hops, passed_on, set_hops, was_forwarded};
+use super::{Api, Guarded};
+use crate::admission::Caller;
+use crate::gateway::forward::{hops, passed_on, set_hops, set_on_behalf, was_forwarded};
+use crate::gateway::{Gateway, Pass};
 
 /// Longest time that a call may take, if the caller does not say.
 const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
@@ -112,8 +113,11 @@ where
 
 impl Api {
     /// Returns this node's services, to be called within the process.
-    pub fn services(&self) -> Elsewhere<Routes> {
-        Elsewhere { inner: self.routes(), api: self.clone() }
+    pub fn services(&self) -> Guarded<Elsewhere<Routes>> {
+        Guarded {
+            inner: Elsewhere { inner: self.routes(), api: self.clone() },
+            gateway: self.gateway.clone(),
+        }
     }
 
     fn routes(&self) -> Routes {
@@ -121,6 +125,7 @@ impl Api {
             .add_service(EventsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(AggregatesServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ConflictsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
+            .add_service(AccessServer::new(self.clone()))
             .add_service(ClassesServer::new(self.clone()))
             .add_service(GroupsServer::new(self.clone()))
             .add_service(RetentionServer::new(self.clone()))
@@ -139,12 +144,17 @@ impl Api {
             may_pass_on: !was_forwarded(request.metadata()),
             may_relay: hops(request.metadata()) == 0,
         };
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let method = path.to_owned();
-        let call = Call { method, message: request.into_inner(), ..Call::default() };
+        let call = Call {
+            method,
+            message: request.into_inner(),
+            user: pass.on_behalf(),
+            ..Call::default()
+        };
         check(&call)?;
         let answer = if region == *self.gateway.identity().region() {
-            self.answer_as_region(account, call, way).await
+            self.answer_as_region(pass, call, way).await
         } else {
             self.ask(&region, call, way).await
         };
@@ -166,14 +176,14 @@ impl Api {
                 .map_err(|error| invalid("region", &error.to_string(), 0, 0))?;
             return self.ask(&region, Call { region: String::new(), ..call }, way).await;
         }
-        let account = self.gateway.admission().account(Caller::Region(from.clone()));
-        self.answer_as_region(account, call, way).await
+        let pass = self.gateway.pass_of_node(Caller::Region(from.clone()), &call.user);
+        self.answer_as_region(pass, call, way).await
     }
 
     /// Answers for this region: through its leader, or from what this node knows if no leader answers.
     async fn answer_as_region(
         &self,
-        account: Arc<Account>,
+        pass: Arc<Pass>,
         call: Call,
         way: Way,
     ) -> Result<Bytes, Status> {
@@ -188,7 +198,7 @@ impl Api {
         }
         let left = way.within.saturating_sub(began.elapsed());
         let mut request = tonic::Request::new(call.message);
-        request.extensions_mut().insert(account);
+        request.extensions_mut().insert(pass);
         request.set_timeout(left);
         unary(self.routes(), &call.method, request, left).await
     }
@@ -258,6 +268,7 @@ impl Api {
     ) -> Result<Bytes, Status> {
         let channel = self.gateway.leaders().channel(address)?;
         let mut request = passed_on(call.message, way.within);
+        set_on_behalf(request.metadata_mut(), &call.user);
         let name = AsciiMetadataValue::try_from(region.as_str());
         request.metadata_mut().insert(REGION, name.expect("names of regions are ASCII"));
         if !way.may_relay {

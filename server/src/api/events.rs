@@ -26,24 +26,24 @@ impl Events for Api {
         &self,
         request: Request<Streaming<v1::AppendManyRequest>>,
     ) -> Result<Response<Self::AppendManyStream>, Status> {
-        let account = self.account(request.extensions());
-        Ok(Response::new(self.handle_append_many(account, request.into_inner())))
+        let pass = self.pass(request.extensions());
+        Ok(Response::new(self.handle_append_many(pass, request.into_inner())))
     }
 
     async fn read(
         &self,
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let trace = traceparent(request.metadata());
-        self.handle_read(account, trace, request.into_inner()).await
+        self.handle_read(pass, trace, request.into_inner()).await
     }
 
     async fn list_streams(
         &self,
         request: Request<v1::ListStreamsRequest>,
     ) -> Result<Response<v1::ListStreamsResponse>, Status> {
-        let account = self.account(request.extensions());
-        self.handle_list_streams(&account, request.into_inner()).await.map(Response::new)
+        let pass = self.pass(request.extensions());
+        self.handle_list_streams(pass, request.into_inner()).await.map(Response::new)
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::access::{Rule, of_group};
 use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
@@ -23,7 +24,7 @@ use super::page::page_size;
 use super::refusal::of_read;
 use crate::env::blocking;
 use crate::gateway::validate::{at_most, check_group};
-use crate::gateway::{Append, AppendError, Call, Failed, wire};
+use crate::gateway::{Append, AppendError, Call, Failed, Pass, wire};
 use crate::shard::Shard;
 use crate::views::read::groups::{Lag, before_time, by_dots};
 
@@ -47,6 +48,7 @@ impl Groups for Api {
             request.into_inner();
         let (shard, _) = self.enter_group(&name, session_token).await?;
         let settings = self.group_settings(settings.unwrap_or_default())?;
+        check_member(&call.pass, &settings)?;
         let home = if home.is_empty() {
             self.gateway.identity().region().clone()
         } else {
@@ -74,7 +76,7 @@ impl Groups for Api {
         let v1::ChangeGroupRequest { group: name, change, session_token, id } =
             request.into_inner();
         let id = wire::read_id(&id).map_err(Failed::from)?;
-        let (shard, _) = self.enter_group(&name, session_token).await?;
+        let (shard, _) = self.enter_as_member(&call.pass, &name, session_token).await?;
         let asked = required("change", change)?;
         let after = match &asked {
             Asked::Reset(start) => {
@@ -94,12 +96,17 @@ impl Groups for Api {
         &self,
         request: Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
+        let pass = self.pass(request.extensions());
         let v1::ListGroupsRequest { after, limit, session_token } = request.into_inner();
         let limit = page_size(limit)?;
         let shard = self.gateway.shards().only("group", "one list")?;
         self.await_session(shard, session_token, 0).await?;
         let groups = shard.state().region(|region| {
-            let page = region.groups().iter().filter(|(name, _)| **name > after).take(limit);
+            let page = region
+                .groups()
+                .iter()
+                .filter(|(name, group)| **name > after && sees(&pass, group))
+                .take(limit);
             page.map(|(name, group)| summary(name, group)).collect()
         });
         Ok(Response::new(v1::ListGroupsResponse { groups }))
@@ -109,12 +116,12 @@ impl Groups for Api {
         &self,
         request: Request<v1::DescribeGroupRequest>,
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let message = request.into_inner();
         let shard =
-            self.enter_group(&message.group, message.session_token.clone()).await?.0.clone();
+            self.enter_to_look(&pass, &message.group, message.session_token.clone()).await?.clone();
         let unix_ms = self.gateway.clock().unix_ms();
-        account.long_work(move |_| describe(&shard, message, unix_ms)).await.map(Response::new)
+        pass.account.long_work(move |_| describe(&shard, message, unix_ms)).await.map(Response::new)
     }
 
     async fn savepoint(
@@ -128,7 +135,7 @@ impl Groups for Api {
         &self,
         request: Request<v1::FetchRequest>,
     ) -> Result<Response<v1::FetchResponse>, Status> {
-        self.handle_fetch(self.account(request.extensions()), request.into_inner())
+        self.handle_fetch(self.pass(request.extensions()), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -137,7 +144,9 @@ impl Groups for Api {
         &self,
         request: Request<v1::FetchRequest>,
     ) -> Result<Response<v1::FetchResponse>, Status> {
-        self.handle_claim(request.into_inner()).await.map(Response::new)
+        self.handle_claim(&self.pass(request.extensions()), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn settle(
@@ -150,7 +159,7 @@ impl Groups for Api {
 
 impl Api {
     pub(super) fn call_of<T>(&self, request: &Request<T>) -> Call {
-        Call::new(self.account(request.extensions()), within(request.metadata()))
+        Call::new(self.pass(request.extensions()), within(request.metadata()))
     }
 
     /// Checks the name of a group, and waits until this node holds what the caller has seen.
@@ -162,6 +171,33 @@ impl Api {
         check_group("group", name).map_err(Failed::from)?;
         let shard = self.gateway.shards().only("group", "one group")?;
         Ok((shard, self.await_session(shard, token, 0).await?))
+    }
+
+    /// Does the same, and refuses a caller that may not consume all events of the group.
+    pub(super) async fn enter_as_member(
+        &self,
+        pass: &Pass,
+        name: &str,
+        token: Bytes,
+    ) -> Result<(&Shard, Context), Status> {
+        let (shard, seen) = self.enter_group(name, token).await?;
+        shard.state().region(|region| check_member(pass, named(region, name)?.settings()))?;
+        Ok((shard, seen))
+    }
+
+    /// Does the same, but also lets operators in.
+    pub(super) async fn enter_to_look(
+        &self,
+        pass: &Pass,
+        name: &str,
+        token: Bytes,
+    ) -> Result<&Shard, Status> {
+        let entered = if pass.may(&Rule::OPERATE) {
+            self.enter_group(name, token).await
+        } else {
+            self.enter_as_member(pass, name, token).await
+        };
+        entered.map(|(shard, _)| shard)
     }
 
     fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
@@ -248,8 +284,16 @@ impl Api {
     }
 }
 
+fn check_member(pass: &Pass, settings: &Settings) -> Result<(), Status> {
+    of_group(settings).iter().try_for_each(|rule| pass.check(rule)).map_err(refusal_status)
+}
+
+fn sees(pass: &Pass, group: &Group) -> bool {
+    pass.may(&Rule::OPERATE) || of_group(group.settings()).iter().all(|rule| pass.may(rule))
+}
+
 /// Returns true if a record with this id is written already. The second one differs, because it was made later.
-fn is_repeat(error: &AppendError) -> bool {
+pub(super) fn is_repeat(error: &AppendError) -> bool {
     match error {
         // The refusal has this form after it has come from another node.
         AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_proto::convert::{invalid, required};
+use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::keda::external_scaler_server::ExternalScaler;
 use anabranch_proto::keda::{
     GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec,
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::Api;
 use super::groups::{LAG_STEPS, named};
 use super::refusal::of_read;
-use crate::admission::Account;
+use crate::gateway::Pass;
 use crate::views::read::groups::Lag;
 
 /// Events of lag for each worker, unless the trigger says otherwise.
@@ -34,7 +34,7 @@ impl ExternalScaler for Api {
         &self,
         request: Request<ScaledObjectRef>,
     ) -> Result<Response<IsActiveResponse>, Status> {
-        self.lag_here(&self.account(request.extensions()), request.get_ref())
+        self.lag_here(&self.pass(request.extensions()), request.get_ref())
             .await
             .map(activity)
             .map(Response::new)
@@ -44,13 +44,15 @@ impl ExternalScaler for Api {
         &self,
         request: Request<ScaledObjectRef>,
     ) -> Result<Response<Self::StreamIsActiveStream>, Status> {
-        let asked = (self.clone(), self.account(request.extensions()), request.into_inner());
+        let pass = self.pass(request.extensions());
+        let quotas = pass.subscription().map_err(refusal_status)?;
+        let asked = (self.clone(), Arc::clone(&pass), request.into_inner());
         let answers = unfold((asked, Duration::ZERO), async |(asked, pause)| {
             tokio::time::sleep(pause).await;
-            let (api, account, object) = &asked;
-            Some((api.lag_here(account, object).await.map(activity), (asked, LOOK_EVERY)))
+            let (api, pass, object) = &asked;
+            Some((api.lag_here(pass, object).await.map(activity), (asked, LOOK_EVERY)))
         });
-        Ok(Response::new(answers.take_until(self.clone().over()).boxed()))
+        Ok(Response::new(self.while_allowed(pass, quotas, answers.take_until(self.clone().over()))))
     }
 
     async fn get_metric_spec(
@@ -78,9 +80,9 @@ impl ExternalScaler for Api {
         &self,
         request: Request<GetMetricsRequest>,
     ) -> Result<Response<GetMetricsResponse>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
         let GetMetricsRequest { scaled_object_ref, metric_name } = request.into_inner();
-        let lag = self.lag_here(&account, &required("scaledObjectRef", scaled_object_ref)?).await?;
+        let lag = self.lag_here(&pass, &required("scaledObjectRef", scaled_object_ref)?).await?;
         let value =
             MetricValue { metric_name, metric_value: lag as i64, metric_value_float: lag as f64 };
         Ok(Response::new(GetMetricsResponse { metric_values: vec![value] }))
@@ -93,14 +95,14 @@ fn activity(lag: u64) -> IsActiveResponse {
 
 impl Api {
     /// Returns the number of events that wait for members in this region.
-    async fn lag_here(&self, account: &Account, object: &ScaledObjectRef) -> Result<u64, Status> {
+    async fn lag_here(&self, pass: &Pass, object: &ScaledObjectRef) -> Result<u64, Status> {
         let name = required("group", object.scaler_metadata.get("group"))?;
-        let state = Arc::clone(self.enter_group(name, Bytes::new()).await?.0.state());
+        let state = Arc::clone(self.enter_to_look(pass, name, Bytes::new()).await?.state());
         let (group, members) = state.region(|region| {
             named(region, name).map(|group| (group.clone(), region.membership().clone()))
         })?;
         let here = self.gateway.dispatcher_of(&group);
-        let lag = account.long_work(move |_| {
+        let lag = pass.account.long_work(move |_| {
             Lag::of_writers(&*state, &group, LAG_STEPS, |writer| {
                 *group.decider(writer, &members) == here
             })

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use anabranch_core::atlas::access::Limit;
 use anabranch_proto::convert::refusal_of;
 use anabranch_proto::v1::refusal::Reason;
 use futures_util::FutureExt;
@@ -94,6 +95,8 @@ pub(super) fn outcome_of(status: &Status) -> Outcome {
     match (refusal_of(status).and_then(|refusal| refusal.reason), status.code()) {
         (Some(Reason::Unknown(_) | Reason::RegionsShort(_)), _) => Outcome::Unknown,
         (Some(Reason::Forgetful(_)), _) => Outcome::Unavailable,
+        // A quota that is used up says nothing about the service.
+        (Some(Reason::Overload(full)), _) if full.what.parse::<Limit>().is_ok() => Outcome::Refused,
         (_, Code::Ok) => Outcome::Ok,
         (_, Code::DeadlineExceeded | Code::Unknown | Code::Cancelled) => Outcome::Unknown,
         (_, Code::Unavailable | Code::ResourceExhausted | Code::Internal | Code::DataLoss) => {

@@ -4,7 +4,6 @@
 //! A call is refused before anything is done for it. Once something was done, the answer is sent, no matter
 //! how much the caller holds. Otherwise an append could be written and then refused.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -17,6 +16,8 @@ use tonic::body::Body;
 use tower::Service;
 
 use crate::admission::{Admission, Caller, Held};
+use crate::env::Remote;
+use crate::gateway::Pass;
 
 /// Number of bytes that an open call counts as, even if nothing is sent.
 const CALL_BYTES: usize = 16 * 1024;
@@ -43,14 +44,16 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let from = request.extensions().get::<SocketAddr>().expect("every connection says it");
-        let account = self.admission.account(Caller::Address(from.ip()));
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let from = Remote::of(request.extensions()).address;
+        let account = match request.extensions().get::<Arc<Pass>>() {
+            Some(pass) => Arc::clone(&pass.account),
+            None => self.admission.account(Caller::Address(from.ip())),
+        };
         let call = match account.take(CALL_BYTES) {
             Ok(call) => call,
             Err(full) => return async move { Ok(Status::from(full).into_http()) }.boxed(),
         };
-        request.extensions_mut().insert(Arc::clone(&account));
         let held = account.count(0);
         let most = self.message_bytes_max;
         let answering = self.inner.call(request.map(|body| arriving(body, held, most)));
@@ -169,7 +172,9 @@ mod tests {
         let frame = Full::new(Bytes::from(head)).frame().now_or_never().expect("it is there");
         let sent = stream::iter(frame);
         let mut request = Request::new(Body::new(StreamBody::new(sent.chain(stream::pending()))));
-        request.extensions_mut().insert(SocketAddr::from(([10, 0, 0, address], 1)));
+        request
+            .extensions_mut()
+            .insert(Remote::from(std::net::SocketAddr::from(([10, 0, 0, address], 1))));
         request
     }
 

@@ -7,6 +7,7 @@
 //! A refusal has a reason that a program can read ([`refusal`]), and means that nothing was written. An append
 //! that may have been written is never called refused.
 
+mod access;
 mod aggregates;
 mod append;
 mod append_many;
@@ -21,6 +22,7 @@ mod declare;
 mod elsewhere;
 mod events;
 mod groups;
+mod guarded;
 mod keda;
 mod malformed;
 mod measured;
@@ -42,15 +44,17 @@ mod transactions;
 mod upcast;
 
 pub use elsewhere::{Elsewhere, answer_call};
+pub use guarded::Guarded;
 pub use serve::{ServeError, serve};
 
 use std::sync::Arc;
 
+use anabranch_core::atlas::access::Rule;
 use anabranch_proto::convert::refusal_status;
-use tonic::{Extensions, Status};
+use tonic::{Extensions, Request, Status};
 
 use crate::admission::{Account, Admission};
-use crate::gateway::{Gateway, Over};
+use crate::gateway::{Gateway, Over, Pass};
 
 /// The services of `anabranch.v1`. Clones share everything.
 #[derive(Clone)]
@@ -69,6 +73,11 @@ impl Api {
         self.gateway.admission()
     }
 
+    /// Returns the gateway behind the services.
+    pub fn gateway(&self) -> &Gateway {
+        &self.gateway
+    }
+
     /// Refuses what only members can answer: a node without which its region goes on shows the past.
     fn check_member(&self) -> Result<(), Status> {
         self.gateway.check_member().map_err(refusal_status)
@@ -81,8 +90,24 @@ impl Api {
         }
     }
 
-    /// Returns the account of the caller who made a request; this region's own if there is none.
+    /// Returns the caller of a request. With access control, one that has not come through [`Guarded`] may do nothing.
+    fn pass(&self, extensions: &Extensions) -> Arc<Pass> {
+        let unknown = || {
+            if self.gateway.settings().access.is_some() {
+                self.gateway.pass_of_user(":nobody")
+            } else {
+                self.gateway.own_pass()
+            }
+        };
+        extensions.get().cloned().unwrap_or_else(unknown)
+    }
+
     fn account(&self, extensions: &Extensions) -> Arc<Account> {
-        extensions.get().cloned().unwrap_or_else(|| self.gateway.own_account())
+        Arc::clone(&self.pass(extensions).account)
+    }
+
+    /// Refuses a request unless its caller may do all of `wanted`.
+    fn check<T>(&self, request: &Request<T>, wanted: &Rule) -> Result<(), Status> {
+        self.pass(request.extensions()).check(wanted).map_err(refusal_status)
     }
 }

@@ -3,6 +3,8 @@
 //! A caller there has shown a certificate of the region. A change of the members needs that, because it can
 //! end a region.
 
+use std::sync::Arc;
+
 use anabranch_proto::internal::backup_server::BackupServer;
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_server::{Cluster, ClusterServer};
@@ -10,8 +12,11 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::Api;
+use super::cluster::{of_members, of_region};
 use super::refusal::not_leader;
-use crate::gateway::WeakGateway;
+use crate::admission::Caller;
+use crate::env::Remote;
+use crate::gateway::{Pass, WeakGateway};
 
 impl Api {
     /// Returns the services for the region's operators, which are served beside Raft.
@@ -38,9 +43,11 @@ impl Cluster for Operator {
 
     async fn fingerprint(
         &self,
-        request: Request<v1::FingerprintRequest>,
+        mut request: Request<v1::FingerprintRequest>,
     ) -> Result<Response<v1::FingerprintResponse>, Status> {
-        self.api()?.fingerprint(request).await
+        let (api, pass) = self.enter(&request)?;
+        request.extensions_mut().insert(pass);
+        api.fingerprint(request).await
     }
 
     /// Changes the members if this node is the leader. The leader must see the caller's certificate itself,
@@ -49,7 +56,10 @@ impl Cluster for Operator {
         &self,
         request: Request<v1::ChangeMembershipRequest>,
     ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
-        self.api()?.change_members(request, false).await
+        let (api, pass) = self.enter(&request)?;
+        api.gateway
+            .audited(&pass, &of_members(request.get_ref()), api.change_members(request, false))
+            .await
     }
 
     /// Not passed on, like [`change_membership`](Self::change_membership).
@@ -57,11 +67,21 @@ impl Cluster for Operator {
         &self,
         request: Request<v1::ChangeRegionRequest>,
     ) -> Result<Response<v1::ChangeRegionResponse>, Status> {
-        self.api()?.change_region_here(request).await
+        let (api, pass) = self.enter(&request)?;
+        api.gateway
+            .audited(&pass, &of_region(request.get_ref()), api.change_region_here(request))
+            .await
     }
 }
 
 impl Operator {
+    fn enter<T>(&self, request: &Request<T>) -> Result<(Api, Arc<Pass>), Status> {
+        let api = self.api()?;
+        let from = Remote::of(request.extensions()).address;
+        let pass = api.gateway.pass_of_node(Caller::Address(from.ip()), "");
+        Ok((api, pass))
+    }
+
     pub(super) fn api(&self) -> Result<Api, Status> {
         let gateway = self.gateway.upgrade();
         gateway.map(Api::new).ok_or_else(|| not_leader("the node has stopped", None))

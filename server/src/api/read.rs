@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::access::Verb;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
 use anabranch_core::{Cursor, SessionToken};
 use anabranch_log::store::{PlacedEvent, StoreError};
-use anabranch_proto::convert::{Place, Problem, TRACEPARENT, invalid, read_order, recorded_event};
+use anabranch_proto::convert::{
+    Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
+};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
 use anabranch_proto::v1::read_response::{
@@ -23,10 +26,9 @@ use super::concurrency::Annotating;
 use super::refusal::{of_read, write_lost};
 use super::sources::sources;
 use super::subjects::reveal;
-use crate::admission::Account;
-use crate::gateway::seen_in;
 use crate::gateway::validate::check_name;
 use crate::gateway::{Failed, wire};
+use crate::gateway::{Pass, seen_in};
 use crate::keys::names_in;
 use crate::shard::{Shard, ShardState};
 use crate::traces::{Span, TraceParent};
@@ -47,12 +49,16 @@ struct Extras {
 impl Api {
     pub(super) async fn handle_read(
         &self,
-        account: Arc<Account>,
+        pass: Arc<Pass>,
         trace: Option<TraceParent>,
         request: v1::ReadRequest,
     ) -> Result<Response<Frames>, Status> {
         let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
         let mut spec = self.spec(request)?;
+        pass.check_some(&Verb::Read.on(spec.target.streams())).map_err(refusal_status)?;
+        spec.filter.reader = pass.permissions().cloned();
+        let quotas =
+            if spec.follow { pass.subscription().map_err(refusal_status)? } else { Vec::new() };
         spec.runs &= !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
@@ -69,7 +75,9 @@ impl Api {
         let tuning = self.gateway.settings().reading.clone();
         let reader = Reader::open(view, spec, tuning).await.map_err(of_read)?;
         let extras = Extras { annotating, with_sources };
-        let frames = self.frames(reader.on_account(account), shard.clone(), extras, trace);
+        let frames =
+            self.frames(reader.on_account(Arc::clone(&pass.account)), shard.clone(), extras, trace);
+        let frames = self.while_allowed(pass, quotas, frames);
         if !upcast {
             return Ok(Response::new(frames));
         }
@@ -213,6 +221,7 @@ impl Api {
         };
         Ok(Filter {
             times,
+            reader: None,
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })

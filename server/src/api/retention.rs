@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::retention::{Record, Rule, Scope};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Stamp};
-use anabranch_proto::convert::{invalid_as, required};
+use anabranch_proto::convert::{invalid_as, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_server::Retention;
 use bytes::Bytes;
@@ -36,9 +37,13 @@ impl Retention for Api {
         &self,
         request: Request<v1::ListRulesRequest>,
     ) -> Result<Response<v1::ListRulesResponse>, Status> {
+        let pass = self.pass(request.extensions());
         let (shard, _) = self.enter_retention(request.into_inner().session_token).await?;
         let rules = shard.state().region(|region| {
-            rules_in_force(region).map(|(scope, rule)| (scope.clone(), rule).into()).collect()
+            rules_in_force(region)
+                .filter(|(scope, _)| pass.sees(&Scope::clone(scope).into()))
+                .map(|(scope, rule)| (scope.clone(), rule).into())
+                .collect()
         });
         Ok(Response::new(v1::ListRulesResponse { rules }))
     }
@@ -47,6 +52,7 @@ impl Retention for Api {
         &self,
         request: Request<v1::ErasureRequest>,
     ) -> Result<Response<v1::ErasureResponse>, Status> {
+        self.check(&request, &Verb::Delete.on(Streams::ALL))?;
         let account = self.account(request.extensions());
         self.handle_erasure(&account, request.into_inner()).await.map(Response::new)
     }
@@ -55,6 +61,7 @@ impl Retention for Api {
         let call = self.call_of(&request);
         let v1::TruncateRequest { stream, before, session_token } = request.into_inner();
         let scope = Scope::Stream(self.name("stream", stream.clone())?);
+        call.pass.check_on(Verb::Delete, &stream).map_err(refusal_status)?;
         let (shard, seen) = self.enter_retention(session_token).await?;
         let state = Arc::clone(shard.state());
         let events =
@@ -69,7 +76,8 @@ impl Retention for Api {
                 before,
             ));
         }
-        let cut = call.account.long_work(move |_| before_revision(&*state, &stream, before)).await;
+        let cut =
+            call.pass.account.long_work(move |_| before_revision(&*state, &stream, before)).await;
         let cuts = vec![(scope, cut.map_err(|error| of_read(error.into()))?)];
         self.change_retention(call, seen, &Record::Deleted { not_before: Stamp::ZERO, cuts }).await
     }

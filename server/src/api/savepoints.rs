@@ -1,9 +1,10 @@
 //! Savepoints: cursors with a name. Each is the newest event of a stream.
 
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::groups::SAVEPOINT_PREFIX;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Cursor, Event, SessionToken};
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::{SavepointRequest, SavepointResponse};
 use tonic::Status;
 
@@ -19,11 +20,13 @@ impl Api {
         call: Call,
         SavepointRequest { name, cursor, session_token }: SavepointRequest,
     ) -> Result<SavepointResponse, Status> {
+        call.pass.check_some(&Verb::Consume.on(Streams::ALL)).map_err(refusal_status)?;
         let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
         let (shard, seen) = self.enter_group(&name, session_token).await?;
         if cursor.is_empty() {
             let store = shard.state().store().clone();
             let saved = call
+                .pass
                 .account
                 .long_work(move |_| newest(&store, &stream))
                 .await
@@ -44,8 +47,10 @@ impl Api {
             metadata: Default::default(),
             payload: cursor.clone(),
         };
-        let appended =
-            self.gateway.append(call, Append { seen, ..Submission::from(saved).into() }).await?;
+        let appended = self
+            .gateway
+            .append(call.checked(), Append { seen, ..Submission::from(saved).into() })
+            .await?;
         Ok(SavepointResponse { cursor, session_token: appended.token.encode() })
     }
 }

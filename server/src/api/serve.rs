@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
 use anabranch_proto::v1::DESCRIPTORS;
+use anabranch_proto::v1::access_server::AccessServer;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
 use anabranch_proto::v1::classes_server::ClassesServer;
 use anabranch_proto::v1::cluster_server::ClusterServer;
@@ -26,9 +27,9 @@ use tower::layer::layer_fn;
 use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
-use super::{Api, Elsewhere};
+use super::{Api, Elsewhere, Guarded};
 use crate::admission::Caller;
-use crate::env::{Kept, Listener, connections};
+use crate::env::{Kept, Listener, Secured, connections};
 use crate::shard::Shard;
 
 /// Largest number of bytes of a request's headers.
@@ -42,7 +43,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Time between two looks at the health, which can also change because nothing is heard.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 10] = [
     "",
     "anabranch.v1.Events",
     "anabranch.v1.Aggregates",
@@ -51,13 +52,14 @@ const NAMES: [&str; 9] = [
     "anabranch.v1.Groups",
     "anabranch.v1.Retention",
     "anabranch.v1.Transactions",
+    "anabranch.v1.Access",
     "anabranch.v1.Cluster",
 ];
 
 /// Reasons why the interface is not served.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The TLS files are unusable, or serving failed.
+    /// Serving failed.
     #[error("serve the API")]
     Transport(#[from] tonic::transport::Error),
     /// The compiled descriptors are unusable.
@@ -95,7 +97,7 @@ pub async fn serve(
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let mut server = Server::builder()
+    let server = Server::builder()
         .max_concurrent_streams(settings.streams_per_connection)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -103,9 +105,6 @@ pub async fn serve(
         .http2_max_pending_accept_reset_streams(Some(RESETS_PENDING_MAX))
         .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_WITHIN));
-    if let Some(tls) = api.gateway.tls() {
-        server = server.tls_config(tls.server())?;
-    }
     let admission = api.gateway.admission().clone();
     let metered = layer_fn(move |inner| Metered {
         inner,
@@ -116,8 +115,11 @@ pub async fn serve(
     let measured = layer_fn(move |inner| Measured { inner, admission: admission.clone() });
     let of_regions = api.clone();
     let elsewhere = layer_fn(move |inner| Elsewhere { inner, api: of_regions.clone() });
+    let door = api.gateway.clone();
+    let guarded = layer_fn(move |inner| Guarded { inner, gateway: door.clone() });
     let router = server
         .layer(measured)
+        .layer(guarded)
         .layer(metered)
         .layer(in_our_words(bytes_max))
         .layer(elsewhere)
@@ -129,6 +131,7 @@ pub async fn serve(
         .add_service(of_members.layer(RetentionServer::new(api.clone())))
         .add_service(of_members.layer(TransactionsServer::new(api.clone())))
         .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
+        .add_service(of_members.layer(AccessServer::new(api.clone())))
         .add_service(cluster)
         .add_service(health_service)
         .add_service(reflection().build_v1()?)
@@ -139,12 +142,17 @@ pub async fn serve(
         // A followed read has no end of its own to wait for.
         gateway.stop();
     };
-    let admission = api.gateway.admission().clone();
+    let gateway = api.gateway.clone();
     let admit = move |from: SocketAddr| {
-        let account = admission.account(Caller::Address(from.ip()));
-        account.connection().map(|held| Box::new(held) as Kept)
+        let account = gateway.admission().account(Caller::Address(from.ip()));
+        account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
     };
     let connections = connections(listener, "api", settings.connections_max, admit);
+    let secured = api
+        .gateway
+        .tls()
+        .map_or(Secured::No, |tls| Secured::Always(tls.certificates.clone(), tls.callers));
+    let connections = secured.apply(connections);
     let serving = router.serve_with_incoming_shutdown(connections, stop);
     tokio::select! {
         biased;

@@ -1,19 +1,23 @@
 //! Lists of streams and categories.
 
+use std::sync::Arc;
+
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::event::category;
 use anabranch_core::region::{Listed, ListedPage};
 use anabranch_proto::v1;
 use tonic::Status;
 
 use super::Api;
 use super::page::page_size;
-use crate::admission::Account;
+use crate::gateway::Pass;
 
 impl Api {
     /// Returns a page of the names of streams or categories. With several shards, each of them has a part of
     /// the streams.
     pub(super) async fn handle_list_streams(
         &self,
-        account: &Account,
+        pass: Arc<Pass>,
         request: v1::ListStreamsRequest,
     ) -> Result<v1::ListStreamsResponse, Status> {
         let limit = page_size(request.limit)?;
@@ -23,14 +27,19 @@ impl Api {
             self.await_session(shard, session_token.clone(), request.deadline_ms).await?;
             listings.push(shard.state().region(anabranch_core::region::Region::listing));
         }
-        // A pass over all streams.
+        let account = Arc::clone(&pass.account);
+        // This looks at every stream.
         let found = account.long_work(move |_| {
             let page = |listing: &anabranch_core::region::Listing| {
-                if categories {
-                    listing.categories(&prefix, &after, limit)
-                } else {
-                    listing.streams(&prefix, &after, limit)
-                }
+                listing.page(
+                    |stream| {
+                        pass.may_on(Verb::Read, stream)
+                            .then(|| if categories { category(stream) } else { stream })
+                    },
+                    &prefix,
+                    &after,
+                    limit,
+                )
             };
             merge(listings.iter().map(page), limit)
         });

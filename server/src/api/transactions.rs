@@ -1,9 +1,10 @@
 //! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
 
+use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Context, Dot, SessionToken, prepared};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
-use anabranch_proto::convert::{invalid, required};
+use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
@@ -63,10 +64,13 @@ impl Transactions for Api {
         &self,
         request: Request<v1::InDoubtRequest>,
     ) -> Result<Response<v1::InDoubtResponse>, Status> {
-        let account = self.account(request.extensions());
+        let pass = self.pass(request.extensions());
+        if !pass.may(&Rule::OPERATE) {
+            pass.check_some(&Verb::Append.on(Streams::ALL)).map_err(refusal_status)?;
+        }
         let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
         let shard = self.enter_transactions(session_token).await?.0.clone();
-        let page = account.long_work(move |_| in_doubt(&shard, &prefix, &after)).await;
+        let page = pass.account.long_work(move |_| in_doubt(&shard, &prefix, &after)).await;
         page.map(Response::new).map_err(|error| of_read(error.into()))
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anabranch_core::Limits;
 use serde::{Deserialize, Serialize};
 
+use super::access::Access;
 use super::units::{Size, Span};
 
 /// A configuration as written in the file, not checked yet; see [`validate`](Self::validate).
@@ -31,7 +32,7 @@ pub struct Config {
     /// Lag of another region at which appends are slowed down. Without it, they never are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub throttle_after: Option<Span>,
-    /// True if every client of the API may change the members of the region.
+    /// True if users with `operate` may change nodes and regions through the API.
     pub membership_on_api: bool,
     /// Ids of the first members of the region; all of `nodes` if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -49,10 +50,18 @@ pub struct Config {
     /// Program that prints the master key, and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub master_key_command: Vec<String>,
+    /// File with the disk key, which encrypts the data folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_key_file: Option<PathBuf>,
+    /// Program that prints the disk key, and its arguments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disk_key_command: Vec<String>,
     /// Addresses to listen on, if they differ from this node's own addresses in `nodes`.
     pub listen: Listen,
     /// Certificates.
     pub tls: Tls,
+    /// Access control.
+    pub access: Access,
     /// Timings of Raft's heartbeats and elections.
     pub raft: Raft,
     /// Protection against wrong clocks.
@@ -113,9 +122,15 @@ pub struct Tls {
     pub cert: PathBuf,
     /// Private key of that certificate.
     pub key: PathBuf,
+    /// Certificates of the authorities that may sign the certificates of users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<PathBuf>,
+    /// Certificates that are refused, and revocation lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub withdrawn: Option<PathBuf>,
     /// True if clients are served over TLS too.
     pub api: bool,
-    /// True if clients must show a certificate of the same authority.
+    /// True if clients must show a certificate.
     pub client_certificates: bool,
 }
 
@@ -255,11 +270,15 @@ impl Config {
         traces_to: None,
         master_key_file: None,
         master_key_command: Vec::new(),
+        disk_key_file: None,
+        disk_key_command: Vec::new(),
         listen: Listen { api: None, raft: None, gossip: None, console: None },
         tls: Tls {
             ca: PathBuf::new(),
             cert: PathBuf::new(),
             key: PathBuf::new(),
+            client_ca: None,
+            withdrawn: None,
             api: false,
             client_certificates: false,
         },
@@ -268,6 +287,7 @@ impl Config {
             election_min: Span::millis(300),
             election_max: Span::millis(600),
         },
+        access: Access::DEFAULT,
         clock: Clock { max_drift: Span::millis(500) },
         log: Log {
             segment_size: Size::mib(64),
@@ -298,6 +318,14 @@ impl Config {
     /// Never: every value can be written as TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("a configuration has a TOML form")
+    }
+
+    /// Returns the configuration without the arguments of commands, which may be secrets.
+    pub fn for_showing(mut self) -> Self {
+        for command in [&mut self.master_key_command, &mut self.disk_key_command] {
+            command.iter_mut().skip(1).for_each(|argument| *argument = "…".to_owned());
+        }
+        self
     }
 }
 

@@ -3,6 +3,7 @@
 //! [`Config`] is the configuration as written, and [`ValidConfig`] the one that was checked. A node only
 //! accepts the latter.
 
+mod access;
 mod error;
 mod file;
 mod overrides;
@@ -13,6 +14,7 @@ mod valid;
 
 use std::path::Path;
 
+pub use access::{Access, Issuer};
 pub use error::ConfigError;
 pub use file::{
     Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits,
@@ -20,7 +22,7 @@ pub use file::{
 };
 pub use overrides::Overrides;
 pub use units::{InvalidUnit, Size, Span};
-pub use valid::{Listening, TlsFiles, ValidConfig};
+pub use valid::{Listening, ValidConfig};
 
 impl Config {
     /// Reads a file. Relative paths in it are relative to the file's folder.
@@ -32,13 +34,20 @@ impl Config {
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut config = Self::parse(path, &text)?;
         let folder = path.parent().unwrap_or(Path::new(""));
-        let Tls { ca, cert, key, .. } = &mut config.tls;
-        for file in
-            [&mut config.data_dir, ca, cert, key].into_iter().chain(&mut config.master_key_file)
+        let Tls { ca, cert, key, client_ca, withdrawn, .. } = &mut config.tls;
+        for file in [&mut config.data_dir, ca, cert, key]
+            .into_iter()
+            .chain(client_ca)
+            .chain(withdrawn)
+            .chain(&mut config.master_key_file)
+            .chain(&mut config.disk_key_file)
         {
             if !file.as_os_str().is_empty() {
                 *file = folder.join(&*file);
             }
+        }
+        for file in config.access.issuers.values_mut().flat_map(|issuer| &mut issuer.keys_file) {
+            *file = folder.join(&*file);
         }
         Ok(config)
     }

@@ -91,7 +91,7 @@ fn a_bad_value_is_reported_with_its_key_and_what_is_allowed() {
         (message_with("10.0.0.2:7301", "eu-2.example:7301"), "listen.gossip = \"eu-2.example:7301\": must be set to ip:port, because this node's gossip address has a name instead of an IP address".into()),
         (message_with("\"us\"", "\"eu\""), "regions[0].name = eu: is this node's own region; list only the others".into()),
         (message_with("key = \"eu-key.pem\"", ""), "tls.key = \"\": must name a PEM file: nodes and regions only talk over mutual TLS; `anabranch certs init` creates certificates for development".into()),
-        (message_with("key = \"eu", "client-certificates = true\nkey = \"eu"), "tls.client-certificates = true: needs tls.api = true: clients can only show certificates over TLS".into()),
+        (message_with("[tls]", "[access]\nenabled = false\n[tls]\nclient-certificates = true"), "tls.client-certificates = true: needs tls.api = true: clients can only show certificates over TLS".into()),
         (message_after("[[regions]]\nname = \"us\"\ngossip = [\"a:1\"]"), "regions[1].name = us: is listed twice".into()),
         (message_after("[[routes]]\nto = \"10.0.0.1\"\nvia = \"a:1\""), "routes[0].to = \"10.0.0.1\": must be host:port, reachable from the other nodes, with a port from 1 to 65535".into()),
         (message_after("[[routes]]\nto = \"a:1\"\nvia = \"b:0\""), "routes[0].via = \"b:0\": must be host:port, reachable from the other nodes, with a port from 1 to 65535".into()),

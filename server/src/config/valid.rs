@@ -10,9 +10,10 @@ use anabranch_core::{Limits, NodeId, RegionName};
 use anabranch_gossip::PeerRegion;
 
 use super::error::ConfigError;
-use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route};
+use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route, Tls};
 use super::units::{Size, Span};
 use crate::env::is_address;
+use crate::gateway::AccessSettings;
 use crate::keys::{Master, MasterSource};
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
@@ -26,9 +27,11 @@ pub struct ValidConfig {
     pub(crate) data_dir: PathBuf,
     pub(crate) listen: Listening,
     pub(crate) api_address: String,
-    pub(crate) tls: TlsFiles,
+    pub(crate) tls: Tls,
     pub(crate) master_key: Option<MasterSource>,
+    pub(crate) disk_key: Option<MasterSource>,
     pub(crate) voters: BTreeMap<u64, Node>,
+    pub(crate) access: Option<AccessSettings>,
     pub(crate) join: bool,
     pub(crate) is_guest: bool,
     pub(crate) park_after: Option<Duration>,
@@ -59,21 +62,6 @@ pub struct Listening {
     pub gossip: SocketAddr,
     /// Address for browsers, Prometheus and probes (HTTP), if they are served.
     pub console: Option<SocketAddr>,
-}
-
-/// Certificates, in PEM files.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// Certificates of the authorities that may sign the certificates of nodes.
-    pub ca: PathBuf,
-    /// This node's certificate chain.
-    pub cert: PathBuf,
-    /// Private key of that certificate.
-    pub key: PathBuf,
-    /// True if clients are served over TLS too.
-    pub api: bool,
-    /// True if clients must show a certificate of the same authority.
-    pub client_certificates: bool,
 }
 
 /// With a smaller limit, ordinary time services would stop the node from time to time.
@@ -122,7 +110,11 @@ impl ValidConfig {
     }
     /// Sets the master key itself, because a simulation has no files and no commands.
     pub fn with_master_key(self, master: Option<Master>) -> Self {
-        Self { master_key: master.map(MasterSource::Given), ..self }
+        Self { master_key: master.map(|key| MasterSource::Given(vec![key])), ..self }
+    }
+    /// Sets the disk keys themselves, newest first, for the same reason.
+    pub fn with_disk_keys(self, keys: Vec<Master>) -> Self {
+        Self { disk_key: (!keys.is_empty()).then_some(MasterSource::Given(keys)), ..self }
     }
     /// Returns the limits on requests.
     pub fn limits(&self) -> &Limits {
@@ -143,24 +135,23 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Invalid`] if there are two.
     pub fn master_key(&self) -> Result<Option<MasterSource>, ConfigError> {
-        match (&self.master_key_file, self.master_key_command.split_first()) {
-            (file, None) => Ok(file.clone().map(MasterSource::File)),
-            (None, Some((program, arguments))) => {
-                Ok(Some(MasterSource::Command(program.clone(), arguments.to_vec())))
-            }
-            (Some(file), Some(_)) => Err(ConfigError::invalid(
-                "master-key-file",
-                file.display(),
-                "cannot be set together with master-key-command",
-            )),
-        }
+        key_source("master-key", self.master_key_file.as_ref(), &self.master_key_command)
+    }
+
+    /// Returns the source of the disk key, if there is one.
+    ///
+    /// # Errors
+    /// [`ConfigError::Invalid`] if there are two.
+    pub fn disk_key(&self) -> Result<Option<MasterSource>, ConfigError> {
+        key_source("disk-key", self.disk_key_file.as_ref(), &self.disk_key_command)
     }
 
     /// Checks every key, and the keys against each other.
     ///
     /// # Errors
     /// [`ConfigError::Invalid`] for the first bad value, with the key, the value and what is allowed.
-    pub fn validate(self) -> Result<ValidConfig, ConfigError> {
+    pub fn validate(mut self) -> Result<ValidConfig, ConfigError> {
+        self.tls.api |= self.access.enabled;
         let cluster = cluster(&self.cluster)?;
         let region = region_name("region", &self.region)?;
         if self.node == 0 {
@@ -193,7 +184,9 @@ impl Config {
             api_address,
             tls: tls_files(&self)?,
             master_key: self.master_key()?,
+            disk_key: self.disk_key()?,
             voters: voters(&self)?,
+            access: self.access.validate()?,
             join: self.join,
             is_guest: self.guest,
             throttle_after: self.throttle_after.map(|span| span.0),
@@ -213,6 +206,24 @@ impl Config {
             data_dir: self.data_dir,
             region,
         })
+    }
+}
+
+fn key_source(
+    name: &str,
+    file: Option<&PathBuf>,
+    command: &[String],
+) -> Result<Option<MasterSource>, ConfigError> {
+    match (file, command.split_first()) {
+        (file, None) => Ok(file.cloned().map(MasterSource::File)),
+        (None, Some((program, arguments))) => {
+            Ok(Some(MasterSource::Command(program.clone(), arguments.to_vec())))
+        }
+        (Some(file), Some(_)) => Err(ConfigError::invalid(
+            format!("{name}-file"),
+            file.display(),
+            format!("cannot be set together with {name}-command"),
+        )),
     }
 }
 
@@ -315,7 +326,7 @@ fn listening(config: &Config, own: &Member) -> Result<Listening, ConfigError> {
     Ok(Listening { api, raft, gossip, console })
 }
 
-fn tls_files(config: &Config) -> Result<TlsFiles, ConfigError> {
+fn tls_files(config: &Config) -> Result<Tls, ConfigError> {
     let tls = &config.tls;
     for (key, file) in [("tls.ca", &tls.ca), ("tls.cert", &tls.cert), ("tls.key", &tls.key)] {
         if file.as_os_str().is_empty() {
@@ -328,10 +339,7 @@ fn tls_files(config: &Config) -> Result<TlsFiles, ConfigError> {
         let allowed = "needs tls.api = true: clients can only show certificates over TLS";
         return Err(ConfigError::invalid("tls.client-certificates", true, allowed));
     }
-    let ca = tls.ca.clone();
-    let cert = tls.cert.clone();
-    let key = tls.key.clone();
-    Ok(TlsFiles { ca, cert, key, api: tls.api, client_certificates: tls.client_certificates })
+    Ok(tls.clone())
 }
 
 fn voters(config: &Config) -> Result<BTreeMap<u64, Node>, ConfigError> {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::carry::HOPS_MAX;
 use super::rights::may_ask;
 use super::validate::check;
-use super::{AppendError, Failed, Gateway, seen_in, subjects};
+use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
 use crate::admission::{Account, Held};
 use crate::raft::Passage;
 use crate::shard::{self, Shard};
@@ -63,10 +63,14 @@ impl From<Submission> for Append {
 }
 
 /// The call by which an append comes.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Call {
-    /// Account of the caller, on which counts what the append makes this node hold.
-    pub account: Arc<Account>,
+    /// The caller.
+    pub pass: Arc<Pass>,
+    /// True if the permission for this very append was checked before, here or by another node.
+    pub is_checked: bool,
+    /// Version of the access settings by which another node of the region has checked it.
+    pub checked_by_version: Option<u64>,
     /// Time that the caller waits for an answer; `None` for the default.
     pub within: Option<Duration>,
     /// True if another node of the region has passed the append on. It is passed on once.
@@ -77,8 +81,20 @@ pub struct Call {
 
 impl Call {
     /// Describes a call that comes from outside of the cluster.
-    pub fn new(account: Arc<Account>, within: Option<Duration>) -> Self {
-        Self { account, within, is_forwarded: false, hops: 0 }
+    pub fn new(pass: Arc<Pass>, within: Option<Duration>) -> Self {
+        Self {
+            pass,
+            is_checked: false,
+            checked_by_version: None,
+            within,
+            is_forwarded: false,
+            hops: 0,
+        }
+    }
+
+    /// Marks the permission as checked.
+    pub(crate) fn checked(self) -> Self {
+        Self { is_checked: true, ..self }
     }
 }
 
@@ -141,31 +157,45 @@ impl Gateway {
         let limits = &settings.limits;
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
         let checked = check(&append, limits, self.shards().count())?;
-        let held = call.account.take(checked.weight)?;
+        let held = call.pass.account.take(checked.weight)?;
         keep_trace(&mut append, limits);
         append.trace = span.map(Span::as_parent).or(append.trace);
         let shard = self.shards().get(checked.shard)?;
         check_regions(shard, append.regions)?;
+        let audited = if call.is_checked {
+            Vec::new()
+        } else {
+            self.permit(shard, &call, &append, deadline).await?
+        };
         let leadership = shard.raft().leadership().borrow().clone();
         let leader = leadership.leader.map(|(_, node)| node.api_address);
         let result = match leader {
             _ if leadership.mine => {
-                self.append_here(
-                    shard,
-                    append,
-                    call.hops,
-                    Admitted { began, deadline, account: &call.account, held, span },
-                )
-                .await
+                let as_leader = async {
+                    self.check_current(&call, leadership.ready)?;
+                    let _in_flight = call
+                        .pass
+                        .charge(shard, &append.submission.request.events, checked.bytes)
+                        .await?;
+                    let admitted =
+                        Admitted { began, deadline, account: &call.pass.account, held, span };
+                    self.append_here(shard, append, call.hops, admitted).await
+                };
+                as_leader.await
             }
             Some(leader) if !call.is_forwarded => {
-                self.append_there(shard, &leader, append, call.hops, deadline).await
+                self.append_there(shard, &leader, append, &call, deadline).await
             }
             Some(leader) => Err(Refusal::NotLeader { leader }.into()),
             None => {
                 Err(Refusal::no_leader("this node is not the leader, and knows of none").into())
             }
         };
+        if let Err(failed) = &result {
+            audited.iter().for_each(|action| {
+                self.note_failure(&call.pass, action, &failed.error.to_string())
+            });
+        }
         result.map_err(|failed| Failed {
             // The leader that was asked may have been replaced since.
             leader: failed.leader.or_else(|| leader_of(shard)),
@@ -224,7 +254,7 @@ impl Gateway {
     ///
     /// Else others would see the append before its cause. And where a revision is expected, the region
     /// would count other events than the caller has read (ADR 0013).
-    async fn await_seen(
+    pub(super) async fn await_seen(
         &self,
         shard: &Shard,
         append: &Append,

@@ -12,7 +12,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::atlas::access;
 use anabranch_core::class::Home;
+use anabranch_core::event::category;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::{Refusal, RegionName, ShardId};
 use anabranch_gossip::{Answer, AskError, BoxFuture, NotReady, Refusal as NotTaken};
@@ -126,8 +128,22 @@ impl Gateway {
         }
         self.carried().count_from(from);
         tracing::trace!(%from, hops, events = request.events.len(), "carried here");
-        let account = self.admission().account(Caller::Region(from.clone()));
-        let call = Call { hops, ..Call::new(account, Some(within)) };
+        if request
+            .events
+            .iter()
+            .any(|event| [access::STREAM, access::AUDIT].contains(&category(&event.stream)))
+        {
+            return Err(Invalid::new(
+                "events.stream",
+                "each region writes access and audit in its own name",
+                0,
+                0,
+            )
+            .into());
+        }
+        // The region that the client has called has checked and recorded it.
+        let pass = self.pass_of_node(Caller::Region(from.clone()), "");
+        let call = Call { hops, ..Call::new(pass, Some(within)).checked() };
         let appended = self.append(call, wire::read_append(request)?).await?;
         Ok(wire::appended(appended))
     }

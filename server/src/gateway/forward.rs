@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Refusal;
+use anabranch_gossip::LiveTls;
 use anabranch_proto::convert::{cause, never_sent, refusal_status, sources};
 use anabranch_proto::v1::events_client::EventsClient;
 use parking_lot::Mutex;
@@ -18,8 +19,8 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-use super::{Append, AppendError, Appended, Failed, Gateway, Tls, wire};
-use crate::env::{Net, dial};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, wire};
+use crate::env::{Net, dial_node};
 use crate::raft::{Leadership, Node};
 use crate::shard::Shard;
 
@@ -27,6 +28,10 @@ use crate::shard::Shard;
 pub(crate) const HOPS: &str = "anabranch-hops";
 /// Key of the request metadata that marks a request as passed on.
 pub(crate) const FORWARDED: &str = "anabranch-forwarded";
+/// Key of the request metadata that names the user for whom a node calls.
+pub(crate) const ON_BEHALF: &str = "anabranch-on-behalf";
+/// Key of the request metadata with the version of the access settings by which an append was checked.
+const ACCESS_VERSION: &str = "anabranch-access-version";
 
 /// Largest number of connections kept. It covers the nodes of a region, and some that have left.
 const CHANNELS_MAX: usize = 32;
@@ -39,13 +44,13 @@ const LAST_WORD: Duration = Duration::from_millis(100);
 /// Connections to nodes that are, or were, the leader.
 pub(crate) struct Leaders {
     net: Arc<dyn Net>,
-    tls: Option<Tls>,
+    tls: Option<LiveTls>,
     connect_within: Duration,
     channels: Mutex<BTreeMap<String, Channel>>,
 }
 
 impl Leaders {
-    pub(crate) fn new(net: Arc<dyn Net>, tls: Option<Tls>, connect_within: Duration) -> Self {
+    pub(crate) fn new(net: Arc<dyn Net>, tls: Option<LiveTls>, connect_within: Duration) -> Self {
         Self { net, tls, connect_within, channels: Mutex::default() }
     }
 
@@ -88,15 +93,11 @@ impl Leaders {
     }
 
     fn dial(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .connect_timeout(self.connect_within)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE);
-        if let Some(tls) = &self.tls {
-            endpoint = endpoint.tls_config(tls.client())?;
-        }
-        Ok(dial(&endpoint, &self.net, address))
+        Ok(dial_node(&endpoint, &self.net, address, self.tls.clone()))
     }
 }
 
@@ -107,7 +108,7 @@ impl Gateway {
         shard: &Shard,
         address: &str,
         append: Append,
-        hops: u32,
+        call: &Call,
         deadline: Instant,
     ) -> Result<Appended, Failed> {
         let failed = |status: Status| wire::read_failed(&status);
@@ -118,7 +119,11 @@ impl Gateway {
             .max_encoding_message_size(bytes_max);
         let left = deadline.saturating_duration_since(Instant::now());
         let mut request = passed_on(wire::append(append), left);
-        set_hops(request.metadata_mut(), hops);
+        set_hops(request.metadata_mut(), call.hops);
+        set_on_behalf(request.metadata_mut(), &call.pass.on_behalf());
+        if let Some(version) = call.pass.version() {
+            request.metadata_mut().insert(ACCESS_VERSION, version.into());
+        }
         let leadership = shard.raft().leadership();
         let asked = leader.append(request);
         let answered = self.leaders().hear(address, leadership, deadline, asked).await;
@@ -138,9 +143,23 @@ pub(crate) fn hops(metadata: &MetadataMap) -> u32 {
     told.to_str().ok().and_then(|told| told.parse().ok()).unwrap_or(u32::MAX)
 }
 
+/// Returns the version of the access settings by which another node has checked an append.
+pub(crate) fn checked_by_version(metadata: &MetadataMap) -> Option<u64> {
+    metadata.get(ACCESS_VERSION)?.to_str().ok()?.parse().ok()
+}
+
 /// Writes the number of regions that a request was carried to.
 pub(crate) fn set_hops(metadata: &mut MetadataMap, hops: u32) {
     metadata.insert(HOPS, hops.into());
+}
+
+/// Names the user for whom a request is passed on, if there is one.
+pub(crate) fn set_on_behalf(metadata: &mut MetadataMap, on_behalf: &str) {
+    if !on_behalf.is_empty() {
+        let text = on_behalf.replace(char::is_control, "?");
+        metadata
+            .insert(ON_BEHALF, text.try_into().expect("any other character may be in a header"));
+    }
 }
 
 /// Makes the request that is passed on. It has to be answered within `within`.

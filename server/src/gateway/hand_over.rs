@@ -49,8 +49,10 @@ impl Gateway {
 
     async fn append_all(&self, appends: Vec<Append>, within: Duration) -> Result<Context, Failed> {
         // As after the last hop: a gift is this region's own, so it is never carried to another home.
-        let call =
-            Call { hops: super::carry::HOPS_MAX, ..Call::new(self.own_account(), Some(within)) };
+        let call = Call {
+            hops: super::carry::HOPS_MAX,
+            ..Call::new(self.own_pass(), Some(within)).checked()
+        };
         let mut appending =
             stream::iter(appends).map(|append| self.append(call.clone(), append)).buffered(AT_ONCE);
         let mut written = Context::new();

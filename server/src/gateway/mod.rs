@@ -8,7 +8,9 @@
 //!   Append, Call
 //!        │
 //!        ▼
-//!    validate ──► is this node the leader? ── no ──► forward: the leader's gateway
+//!    validate, access
+//!        │
+//!        └──────► is this node the leader? ── no ──► forward: the leader's gateway
 //!                     │ yes
 //!                     ▼
 //!           wait for what the caller has seen; check schemas; encrypt
@@ -23,6 +25,7 @@
 //! refused ([`AppendError`]). Nodes and regions pass appends on in messages of `anabranch.v1`.
 //! Those conversions are in `wire`; nothing else here knows a protocol's words.
 
+mod access;
 mod append;
 pub(crate) mod carry;
 mod failure;
@@ -38,6 +41,7 @@ mod transactions;
 pub(crate) mod validate;
 pub(crate) mod wire;
 
+pub use access::{AccessSettings, Credentials, Pass, Taken, Usage};
 pub(crate) use append::with_margin;
 pub use append::{Append, Appended, Call};
 pub use carry::AnswerCall;
@@ -57,8 +61,8 @@ use anabranch_gossip::Gossip;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::{Account, Admission, Caller};
-use crate::env::{Clock, Net};
+use crate::admission::Admission;
+use crate::env::{Clock, Net, Seeds};
 use crate::raft::Identity;
 use crate::shard::Shard;
 use crate::traces::Traces;
@@ -78,6 +82,8 @@ pub struct Parts {
     pub net: Arc<dyn Net>,
     /// Clock by which the age of things is told.
     pub clock: Arc<dyn Clock>,
+    /// Source of salts for passwords.
+    pub seeds: Arc<dyn Seeds>,
     /// TLS towards callers and towards the region's leader.
     pub tls: Option<Tls>,
     /// Limits and bounds.
@@ -100,6 +106,8 @@ struct Inner {
     tls: Option<Tls>,
     settings: Settings,
     traces: Traces,
+    seeds: Arc<dyn Seeds>,
+    door: access::Door,
     leaders: Leaders,
     admission: Admission,
     carried: Tally,
@@ -127,10 +135,16 @@ impl Gateway {
     /// # Panics
     /// If `shards` is empty.
     pub fn new(parts: Parts) -> Self {
-        let Parts { identity, shards, gossip, net, clock, tls, settings, traces } = parts;
+        let Parts { identity, shards, gossip, net, clock, seeds, tls, settings, traces } = parts;
         let inner = Inner {
-            leaders: Leaders::new(net, tls.clone(), settings.connect_within),
+            leaders: Leaders::new(
+                net,
+                tls.as_ref().map(|tls| tls.certificates.clone()),
+                settings.connect_within,
+            ),
             admission: Admission::new(settings.held_bytes_max),
+            seeds,
+            door: Default::default(),
             carried: Tally::default(),
             dispatches: Default::default(),
             schemas: Schemas::default(),
@@ -170,10 +184,6 @@ impl Gateway {
     /// Accounts of what callers make this node hold.
     pub fn admission(&self) -> &Admission {
         &self.inner.admission
-    }
-    /// Account of this region itself, for what no caller has asked for.
-    pub fn own_account(&self) -> Arc<Account> {
-        self.admission().account(Caller::Region(self.identity().region().clone()))
     }
     /// Clock by which the age of things is told.
     pub(crate) fn clock(&self) -> &dyn Clock {

@@ -149,7 +149,7 @@ impl Gateway {
                 break;
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            let call = Call::new(self.own_account(), Some(left));
+            let call = Call::new(self.own_pass(), Some(left));
             match self.append(call, pass(&counter, amount, from)).await {
                 Ok(appended) => {
                     let session_token = appended.token.encode();

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use anabranch_core::{Limits, limits};
-use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
+use anabranch_gossip::{Callers, LiveTls};
 
-use crate::env::GREETING_WITHIN;
 use crate::views::read::Tuning;
 
 /// Limits on requests, and on the memory and work that callers can cause on this node.
 #[derive(Debug, Clone)]
 pub struct Settings {
+    /// Access control; `None` lets every caller do everything.
+    pub access: Option<super::AccessSettings>,
     /// Limits on one append.
     pub limits: Limits,
     /// Number of bytes that all callers together may make this node hold. One caller may take a quarter.
@@ -37,6 +38,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            access: None,
             limits: Limits::DEFAULT,
             held_bytes_max: 256 * 1024 * 1024,
             append_within: Duration::from_secs(10),
@@ -51,43 +53,11 @@ impl Default for Settings {
     }
 }
 
-/// TLS of the public interface, in PEM.
-#[derive(Clone)]
+/// TLS of the public interface.
+#[derive(Debug, Clone)]
 pub struct Tls {
-    /// Certificates of the authority that signs those of nodes and, if they need one, of callers.
-    pub ca: Vec<u8>,
-    /// This node's certificate chain.
-    pub certificate: Vec<u8>,
-    /// The key of that certificate.
-    pub key: Vec<u8>,
-    /// Name that the certificate of every node carries, whatever its address is.
-    pub server_name: String,
-    /// True if callers must present a certificate.
-    pub clients_need_certificate: bool,
-}
-
-impl std::fmt::Debug for Tls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tls").field("server_name", &self.server_name).finish_non_exhaustive()
-    }
-}
-
-impl Tls {
-    pub(crate) fn server(&self) -> ServerTlsConfig {
-        let tls = ServerTlsConfig::new().identity(self.pair()).timeout(GREETING_WITHIN);
-        if self.clients_need_certificate {
-            tls.client_ca_root(Certificate::from_pem(&self.ca))
-        } else {
-            tls
-        }
-    }
-    pub(crate) fn client(&self) -> ClientTlsConfig {
-        ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&self.ca))
-            .identity(self.pair())
-            .domain_name(self.server_name.clone())
-    }
-    fn pair(&self) -> Identity {
-        Identity::from_pem(&self.certificate, &self.key)
-    }
+    /// Certificates of this node.
+    pub certificates: LiveTls,
+    /// Callers that are accepted.
+    pub callers: Callers,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED, record};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
@@ -13,7 +14,7 @@ use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use bytes::Bytes;
 
 use super::validate::{at_most, check, check_group};
-use super::{Append, AppendError, Appended, Call, Failed, Gateway, subjects, wire};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, Pass, subjects, wire};
 use crate::keys::{Plain, plain};
 use crate::shard::Shard;
 use crate::views::read::groups::by_dots;
@@ -59,6 +60,7 @@ impl Gateway {
             let problem = "may have no id, and no stream or type that begins with '$': its commit could be refused";
             return Err(Invalid::new(format!("events[{nth}]"), problem, 0, 0).into());
         }
+        check_writer(&call.pass, &events)?;
         let home = shard.state().region(|region| {
             events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
         });
@@ -68,7 +70,7 @@ impl Gateway {
         );
         let limits = &self.settings().limits;
         check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits, 1)?;
-        self.check_payloads(shard, &call.account, &events).await?;
+        self.check_payloads(shard, &call.pass.account, &events).await?;
         // With these, the sequencer checks that its region may write all the streams.
         let streams: BTreeSet<_> = events.iter().map(|event| event.stream.clone()).collect();
         let expectations = streams
@@ -85,7 +87,7 @@ impl Gateway {
             expectations,
             ..Event { id, metadata, ..record(stream, PREPARED, payload) }.into()
         };
-        self.append(call, Append { seen, ..submission.into() }).await
+        self.append(call.checked(), Append { seen, ..submission.into() }).await
     }
 
     /// Ends a transaction whose prepare this node holds. Returns events that include the decision.
@@ -100,10 +102,21 @@ impl Gateway {
         decision: Decision,
     ) -> Result<Context, Failed> {
         let store = shard.state().store().clone();
-        let found = call.account.append_work(move |_| find(&store, ticket)).await;
+        let found = call.pass.account.append_work(move |_| find(&store, ticket)).await;
         let found = found.map_err(unreadable)?;
         let (prepare, before) =
             found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
+        // Operators clear up after writers that are gone.
+        let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
+            || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
+        if !may_end_any {
+            let events = match packed(shard, &prepare) {
+                // The events are erased with their subject, and can never be committed.
+                Err(Refusal::NotNow(_)) => Vec::new(),
+                packed => wire::unpack(packed?)?,
+            };
+            check_writer(&call.pass, &events)?;
+        }
         let stream = prepare.event.stream.to_string();
         let (kind, opposite) = match decision {
             Decision::Commit => (COMMITTED, "aborted"),
@@ -125,8 +138,21 @@ impl Gateway {
             Decision::Commit => wire::unpack(packed(shard, &prepare)?)?,
             Decision::Abort => Vec::new(),
         };
+        // Such a prepare was not made by this gateway, and nobody has checked these events.
+        if events.iter().any(Event::is_of_the_store) {
+            return Err(Invalid::new(
+                "ticket",
+                "names events of the store, so it can only be aborted",
+                0,
+                0,
+            )
+            .into());
+        }
         match self
-            .append(call, Append { seen, ..decided(stream, prepare.revision, kind, events).into() })
+            .append(
+                call.checked(),
+                Append { seen, ..decided(stream, prepare.revision, kind, events).into() },
+            )
             .await
         {
             Ok(appended) => Ok(appended.token.context),
@@ -138,6 +164,12 @@ impl Gateway {
             Err(failed) => Err(failed),
         }
     }
+}
+
+/// Refuses unless the caller may append the events of a transaction, which may be none.
+fn check_writer(pass: &Pass, events: &[Event]) -> Result<(), Refusal> {
+    pass.check_appends(events)?;
+    pass.check_some(&Verb::Append.on(Streams::ALL))
 }
 
 fn unreadable(error: StoreError) -> Refusal {

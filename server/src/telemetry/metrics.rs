@@ -1,7 +1,7 @@
 //! All metrics of a node, one function each: its name, its type and its meaning. docs/metrics.md lists them.
 //!
 //! A metric that only the leader knows has no values on the other nodes. No label has more values than there
-//! are regions, nodes or methods: never a stream, a producer or a caller.
+//! are regions, nodes, methods, groups or quotas: never a stream or a producer.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 
 use crate::admission::Calls;
+use crate::gateway::Usage;
 use crate::shard::Tally;
 
 /// Labels of a value.
@@ -115,6 +116,21 @@ impl Page<'_> {
     pub(super) fn admission_refused(&mut self, refused: u64) -> fmt::Result {
         self.counter("admission_refused", "Requests and connections that were refused because callers held or queued too much", [([], refused)])
     }
+    pub(super) fn access_enabled(&mut self, enabled: bool) -> fmt::Result {
+        self.gauge("access_enabled", "1 if callers must log in; 0 if every caller may do everything", [([], u64::from(enabled))])
+    }
+    pub(super) fn access_refused(&mut self, refused: [(&str, u64); 2]) -> fmt::Result {
+        self.counter("access_refused", "Calls that were refused because the caller was not logged in, or lacked a permission", refused.map(|(why, calls)| ([("why", why.to_owned())], calls)))
+    }
+    pub(super) fn access_time_left(&mut self, left: Option<Duration>) -> fmt::Result {
+        self.gauge("access_time_left_seconds", "Time for which this node still serves users if it hears from no majority of the regions", left.map(|left| ([], left.as_secs_f64())))
+    }
+    pub(super) fn quotas(&mut self, all: &[Usage]) -> fmt::Result {
+        self.gauge("quota_limit", "Quota of a user or a role", by_quota(all, |one| Some(one.most)))?;
+        self.gauge("quota_used", "Part of a quota that is in use on this node. Not for rates", by_quota(all, |one| (!one.limit.is_rate()).then_some(one.used)))?;
+        self.counter("quota_passed", "Events or bytes that this node has counted for the quota of a rate", by_quota(all, |one| one.limit.is_rate().then_some(one.used)))?;
+        self.counter("quota_refused", "Requests that this node has refused because a quota was used up", by_quota(all, |one| Some(one.refused)))
+    }
     pub(super) fn log_bytes(&mut self, bytes: u64) -> fmt::Result {
         self.gauge("log_bytes", "Size of the log on the disk of this node", [([], bytes)])
     }
@@ -145,6 +161,15 @@ impl Page<'_> {
     pub(super) fn process_start(&mut self, unix_s: f64) -> fmt::Result {
         self.gauge("process_start_time_seconds", "Time at which the process started, in Unix seconds", [([], unix_s)])
     }
+}
+
+fn by_quota(
+    all: &[Usage],
+    value: fn(&Usage) -> Option<u64>,
+) -> impl Iterator<Item = (Labels<2>, u64)> {
+    all.iter().filter_map(move |one| {
+        Some(([("holder", one.holder.to_string()), ("limit", one.limit.to_string())], value(one)?))
+    })
 }
 
 fn by_source(client: u64, import: u64) -> [(Labels<1>, u64); 2] {

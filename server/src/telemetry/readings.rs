@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Stamp;
-use anabranch_gossip::{Gossip, LinkStatus};
+use anabranch_gossip::{Gossip, LinkStatus, LiveTls};
 use anabranch_proto::v1::StatusResponse;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
@@ -47,8 +47,8 @@ pub struct ReadingParts {
     pub clock: Arc<dyn Clock>,
     /// Folder with all its data.
     pub data_dir: PathBuf,
-    /// Time at which its certificate expires, in Unix seconds.
-    pub certificate_end: Option<u64>,
+    /// Its certificates.
+    pub tls: LiveTls,
     /// Signal that the node has begun to stop.
     pub stopping: CancellationToken,
 }
@@ -136,7 +136,7 @@ impl Collector for Readings {
 
         page.build(&status.version)?;
         page.healthy(self.why_not_ready().is_none())?;
-        page.certificate_end(self.0.certificate_end)?;
+        page.certificate_end(self.0.tls.now().expires_unix_s())?;
         page.rpc_durations(admission.calls())?;
         page.commit_durations(tally)?;
         page.sync_durations(shard.sync_durations())?;
@@ -159,6 +159,11 @@ impl Collector for Readings {
         )?;
         page.admission_bytes(admission.held())?;
         page.admission_refused(admission.refused())?;
+        let gateway = api.gateway();
+        page.access_enabled(gateway.settings().access.is_some())?;
+        page.access_refused(gateway.access_refused())?;
+        page.access_time_left(gateway.time_left_for_users())?;
+        page.quotas(&gateway.quotas())?;
         page.log_bytes(status.log_bytes)?;
         page.deleted_bytes(status.deleted_bytes)?;
         page.disk_free(process::disk_free(&self.0.data_dir))

@@ -21,7 +21,7 @@ use anabranch_gossip::DevCa;
 use anabranch_log::Writer;
 use anabranch_log::derived::{Checkpoints, OpenError, Opened};
 use anabranch_log::disk::{Disk, MemoryDisk};
-use anabranch_server::config::{Config, Member, Span, Tls};
+use anabranch_server::config::{Access, Config, Member, Span, Tls};
 use anabranch_server::env::{RealStorage, Storage};
 use anabranch_server::identity::FolderError;
 use anabranch_server::node::{Environment, Node, StartError};
@@ -49,6 +49,7 @@ fn region(count: u64) -> (TempDir, Vec<Config>) {
         data_dir: dir.path().join(format!("node-{node}")),
         tls: tls.clone(),
         nodes: nodes.clone(),
+        access: Access::off(),
         ..Config::default()
     };
     let configs = (1..=count).map(config).collect();

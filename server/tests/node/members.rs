@@ -9,7 +9,7 @@ use std::time::Duration;
 use anabranch_client::{Client, event};
 use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::DevCa;
-use anabranch_server::config::{Config, Member, Peer, Tls};
+use anabranch_server::config::{Access, Config, Member, Peer, Tls};
 use anabranch_server::node::Node;
 use anabranch_server::raft;
 use anabranch_server::shard::Shard;
@@ -31,6 +31,7 @@ fn configs(dir: &Path, ca: &DevCa, region: &str, nodes: &[Member], others: &[Pee
         tls: tls.clone(),
         nodes: nodes.to_vec(),
         regions: others.to_vec(),
+        access: Access::off(),
         ..Config::default()
     };
     nodes.iter().map(config).collect()

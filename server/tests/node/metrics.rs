@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use anabranch_client::{Expect, Outcome};
+use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
+use anabranch_client::{Expect, Login, Outcome};
 use anabranch_server::config::{Listen, Peer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -197,7 +198,7 @@ async fn each_metric_moves_when_its_thing_happens() {
         let has = |scrape: &Scrape| scrape.samples.keys().any(|name| name.starts_with(&known));
         assert!(has(&after) && !has(&follower), "{known}");
     }
-    check_documentation(&[Scrape::of(leading).await, follower]);
+    check_documentation(&[Scrape::of(leading).await, follower, with_access_control().await]);
 
     // A region that is cut off from the others still serves.
     neighbour.drain().await;
@@ -220,6 +221,56 @@ async fn each_metric_moves_when_its_thing_happens() {
     nodes[leads].take().unwrap().drain().await;
     let closed = TcpStream::connect(leading.listen.console.as_ref().unwrap()).await;
     assert!(closed.is_err(), "the console ends with the node");
+}
+
+/// Moves the metrics of access control on a node of its own, and returns its last scrape.
+async fn with_access_control() -> Scrape {
+    let (_dir, mut configs) = region(1);
+    let config = &mut configs[0];
+    config.access = Access::default();
+    config.listen.console = Some(free_address().to_string());
+    let node = start(config).await;
+    let [ca, cert, key] = [&config.tls.ca, &config.tls.cert, &config.tls.key]
+        .map(|file| std::fs::read(file).unwrap());
+    let builder = || {
+        Client::builder()
+            .region("eu", [format!("https://{}", config.nodes[0].api)])
+            .ca_pem(&ca)
+            .timeout(SOON)
+    };
+    let of_ann = |setting| Change { holder: Holder::User("ann".into()), setting, removed: false };
+    let quota = |limit, most: u64| of_ann(Setting::Quota(limit, most.try_into().unwrap()));
+    let changes = [
+        Change {
+            holder: Holder::Role("clerks".into()),
+            ..of_ann(Setting::Rule(Rule::parse("append", "s").unwrap()))
+        },
+        of_ann(Setting::Role("clerks".into())),
+        of_ann(Setting::Password("correct horse".into())),
+        quota(Limit::Streams, 1),
+        quota(Limit::EventsPerSecond, 1_000),
+    ];
+    builder().identity_pem(cert, key).build().unwrap().change_access(changes).await.unwrap();
+    let ann = builder().login(Login::password("ann", "correct horse")).build().unwrap();
+    ann.append("s-1", event("Allowed")).await.unwrap();
+    ann.append("s-2", event("OneTooMany")).await.unwrap_err();
+    ann.append("t-1", event("Denied")).await.unwrap_err();
+    assert_eq!(get(config, "/data/regions").await.0, 401);
+    let scrape = Scrape::of(config).await;
+    for name in [
+        "access_enabled",
+        "access_refused_total{why=denied}",
+        "access_refused_total{why=not-logged-in}",
+        "quota_limit{holder=user ann,limit=streams}",
+        "quota_used{holder=user ann,limit=streams}",
+        "quota_refused_total{holder=user ann,limit=streams}",
+        "quota_passed_total{holder=user ann,limit=events-per-second}",
+    ] {
+        assert_eq!(scrape.value(name), Some(1.0), "{name}");
+    }
+    assert!(scrape.value("access_time_left_seconds") > Some(86_400.0));
+    node.drain().await;
+    scrape
 }
 
 /// Checks that docs/metrics.md lists exactly the metrics that a node shows, with their labels and meanings.

@@ -192,7 +192,7 @@ impl World {
         let served =
             Served { source: shard.source(), answer: Some(Arc::new(Founders(self.names.clone()))) };
         let shards = BTreeMap::from([(SHARD, served)]);
-        Gossip::start(config, &tls, environment, shards).expect("it starts")
+        Gossip::start(config, &tls.into(), environment, shards).expect("it starts")
     }
 
     pub fn shard(&self, region: usize) -> Shard {
@@ -393,10 +393,10 @@ fn remove_files(disk: &MemoryDisk, folder: &str) {
     files.iter().for_each(|file| disk.remove(&folder.join(file)).unwrap());
 }
 
-/// Opens a socket. Tries again while the port is in use, because QUIC releases it a moment after an endpoint
-/// was closed.
+/// Opens a socket. Tries again while the port is in use, because QUIC releases it some time after an endpoint
+/// was closed. With a handshake under way, that takes three seconds or more.
 async fn bind(address: SocketAddr, rules: &LinkRules) -> ShapedUdp {
-    for _ in 0..200 {
+    for _ in 0..1_500 {
         if let Ok(socket) = ShapedUdp::bind(address, rules.clone()) {
             return socket;
         }

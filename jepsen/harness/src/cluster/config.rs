@@ -151,7 +151,7 @@ impl Papers {
         let mut toml = format!(
             "cluster = \"harness\"\nregion = \"{region}\"\nnode = {id}\njoin = {joined}\n\
              guest = {guest}\ndata-dir = \"{data}\"\n\n\
-             [tls]\nca = \"{folder}/ca.pem\"\ncert = \"{folder}/{name}.pem\"\nkey = \"{folder}/{name}-key.pem\"\n\n\
+             [access]\nenabled = false\n[tls]\nca = \"{folder}/ca.pem\"\ncert = \"{folder}/{name}.pem\"\nkey = \"{folder}/{name}-key.pem\"\n\n\
              [log]\nsegment-size = \"1MiB\"\ncache-size = \"16MiB\"\n"
         );
         for (node, Role { id, .. }) in roles.iter().enumerate() {

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusRequest;
 use anabranch_client::wire::cluster_client::ClusterClient;
-use anabranch_client::{Client, ReadError};
+use anabranch_client::{BuildError, Channel, Client, Login, ReadError};
 use anyhow::{Context, Result, bail};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::WrongUsage;
 use super::kept::KeptSession;
+use super::login::LoginOptions;
 
 /// Name for the region in the client library, which needs one. It appears in error messages.
 const HOME: &str = "the region that was asked";
@@ -39,6 +40,8 @@ pub struct Connect {
     #[command(flatten)]
     tls: TlsOptions,
     #[command(flatten)]
+    login: LoginOptions,
+    #[command(flatten)]
     kept: KeptSession,
     /// Trace that appends and reads are part of, in the format of the W3C
     #[arg(long, env = "TRACEPARENT", value_name = "TEXT")]
@@ -55,7 +58,7 @@ pub struct TlsOptions {
     /// Name in the nodes' certificates, if it differs from the host in the address
     #[arg(long, env = "ANABRANCH_TLS_DOMAIN", value_name = "NAME")]
     tls_domain: Option<String>,
-    /// Client certificate (PEM file), if the nodes require one
+    /// Client certificate (PEM file) of a user, or the region's own certificate
     #[arg(long, env = "ANABRANCH_CERT", value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM file)
@@ -98,7 +101,7 @@ impl Connect {
         if let Some((cert, key)) = self.tls.pair()? {
             builder = builder.identity_pem(cert, key);
         }
-        let client = builder.build()?;
+        let client = builder.login(self.login.read()?).build()?;
         Ok(self.traceparent.as_ref().map(|parent| client.in_trace(parent)).unwrap_or(client))
     }
 
@@ -167,7 +170,11 @@ impl Connect {
             Some(_) => (endpoint.to_owned(), None),
             None => (format!("http://{endpoint}"), None),
         };
-        channel(&text, tls, within).await
+        let login = self.login.read()?;
+        if login.has_secret() && tls.is_none() {
+            bail!(BuildError::SecretWithoutTls { address: text });
+        }
+        Ok(Channel::new(channel(&text, tls, within).await?, login))
     }
 }
 
@@ -177,7 +184,7 @@ pub async fn connect(
     tls: Option<ClientTlsConfig>,
     within: Duration,
 ) -> Result<ClusterClient<Channel>> {
-    Ok(cluster_client(channel(url, tls, within).await?))
+    Ok(cluster_client(Channel::new(channel(url, tls, within).await?, Login::default())))
 }
 
 fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
@@ -185,7 +192,11 @@ fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
 }
 
 /// Connects to a node whose calls take up to `within`, for any of its services.
-pub async fn channel(url: &str, tls: Option<ClientTlsConfig>, within: Duration) -> Result<Channel> {
+pub async fn channel(
+    url: &str,
+    tls: Option<ClientTlsConfig>,
+    within: Duration,
+) -> Result<tonic::transport::Channel> {
     let address = Endpoint::from_shared(url.to_owned()).with_context(|| url.to_owned())?;
     let mut address = address.timeout(within + ANSWER_MARGIN);
     if let Some(tls) = tls {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::wire::StatusResponse;
-use anyhow::{Context, Result};
+use anyhow::Result;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic_health::pb::HealthCheckRequest;
@@ -62,8 +62,13 @@ async fn why_not(connect: &Connect, at: &str) -> Result<Option<String>> {
     if checked.status() == ServingStatus::Serving {
         return Ok(None);
     }
-    let status = ask(at, connect.cluster(at)).await.context("ask for the reason")?;
-    Ok(Some(reason(&status)))
+    let status = ask(at, connect.cluster(at)).await;
+    Ok(Some(
+        status.map_or_else(
+            |error| format!("it does not say why: {error:#}"),
+            |status| reason(&status),
+        ),
+    ))
 }
 
 /// Returns the most likely reason, by what the node says of itself.

@@ -1,7 +1,9 @@
 //! The command line. Each command has its own file, with its arguments and its work.
 
+mod access;
 mod aggregate;
 mod append;
+mod audit;
 mod backup;
 mod certs;
 mod classes;
@@ -16,6 +18,7 @@ mod import;
 mod kept;
 mod keys;
 mod load;
+mod login;
 mod members;
 mod print;
 mod read;
@@ -88,6 +91,9 @@ enum Command {
     Conflicts(conflicts::Command),
     #[command(subcommand)]
     Classes(classes::Command),
+    #[command(subcommand)]
+    Access(access::Command),
+    Audit(audit::Args),
     Import(import::Args),
     Export(export::Args),
     Load(load::Args),
@@ -193,6 +199,8 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,
         Command::Classes(command) => classes::run(command).await,
+        Command::Access(command) => access::run(command).await,
+        Command::Audit(args) => audit::run(args).await,
         Command::Import(args) => import::run(args).await,
         Command::Export(args) => export::run(args).await,
         Command::Load(args) => load::run(args).await,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_server::config::{Config, Overrides};
-use anabranch_server::env::{OffsetClock, raise_open_files};
+use anabranch_server::env::{OffsetClock, forbid_core_dumps, raise_open_files};
 use anabranch_server::node::{Certificates, Environment, Node};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
@@ -38,6 +38,8 @@ pub struct Args {
 
 /// Error text that names the page for a node that does not start.
 const START: &str = "the node cannot start (see docs/runbooks/does-not-start.md)";
+const OPEN: &str = "access control is off: whoever reaches this node may read, append and delete everything; \
+                    see docs/access.md";
 /// Number of open files that a busy node needs. With fewer, it accepts fewer connections than it could.
 const OPEN_FILES: u64 = 8192;
 
@@ -75,18 +77,31 @@ fn is_open_to_all(path: &Path) -> bool {
 pub async fn run(args: Args) -> Result<Exit> {
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
-    let effective = config.to_toml();
+    config.tls.api |= config.access.enabled;
+    let is_open = !config.access.enabled;
+    let effective = config.clone().for_showing().to_toml();
+    let has_secrets = !is_open || config.master_key()?.is_some() || config.disk_key()?.is_some();
     let key = config.tls.key.clone();
     let data_dir = config.data_dir.clone();
     let log_format = config.log_format;
     let config = config.validate()?;
     if args.check {
         Certificates::read(&config)?.check(&config)?;
+        if is_open {
+            eprintln!("warning: {OPEN}");
+        }
         print!("{effective}");
         return Ok(Exit::Done);
     }
     log_to_stderr(config.log_level(), log_format);
+    if is_open {
+        tracing::warn!("{OPEN}");
+    }
     open_files();
+    // Tools that measure a node need to look into its process, and a node without these has only its certificate to hide.
+    if has_secrets && let Err(error) = forbid_core_dumps() {
+        tracing::warn!(%error, "cannot forbid core dumps; one would hold keys and passwords");
+    }
     look_at_permissions(&key, &data_dir);
     let environment = environment(args.test_clock_offset)?;
     let mut stop = Stop::listen()?;
@@ -98,6 +113,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let exit = tokio::select! {
         biased;
         () = stop.asked() => Exit::Done,
+        () = node.follow_certificates() => unreachable!("certificates are followed for ever"),
         reason = node.failed() => {
             tracing::error!(reason, "the node cannot continue and stops; see docs/runbooks/README.md");
             Exit::Stopped

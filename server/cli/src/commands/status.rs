@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use anabranch_client::Channel;
 use anabranch_client::Stamp;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{
@@ -14,7 +15,6 @@ use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use tonic::transport::Channel;
 
 use super::Exit;
 use super::connect::{Connect, answered};

@@ -22,7 +22,7 @@ enum Start {
 }
 
 impl Bounds {
-    /// Returns the place to begin at. A date is no place: an event of any date can be anywhere in the log.
+    /// Returns the place to begin at. A date gives none, because an event of any date can be anywhere in the log.
     pub fn place(&self) -> Option<From> {
         match &self.from {
             Some(Start::Place(from)) => Some(from.clone()),

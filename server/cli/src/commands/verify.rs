@@ -5,6 +5,7 @@ mod report;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anabranch_client::Channel;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{FingerprintRequest, StatusRequest};
 use anabranch_core::compare::{Agreement, Difference, Held, compare, differing_streams};
@@ -14,7 +15,6 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
 
 use super::connect::{Connect, answered};
 use super::print::clean;

@@ -15,7 +15,7 @@ use anyhow::{Context as _, anyhow, ensure};
 
 use super::running::Running;
 use super::wan::Map;
-use anabranch_server::config::{Config, Listen, Member, Peer, Raft, Span, Tls};
+use anabranch_server::config::{Access, Config, Listen, Member, Peer, Raft, Span, Tls};
 use anabranch_server::node::Environment;
 
 /// Distance between the first ports of two regions.
@@ -377,6 +377,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
                 raft: patient(),
                 nodes: members(at),
                 regions: peers.clone(),
+                access: Access::off(),
                 ..Config::default()
             };
             let config = keep(&folder.join(format!("{node}.toml")), &config)?;
@@ -402,7 +403,14 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
          A restored node starts with `anabranch serve`",
         file.display()
     );
-    Ok(kept)
+    // A file of an earlier version does not name the section at all.
+    let wants_users = kept.access.enabled && std::fs::read_to_string(file)?.contains("[access]");
+    ensure!(
+        !wants_users,
+        "{} turns access control on; start such a node with `anabranch serve`",
+        file.display()
+    );
+    Ok(Config { access: Access::off(), ..kept })
 }
 
 /// Returns Raft timeouts for many nodes on few cores. A leader that is only busy must not count as dead.

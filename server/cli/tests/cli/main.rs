@@ -1,5 +1,6 @@
 //! Tests of the binary, as users run it.
 
+mod access;
 mod aggregate;
 mod archive;
 mod backup;
@@ -8,6 +9,7 @@ mod classes;
 mod client_cases;
 mod conflicts;
 mod deleting;
+mod encryption;
 mod export;
 mod forgetting;
 mod groups;
@@ -74,6 +76,8 @@ cluster = "test"
 region = "{region}"
 node = 1
 data-dir = "data-{region}"
+[access]
+enabled = false
 [tls]
 ca = "ca.pem"
 cert = "{region}.pem"

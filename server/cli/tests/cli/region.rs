@@ -115,6 +115,11 @@ impl Region {
         self.config.display().to_string()
     }
 
+    /// Returns the id of the running process.
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().unwrap().id()
+    }
+
     /// Kills the node, as a crash does.
     pub fn kill(&mut self) {
         let mut process = self.process.take().unwrap();

@@ -268,5 +268,9 @@ fn a_reader_that_has_seen_enough_ends_the_command_quietly() {
     let mut command = anabranch(["serve", "--check", "--config"]);
     let output = command.arg(dir.path().join("eu.toml")).stdout(writer).output().unwrap();
     assert!(output.status.success(), "{:?}", output.status);
-    assert_eq!(text(&output.stderr), "");
+    let said = text(&output.stderr);
+    assert!(
+        said.starts_with("warning: access control is off") && said.lines().count() == 1,
+        "{said}"
+    );
 }

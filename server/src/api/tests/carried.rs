@@ -119,7 +119,7 @@ impl World {
         let source = cluster.shards[node].source();
         let answer = Some(cluster.apis[node].gateway.answerer(answer_call));
         let served = BTreeMap::from([(SHARD, Served { source, answer })]);
-        let gossip = Gossip::start(config, &tls, environment, served).unwrap();
+        let gossip = Gossip::start(config, &tls.into(), environment, served).unwrap();
         cluster.gossip[node].send_replace(Some(gossip));
     }
 

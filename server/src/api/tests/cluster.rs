@@ -150,6 +150,7 @@ impl Cluster {
             tls: None,
             settings,
             traces: Default::default(),
+            seeds: Arc::new(crate::env::OsSeeds),
         };
         let served = Api::new(Gateway::new(parts));
         self.apis.push(served.clone());

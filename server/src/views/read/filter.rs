@@ -1,7 +1,9 @@
 //! The filter: the events of a target that a reader wants.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use anabranch_core::atlas::access::{Permissions, Verb};
 use anabranch_core::event::category;
 use anabranch_log::index::Wanted;
 use anabranch_log::store::PlacedEvent;
@@ -17,6 +19,8 @@ pub struct Filter {
     pub stream_prefixes: Vec<String>,
     /// Times of events, in milliseconds since 1970. An event's own time counts, or else that of its stamp.
     pub times: Option<Range<u64>>,
+    /// Rules of the reader, unless it may read everything.
+    pub reader: Option<Arc<Permissions>>,
 }
 
 impl Filter {
@@ -29,6 +33,7 @@ impl Filter {
         one_of(&self.types, &|kind| **kind == *event.kind)
             && one_of(&self.stream_prefixes, &|prefix| event.stream.starts_with(prefix.as_str()))
             && self.times.as_ref().is_none_or(|times| times.contains(&time()))
+            && self.reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, &event.stream))
     }
 }
 

@@ -35,7 +35,7 @@ pub fn scan<V: View>(
 ) -> Result<Scanned, StoreError> {
     let Settings { category, types, stream_prefixes, .. } = settings.clone();
     let target = if category.is_empty() { Target::All } else { Target::Category(category) };
-    let filter = Filter { types, stream_prefixes, times: None };
+    let filter = Filter { types, stream_prefixes, ..Filter::default() };
     let selection = Selection { target, filter };
     let next = first_uncovered(view.store(), &Snapshot::of(view), &read)?;
     let mut walk = Scan::new(next, 0, None, read.clone(), selection);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anabranch_core::atlas::access::Streams;
 use anabranch_core::{Context, Cursor, ReadOrder};
 
 use super::error::ReadError;
@@ -16,6 +17,17 @@ pub enum Target {
     Category(String),
     /// All streams.
     All,
+}
+
+impl Target {
+    /// Returns the streams, as rules name them.
+    pub fn streams(&self) -> Streams {
+        match self {
+            Self::Stream(name) => Streams::Stream(name.clone()),
+            Self::Category(name) => Streams::Category(name.clone()),
+            Self::All => Streams::ALL,
+        }
+    }
 }
 
 /// Direction of a read.

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::Entry;
 use anabranch_client::{Classes, Client, Expect, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Definition, Operations};
-use anabranch_core::atlas::members;
+use anabranch_core::atlas::{access, members};
 use anabranch_core::class::{Change, Homes, is_of_classes};
 use anabranch_core::declared::{Declarations, Declare};
+use anabranch_core::event::category;
 use anabranch_core::{
     Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared,
     retention, rights, subject,
@@ -46,7 +47,10 @@ pub enum Fate {
 impl Fate {
     pub fn of(entry: &Entry) -> Self {
         match entry.stream.as_str() {
-            members::STREAM => Self::Dropped,
+            members::STREAM | access::STREAM => Self::Dropped,
+            stream if [access::AUDIT, access::HEARTBEAT].contains(&category(stream)) => {
+                Self::Dropped
+            }
             stream if is_of_classes(stream) => Self::Home,
             stream if stream.starts_with(anabranch_schema::STREAM_PREFIX) => Self::Schema,
             stream if stream.starts_with(prepared::PREFIX) => Self::Progress,

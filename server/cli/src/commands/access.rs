@@ -1,0 +1,214 @@
+//! `anabranch access`.
+
+use std::num::NonZeroU64;
+
+use anabranch_client::Client;
+use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
+use anabranch_server::config::Size;
+use anyhow::{Result, ensure};
+
+use super::connect::{Connect, explain};
+use super::login::new_password;
+use super::print::clean;
+use super::{Exit, WrongUsage};
+
+/// Manage users, roles and quotas
+///
+/// Users have roles, and roles have rules. Whatever no rule allows is denied. docs/access.md has an introduction.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Give rules to a role
+    Allow(Rules),
+    /// Take rules from a role
+    Revoke(Rules),
+    /// Give a role to a user
+    Assign(Assignment),
+    /// Take a role from a user
+    Unassign(Assignment),
+    /// Set the password of a user. It is asked for, or read from standard input
+    Password {
+        /// Name of the user
+        name: String,
+        #[command(flatten)]
+        connect: Connect,
+    },
+    /// Limit a user, or all users of a role together
+    Quota {
+        #[command(flatten)]
+        of: Named,
+        /// events-per-second, bytes-per-second, bytes-in-flight, streams, connections or subscriptions
+        limit: Limit,
+        /// A number, a size such as 10MiB, or `none`
+        most: String,
+    },
+    /// Remove all settings of a user or a role
+    Remove(Named),
+    /// Show all users and roles
+    List(Connect),
+    /// Say if a user may do something, and which rule decides
+    Explain {
+        /// Name of the user
+        name: String,
+        /// read, append, consume, declare, delete, operate or administer
+        verb: String,
+        /// A stream, a category or a prefix
+        streams: Option<String>,
+        #[command(flatten)]
+        connect: Connect,
+    },
+}
+
+/// Rules of a role
+#[derive(Debug, clap::Args)]
+pub struct Rules {
+    /// Name of the role
+    role: String,
+    /// Verbs, separated by commas: read, append, consume, declare, delete, operate, administer
+    verbs: String,
+    /// A category (orders), a stream (orders-1), a prefix ('orders-eu*'), or '*'. Not for operate and administer
+    streams: Option<String>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Role of a user
+#[derive(Debug, clap::Args)]
+pub struct Assignment {
+    /// Name of the user
+    name: String,
+    /// Name of the role
+    role: String,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// User or role
+#[derive(Debug, clap::Args)]
+pub struct Named {
+    /// Kind of the name that follows
+    #[arg(value_parser = ["user", "role"])]
+    kind: String,
+    /// Name of the user or the role
+    name: String,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Rules {
+    fn changes(&self, removed: bool) -> Result<Vec<Change>> {
+        let change = |verb| {
+            Ok(Change {
+                holder: Holder::Role(self.role.clone()),
+                setting: Setting::Rule(rule(verb, self.streams.as_deref())?),
+                removed,
+            })
+        };
+        self.verbs.split(',').map(change).collect()
+    }
+}
+
+impl Assignment {
+    fn changes(&self, removed: bool) -> Vec<Change> {
+        vec![Change {
+            holder: Holder::User(self.name.clone()),
+            setting: Setting::Role(self.role.clone()),
+            removed,
+        }]
+    }
+}
+
+impl Named {
+    fn holder(&self) -> Holder {
+        let kind = if self.kind == "user" { Holder::User } else { Holder::Role };
+        kind(self.name.clone())
+    }
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    match command {
+        Command::Allow(rules) => change(&rules.connect, rules.changes(false)?).await?,
+        Command::Revoke(rules) => take_back(&rules.connect, rules.changes(true)?).await?,
+        Command::Assign(role) => change(&role.connect, role.changes(false)).await?,
+        Command::Unassign(role) => take_back(&role.connect, role.changes(true)).await?,
+        Command::Password { name, connect } => {
+            let setting = Setting::Password(new_password(&name)?);
+            change(&connect, vec![Change { holder: Holder::User(name), setting, removed: false }])
+                .await?;
+        }
+        Command::Quota { of, limit, most } => {
+            let removed = most == "none";
+            let setting =
+                Setting::Quota(limit, if removed { NonZeroU64::MAX } else { amount(&most)? });
+            change(&of.connect, vec![Change { holder: of.holder(), setting, removed }]).await?;
+        }
+        Command::Remove(of) => remove(&of.connect, &of.holder()).await?,
+        Command::List(connect) => {
+            for of_one in settings(&connect.client().await?)
+                .await?
+                .chunk_by(|one, next| one.holder == next.holder)
+            {
+                let words: Vec<_> = of_one.iter().map(|one| one.setting.to_string()).collect();
+                println!("{}", clean(&format!("{}: {}", of_one[0].holder, words.join(", "))));
+            }
+        }
+        Command::Explain { name, verb, streams, connect } => {
+            let wanted = rule(&verb, streams.as_deref())?;
+            let answer =
+                connect.client().await?.explain_access(&name, wanted).await.map_err(explain)?;
+            println!(
+                "{}: {}",
+                if answer.allowed { "allowed" } else { "denied" },
+                clean(&answer.why)
+            );
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn rule(verb: &str, streams: Option<&str>) -> Result<Rule, WrongUsage> {
+    Rule::parse(verb, streams.unwrap_or_default()).map_err(|wrong| WrongUsage(wrong.to_string()))
+}
+
+fn amount(text: &str) -> Result<NonZeroU64, WrongUsage> {
+    let amount = text.parse().ok().or_else(|| NonZeroU64::new(text.parse::<Size>().ok()?.0));
+    amount.ok_or_else(|| {
+        WrongUsage(format!(
+            "the quota {text:?} must be a number above 0, a size such as 10MiB, or `none`"
+        ))
+    })
+}
+
+async fn settings(client: &Client) -> Result<Vec<Change>> {
+    let listed = client.list_access().await.map_err(explain)?;
+    if !listed.enabled {
+        eprintln!("warning: access control is off at this node, so every caller may do everything");
+    }
+    listed.settings.into_iter().map(|one| Ok(one.try_into()?)).collect()
+}
+
+async fn change(connect: &Connect, changes: Vec<Change>) -> Result<()> {
+    connect.client().await?.change_access(changes.clone()).await.map_err(explain)?;
+    changes.iter().for_each(|change| println!("{change}"));
+    Ok(())
+}
+
+/// Removes settings that exist. A typing mistake must not look as if a permission was gone.
+async fn take_back(connect: &Connect, changes: Vec<Change>) -> Result<()> {
+    let known = settings(&connect.client().await?).await?;
+    for Change { holder, setting, .. } in &changes {
+        let exists = known.iter().any(|one| one.holder == *holder && one.setting == *setting);
+        ensure!(
+            exists,
+            "nothing was changed: {holder} does not have `{setting}`; see `anabranch access list`"
+        );
+    }
+    change(connect, changes).await
+}
+
+async fn remove(connect: &Connect, holder: &Holder) -> Result<()> {
+    let mut known = settings(&connect.client().await?).await?;
+    known.retain(|one| one.holder == *holder || matches!((holder, &one.setting), (Holder::Role(role), Setting::Role(has)) if role == has));
+    ensure!(!known.is_empty(), "there is no {holder}");
+    change(connect, known.into_iter().map(|one| Change { removed: true, ..one }).collect()).await
+}

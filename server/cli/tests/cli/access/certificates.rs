@@ -1,0 +1,86 @@
+//! Certificates that are replaced and withdrawn while nodes run.
+
+use anabranch_client::wire::ReadRequest;
+use anabranch_client::wire::events_client::EventsClient;
+use anabranch_client::wire::read_request::{All, Target};
+use tonic::transport::Identity;
+
+use super::*;
+
+fn withdraw(list: &Path, certificate: &[u8]) {
+    std::fs::write(list, [&read(list), certificate].concat()).unwrap();
+}
+
+#[tokio::test]
+async fn a_withdrawn_user_loses_her_open_connection_and_gets_no_other() {
+    let dir = tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
+    certificates(dir.path(), "eu");
+    for user in ["ann", "bob"] {
+        done(["certs", "client", user, "--dir", dir.path().to_str().unwrap()]);
+    }
+    std::fs::write(at("withdrawn.pem"), "").unwrap();
+    let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
+        config.tls.client_ca = Some(at("client-ca.pem"));
+        config.tls.withdrawn = Some(at("withdrawn.pem"));
+    });
+    node.done("access allow readers read orders");
+    let follow = async |user: &str| {
+        let [cert, key] = ["", "-key"].map(|end| read(&at(&format!("users/{user}{end}.pem"))));
+        let tls = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(read(&at("ca.pem"))))
+            .identity(Identity::from_pem(cert, key));
+        let channel = Endpoint::from_shared(node.url.clone())
+            .unwrap()
+            .tls_config(tls)
+            .unwrap()
+            .connect_lazy();
+        let request =
+            ReadRequest { target: Some(Target::All(All {})), follow: true, ..Default::default() };
+        EventsClient::new(channel).read(request).await.map(tonic::Response::into_inner)
+    };
+    node.done("access assign ann readers");
+    node.done("access assign bob readers");
+    let mut ann = follow("ann").await.unwrap();
+    let mut bob = follow("bob").await.unwrap();
+
+    withdraw(&at("withdrawn.pem"), &read(&at("users/ann.pem")));
+    tokio::time::timeout(SOON, async { while ann.message().await.is_ok() {} }).await.unwrap();
+    assert!(follow("ann").await.is_err());
+    node.done("append orders-1 Placed");
+    while !format!("{:?}", bob.message().await.unwrap().unwrap()).contains("Placed") {}
+}
+
+#[test]
+fn regions_change_their_authority_without_a_restart_and_shut_out_a_stolen_key() {
+    let (dir, regions) = two_regions_down();
+    let at = |name: &str| dir.path().join(name);
+    for region in ["eu", "us"] {
+        std::fs::write(at(&format!("withdrawn-{region}.pem")), "").unwrap();
+    }
+    let [eu, us] = Node::start(regions, |config| {
+        config.tls.withdrawn = Some(at(&format!("withdrawn-{}.pem", config.region)))
+    });
+    let is_linked = || {
+        text(&eu.run(&format!("regions list --config {}", eu.process.config())).stdout)
+            .contains(" direct")
+    };
+    eventually("the regions talk", is_linked);
+
+    withdraw(&at("withdrawn-eu.pem"), &read(&at("us.pem")));
+    eventually("eu ends its sessions with us", || !is_linked());
+    us.done("append orders-1 Placed");
+
+    certificates(&at("new"), "eu,us");
+    std::fs::write(at("ca.pem"), read(&at("new/ca.pem"))).unwrap();
+    for file in ["eu.pem", "eu-key.pem", "us.pem", "us-key.pem"] {
+        std::fs::write(at(file), read(&at("new").join(file))).unwrap();
+    }
+    eventually("eu takes events from the new certificate", || {
+        text(&eu.run("read --category orders").stdout).contains("Placed")
+    });
+    eu.done("append orders-2 Paid");
+    eventually("us takes events too", || {
+        text(&us.run("read --category orders").stdout).contains("Paid")
+    });
+}

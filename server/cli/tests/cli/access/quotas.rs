@@ -1,0 +1,96 @@
+//! Quotas of users and roles.
+
+use anabranch_client::wire::events_client::EventsClient;
+use anabranch_client::wire::read_request::{All, Target};
+use anabranch_client::wire::{AppendRequest, NewEvent, ReadRequest};
+use futures_util::future::join_all;
+use tonic::Status;
+
+use super::*;
+
+/// Repeats a call until its error has these words, or until it succeeds if there are none.
+async fn until<T>(words: Option<&str>, call: impl AsyncFn() -> Result<T, Status>) {
+    let reached = async {
+        while call()
+            .await
+            .err()
+            .map(|status| words.is_some_and(|words| status.message().contains(words)))
+            != words.map(|_| true)
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(SOON, reached).await.unwrap_or_else(|_| panic!("never: {words:?}"));
+}
+
+#[tokio::test]
+async fn the_users_of_a_role_share_its_rate_at_all_nodes() {
+    let dir = tempdir().unwrap();
+    // A new leader would count anew.
+    let nodes = Node::start(Region::nodes::<3>(dir.path()), |config| {
+        config.raft.election_min = Span::millis(5_000);
+        config.raft.election_max = Span::millis(6_000);
+    });
+    for user in ["ann", "bob", "other"] {
+        nodes[0].user(user, &["append orders"]).await;
+    }
+    for command in ["assign ann acme", "assign bob acme", "quota role acme bytes-per-second 10"] {
+        nodes[0].done(&format!("access {command}"));
+    }
+    let append = async |node: &Node, user, stream: &str, bytes| {
+        let event = NewEvent {
+            stream: stream.into(),
+            r#type: "Placed".into(),
+            payload: vec![0; bytes].into(),
+            ..Default::default()
+        };
+        EventsClient::new(node.channel(Some(user)))
+            .append(AppendRequest { events: vec![event], ..Default::default() })
+            .await
+    };
+    append(&nodes[0], "ann", "orders-1", 100_000).await.unwrap();
+    for node in &nodes {
+        until(None, async || append(node, "other", "orders-1", 0).await).await;
+        let refused = append(node, "bob", "orders-1", 0).await.unwrap_err();
+        assert!(
+            refused.message().contains("role acme has used up its quota of 10 bytes-per-second"),
+            "{refused}"
+        );
+        assert_eq!(
+            append(node, "other", "wages-1", 0).await.unwrap_err().code(),
+            Code::PermissionDenied
+        );
+    }
+    nodes[2].done("access quota role acme bytes-per-second none");
+    append(&nodes[1], "bob", "orders-1", 0).await.unwrap();
+}
+
+#[tokio::test]
+async fn streams_subscriptions_and_connections_are_counted() {
+    let (_dir, node) = Node::alone();
+    let ann = node.user("ann", &["append orders"]).await;
+    node.done("append orders-old Placed");
+    node.done("access quota role ann streams 5");
+    let appends = join_all(
+        (0..20).map(|nth| ann.append(format!("orders-{nth}"), event("Placed")).into_future()),
+    )
+    .await;
+    assert_eq!(appends.iter().flatten().count(), 4, "{appends:?}");
+    ann.append("orders-old", event("Paid")).await.unwrap();
+
+    node.user("bob", &["read orders"]).await;
+    node.done("access quota user bob subscriptions 1");
+    node.done("access quota user bob connections 1");
+    let [first, second] = [(); 2].map(|()| node.channel(Some("bob")));
+    let read = async |channel: &Channel, follow| {
+        EventsClient::new(channel.clone())
+            .read(ReadRequest { target: Some(Target::All(All {})), follow, ..Default::default() })
+            .await
+    };
+    let open = read(&first, true).await.unwrap();
+    read(&first, false).await.unwrap();
+    until(Some("1 subscriptions"), async || read(&first, true).await).await;
+    until(Some("1 connections"), async || read(&second, false).await).await;
+    drop((open, first));
+    until(None, async || read(&second, true).await).await;
+}

@@ -1,0 +1,125 @@
+//! The section `[access]`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anabranch_core::groups::is_name;
+use anabranch_login::{KeySource, Tokens};
+use serde::{Deserialize, Serialize};
+
+use super::{ConfigError, Span};
+use crate::gateway::AccessSettings;
+
+/// With a shorter limit, an election could lock the users out.
+const CUT_OFF_LEAST: Span = Span::millis(5_000);
+
+/// Access control.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
+pub struct Access {
+    /// True if callers must log in. Clients are then served over TLS only.
+    pub enabled: bool,
+    /// Time for which a node serves users after it has last heard from a majority of the regions.
+    pub cut_off_limit: Span,
+    /// Makers of tokens, by a short name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub issuers: BTreeMap<String, Issuer>,
+}
+
+/// Maker of tokens. Without `keys-url` and `keys-file`, its keys are found by OpenID Connect discovery.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct Issuer {
+    /// Value of the claim `iss`.
+    pub issuer: String,
+    /// Value that the claim `aud` must have.
+    pub audience: String,
+    /// Address of its keys (JWKS).
+    pub keys_url: Option<String>,
+    /// File with its keys (JWKS).
+    pub keys_file: Option<PathBuf>,
+    /// Claim with the name of the user; `sub` by default.
+    pub user_claim: Option<String>,
+    /// Claim with roles of the user. Without it, a token gives no roles.
+    pub roles_claim: Option<String>,
+}
+
+impl Access {
+    /// Access control as it is by default. The limit outlasts a weekend.
+    pub const DEFAULT: Self = Self {
+        enabled: true,
+        cut_off_limit: Span::millis(3 * 86_400_000),
+        issuers: BTreeMap::new(),
+    };
+
+    /// Lets every caller do everything.
+    pub fn off() -> Self {
+        Self { enabled: false, ..Self::default() }
+    }
+
+    pub(super) fn validate(&self) -> Result<Option<AccessSettings>, ConfigError> {
+        if self.cut_off_limit < CUT_OFF_LEAST {
+            return Err(ConfigError::invalid(
+                "access.cut-off-limit",
+                self.cut_off_limit,
+                format!("must be at least {CUT_OFF_LEAST}"),
+            ));
+        }
+        let issuers = self.issuers.iter().map(|(name, issuer)| issuer.clone().validate(name));
+        let tokens = Tokens::new(issuers.collect::<Result<_, _>>()?);
+        let tokens = tokens.map_err(|error| {
+            ConfigError::invalid(
+                "access.issuers",
+                format!("{:?}", self.issuers.keys()),
+                error.to_string(),
+            )
+        })?;
+        Ok(self.enabled.then(|| AccessSettings {
+            cut_off_limit: self.cut_off_limit.0,
+            tokens: tokens.into(),
+            issuers: self
+                .issuers
+                .iter()
+                .map(|(name, one)| (one.issuer.clone(), name.clone()))
+                .collect(),
+        }))
+    }
+}
+
+impl Default for Access {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
+impl Issuer {
+    fn validate(self, name: &str) -> Result<anabranch_login::Issuer, ConfigError> {
+        if !is_name(name) {
+            return Err(ConfigError::invalid(
+                "access.issuers",
+                format!("{name:?}"),
+                "must be a name of letters, digits, '-', '_' or '.'",
+            ));
+        }
+        let Self { issuer, audience, keys_url, keys_file, user_claim, roles_claim } = self;
+        let keys = match (keys_url, keys_file) {
+            (None, None) => KeySource::Discover,
+            (Some(url), None) => KeySource::Url(url),
+            (None, Some(file)) => KeySource::File(file),
+            (Some(url), Some(_)) => {
+                return Err(ConfigError::invalid(
+                    format!("access.issuers.{name}.keys-url"),
+                    url,
+                    "cannot be set together with keys-file",
+                ));
+            }
+        };
+        Ok(anabranch_login::Issuer {
+            issuer,
+            audience,
+            keys,
+            user_claim: user_claim.unwrap_or("sub".to_owned()),
+            roles_claim,
+        })
+    }
+}

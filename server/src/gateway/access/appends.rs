@@ -1,0 +1,124 @@
+//! Permission for an append, and its record in the audit log.
+
+use std::sync::Arc;
+
+use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Verb};
+use anabranch_core::event::category;
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Event, Refusal, groups};
+use tokio::time::Instant;
+
+use super::Pass;
+use super::audit::Outcome;
+use crate::gateway::{Append, AppendError, Call, Failed, Gateway};
+use crate::shard::Shard;
+
+impl Gateway {
+    /// Refuses an append that the caller may not make. Records the changes in it, and returns their words.
+    pub(in crate::gateway) async fn permit(
+        &self,
+        shard: &Shard,
+        call: &Call,
+        append: &Append,
+        deadline: Instant,
+    ) -> Result<Vec<String>, Failed> {
+        let Submission { request, expectations, .. } = &append.submission;
+        call.pass.check_appends(&request.events)?;
+        // A wrong expectation tells the revision of its stream.
+        let may_change = |stream| {
+            [Verb::Append, Verb::Delete].into_iter().any(|verb| call.pass.may_on(verb, stream))
+        };
+        for on in expectations.iter().filter(|on| !may_change(&on.stream)) {
+            call.pass.check_on(Verb::Read, &on.stream)?;
+        }
+        let mut actions = Vec::new();
+        for event in request.events.iter().filter(|event| event.is_of_the_store()) {
+            check_own(shard, event)?;
+            if self.settings().access.is_none() {
+                continue;
+            }
+            if groups::name_in(&event.stream).is_some() {
+                self.await_seen(shard, append, deadline).await?;
+            }
+            let Need { rules, audit } = shard.state().region(|region| Need::of(region, event))?;
+            rules.iter().try_for_each(|rule| call.pass.check(rule))?;
+            actions.extend(audit);
+        }
+        if !actions.is_empty() && !planted::is(Bug::ChangeNotAudited) {
+            call.pass.charge_records(actions.len())?;
+            let records: Vec<_> = actions
+                .iter()
+                .map(|action| (call.pass.record(Outcome::Allowed, action), 1))
+                .collect();
+            self.write_audit(&records, deadline.saturating_duration_since(Instant::now()))
+                .await
+                .map_err(|failed| match *failed.error {
+                    AppendError::Refused(refusal) => refusal,
+                    // Only the record is in doubt.
+                    error => {
+                        Refusal::no_leader(format!("the audit log cannot be written: {error}"))
+                    }
+                })?;
+        }
+        Ok(actions)
+    }
+
+    /// Refuses, at the leader, an append that was permitted by old settings. A follower may be far behind, and a new leader
+    /// may not have applied its whole log yet. The client's next attempt is checked anew.
+    pub(in crate::gateway) fn check_current(
+        &self,
+        call: &Call,
+        is_ready: bool,
+    ) -> Result<(), Refusal> {
+        if call.pass.version().is_none() || planted::is(Bug::OldPermissionCounts) {
+            return Ok(());
+        }
+        let newest = self.shard_of_access().state().region(|region| region.access().version());
+        let is_old = !is_ready
+            || call.checked_by_version.is_some_and(|version| version < newest)
+            || self.renew(&mut Arc::clone(&call.pass))?;
+        if is_old {
+            Err(Refusal::no_leader(
+                "the permissions may have changed since the append was checked; call again",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Checks the rules that hold for every caller, also while access control is off.
+fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
+    if category(&event.stream) == AUDIT {
+        return Err(Invalid::new(
+            "events.stream",
+            "belongs to the audit log; clients cannot append to it",
+            0,
+            0,
+        ));
+    }
+    if event.stream == STREAM {
+        let change = Change::read(&event.payload)?;
+        if !shard.state().region(|region| region.access().has_room_for(&change)) {
+            return Err(Invalid::new(
+                "changes",
+                format!("at most {SETTINGS_MAX} settings are allowed"),
+                SETTINGS_MAX as u64,
+                0,
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Pass {
+    /// Refuses unless the caller may append these events. Passes over the store's own events.
+    pub(in crate::gateway) fn check_appends(&self, events: &[Event]) -> Result<(), Refusal> {
+        events
+            .iter()
+            .filter(|event| !event.is_of_the_store())
+            .try_for_each(|event| self.check_on(Verb::Append, &event.stream))
+    }
+}
