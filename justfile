@@ -49,10 +49,15 @@ harness *args:
 sim *args:
     cargo run --release -p anabranch-sim -- {{args}}
 
+# Gives altered bytes to every decoder: one round, or `just fuzz --minutes 120`.
+fuzz *args:
+    cargo run --release -p anabranch-fuzz -- {{args}}
+
 # Puts every known bug back, one after the other. The simulation must find each of them.
 bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1..51
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
+    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
 
 # Runs the criterion benches of core and log, and writes the load generator's matrix into benches/RESULTS.md.
 bench:

@@ -29,10 +29,12 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
 pub fn all(seed: u64) -> Vec<String> {
     use anabranch_core::planted::Bug;
 
+    let shape = crate::cluster::Shape::draw(seed);
     let bugs = Bug::ALL
         .iter()
         .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
-        .filter(|bug| Bug::OF_DELETION.contains(bug) == (seed >= crate::cluster::DELETING_FROM));
+        .filter(|bug| Bug::OF_DELETION.contains(bug) == shape.deletes)
+        .filter(|bug| Bug::OF_ACCESS.contains(bug) == shape.is_guarded);
     bugs.map(|bug| bug.name().to_owned()).collect()
 }
 

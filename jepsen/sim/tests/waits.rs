@@ -42,6 +42,8 @@ impl Trial {
             archives: false,
             deletes: false,
             forgets: false,
+            encrypts: false,
+            is_guarded: false,
             guests: Default::default(),
             nodes: vec![3, 1, 1],
             tick: Duration::from_millis(5),

@@ -3,6 +3,7 @@
 //! The head of each file states the law, its source, and what the checker cannot see. No checker can see what
 //! neither a client nor a region ever showed, or effects that came and went between two observations.
 
+pub mod access;
 pub mod aggregates;
 pub mod answers;
 pub mod atomic;

@@ -13,12 +13,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use anabranch_log::archive::MemoryArchive;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
-use anabranch_server::config::{Archive, Config, Log, Member, Peer, Size, Span};
+use anabranch_server::config::{Access, Archive, Config, Log, Member, Peer, Size, Span};
 use anyhow::Context;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
+pub use shape::{LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;
@@ -77,7 +77,8 @@ impl Cluster {
                 let storage = storage(seed, at, shape.sync, Arc::clone(&archive));
                 let weather = weather.clone();
                 let journal = journal.clone();
-                Arc::new(Seat::new(SeatParts { at, ip, storage, seed, weather, journal }))
+                let encrypts = shape.encrypts;
+                Arc::new(Seat::new(SeatParts { at, ip, storage, seed, weather, journal, encrypts }))
             };
             let spare = usize::from(with_spare && shape.spare() == Some(region));
             let of_region: Vec<_> = (0..nodes + spare).map(seat).collect();
@@ -135,6 +136,7 @@ impl Cluster {
             join: node >= self.shape.nodes[region],
             bootstrap: (1..=self.shape.nodes[region] as u64).collect(),
             regions: others.map(peer).collect(),
+            access: Access { enabled: self.shape.is_guarded, ..Access::default() },
             ..Config::default()
         }
     }
@@ -266,10 +268,13 @@ impl Cluster {
     /// is left.
     pub fn sites(&self, gone: &BTreeSet<NodeAt>) -> SimSites {
         let mut sites = SimSites::default();
+        let scheme = if self.shape.is_guarded { "https" } else { "http" };
         for (region, seats) in self.seats.iter().enumerate() {
             let there = seats.iter().filter(|seat| !seat.is_dormant() && !gone.contains(&seat.at));
             let nodes: Vec<_> = there
-                .map(|seat| (seat.at.to_string(), format!("http://{}", address(seat.ip, API_PORT))))
+                .map(|seat| {
+                    (seat.at.to_string(), format!("{scheme}://{}", address(seat.ip, API_PORT)))
+                })
                 .collect();
             if !nodes.is_empty() {
                 sites.add(region_name(region), nodes);

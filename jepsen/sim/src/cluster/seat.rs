@@ -54,6 +54,7 @@ pub struct Seat {
     seed: u64,
     weather: Weather,
     journal: Journal,
+    encrypts: bool,
     sitting: Mutex<Sitting>,
 }
 
@@ -85,12 +86,14 @@ pub struct SeatParts {
     pub weather: Weather,
     /// Journal of the run.
     pub journal: Journal,
+    /// True if the node encrypts its disk.
+    pub encrypts: bool,
 }
 
 impl Seat {
     /// Creates a seat without a process.
     pub fn new(parts: SeatParts) -> Self {
-        let SeatParts { at, ip, storage, seed, weather, journal } = parts;
+        let SeatParts { at, ip, storage, seed, weather, journal, encrypts } = parts;
         let gate = storage.gate.clone();
         let clock = SimClock::new();
         let sitting = Mutex::default();
@@ -106,6 +109,7 @@ impl Seat {
             seed,
             weather,
             journal,
+            encrypts,
             sitting,
         }
     }
@@ -255,7 +259,9 @@ impl Seat {
         let config = sitting.config.clone().filter(|_| !sitting.dormant)?;
         sitting.lives += 1;
         sitting.ended = None;
-        Some((config, sitting.lives))
+        let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
+        let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());
+        Some((config.with_disk_keys(keys.collect()), sitting.lives))
     }
 
     fn end(&self, reason: String) {

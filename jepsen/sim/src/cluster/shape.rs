@@ -18,6 +18,8 @@ const NODES_MAX: usize = 12;
 pub const LEAN_FROM: u64 = 100_000;
 /// First seed of the runs in which events are deleted, and logs are compacted.
 pub const DELETING_FROM: u64 = 1_000_000;
+/// First seed of the runs with access control and a hostile client.
+pub const GUARDED_FROM: u64 = 2_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -47,6 +49,10 @@ pub struct Shape {
     pub archives: bool,
     /// True if nodes have a master key, and clients forget subjects.
     pub forgets: bool,
+    /// True if nodes encrypt their disks. Each start brings a new key.
+    pub encrypts: bool,
+    /// True if clients must log in.
+    pub is_guarded: bool,
 }
 
 impl Shape {
@@ -68,12 +74,15 @@ impl Shape {
             let way = millis(&mut random, 5, 120);
             (far[one][other], far[other][one]) = (way, way);
         }
+        let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed);
         Self {
             nodes,
             guests: BTreeSet::new(),
-            archives: seed >= DELETING_FROM && seed.is_multiple_of(2),
-            deletes: seed >= DELETING_FROM,
-            forgets: seed >= DELETING_FROM && seed % 2 == 1,
+            archives: deletes && seed.is_multiple_of(2),
+            deletes,
+            forgets: deletes && seed % 2 == 1,
+            encrypts: seed >= LEAN_FROM && seed % 7 == 3,
+            is_guarded: seed >= GUARDED_FROM,
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,

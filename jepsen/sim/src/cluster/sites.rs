@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use anabranch_client::Client;
+use anabranch_client::{Client, Login};
 use anabranch_workload::{Sites, Wanted};
 
+use super::{Certificates, NodeAt};
 use crate::world::SimNet;
 
 /// Names and gRPC addresses of all nodes, by region.
@@ -23,6 +24,30 @@ impl SimSites {
 
     fn addresses(&self, region: usize) -> Vec<String> {
         self.nodes[region].iter().map(|(_, address)| address.clone()).collect()
+    }
+
+    /// Returns a client of one node with access control. Without a `login`, it shows the certificate of the node's region.
+    pub fn guarded_client(
+        &self,
+        NodeAt(region, node): NodeAt,
+        login: Option<Login>,
+        seed: u64,
+    ) -> Client {
+        let name = &self.names[region];
+        let tls = Certificates::new().of(name);
+        let read = |file| std::fs::read(file).expect("the certificates are in the repository");
+        let builder = Client::builder()
+            .region(name, [&self.nodes[region][node].1])
+            .ca_pem(read(tls.ca))
+            .tls_domain("localhost")
+            .seed(seed)
+            .timeout(Duration::from_secs(2))
+            .attempt_timeout(Duration::from_secs(2))
+            .connect_timeout(Duration::from_millis(500));
+        self.build(match login {
+            Some(login) => builder.login(login),
+            None => builder.identity_pem(read(tls.cert), read(tls.key)),
+        })
     }
 
     fn build(&self, builder: anabranch_client::Builder) -> Client {

@@ -97,6 +97,8 @@ impl Plan {
                 ));
             }
         }
+        // The law of access is about regions and nodes that stay.
+        faults.retain(|fault| !(shape.is_guarded && is_for_good(fault.what.kind())));
         faults.sort_by_key(|fault| (fault.at, fault.until));
         Self { swarm, faults, left_out: BTreeSet::new() }
     }

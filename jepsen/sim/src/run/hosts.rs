@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_history::Ledger;
+use anabranch_history::checks::access::Met;
 use anabranch_history::evidence::{
     Blame, Listed, Print, RegionRead, Selection, Served, Subscribed,
 };
@@ -54,6 +55,8 @@ pub struct Gathered {
     pub prints: BTreeMap<String, Print>,
     /// Regions that the nodes wait for.
     pub blames: BTreeMap<String, Blame>,
+    /// Experiences of the users, in runs with access control.
+    pub met: Met,
     /// Reads that failed.
     pub unread: Vec<String>,
 }

@@ -1,5 +1,6 @@
 //! Runs one seed: work and faults, healing, agreement, and the checks.
 
+mod guarded;
 mod hosts;
 mod observe;
 
@@ -124,6 +125,9 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     let mut run = Run::new(settings, cluster, plan);
     run.work()?;
     let healed = run.heal();
+    if run.cluster.shape().is_guarded {
+        return run.judge_access();
+    }
     let served = run.serve(healed)?;
     let recovery = run.agree(served)?;
     run.read()?;
@@ -164,6 +168,11 @@ impl Run {
             let shared = shared.clone();
             let stages = stages.clone();
             let pressed = pressed.clone();
+            if cluster.shape().is_guarded {
+                let people = guarded::People::new(&cluster, home, settings.seed, shared);
+                cluster.client_host(home, people.run(stages));
+                continue;
+            }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };
             cluster.client_host(home, clients.run(stages, pressed));
         }
@@ -354,6 +363,10 @@ impl Run {
         } else {
             checks::all(&evidence)
         };
+        self.findings(evidence, verdicts)
+    }
+
+    fn findings(&self, evidence: Evidence, verdicts: Vec<Verdict>) -> Findings {
         Findings {
             shape: self.cluster.shape().clone(),
             plan: self.nemesis.plan().clone(),

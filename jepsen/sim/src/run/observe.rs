@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use anabranch_core::atlas::access::Access;
+use anabranch_core::region::Region;
 use anabranch_core::{EventView, Seq, subject};
 use anabranch_history::Ledger;
 use anabranch_history::checks::deletion::Stored;
@@ -47,13 +49,24 @@ fn look(node: &Node, NodeAt(region, number): NodeAt, life: u32) -> Option<Observ
 
 /// Returns the number of events on all running nodes together.
 pub fn events(cluster: &Cluster) -> u64 {
-    let held = |node: &Node| {
-        node.shards()
-            .values()
-            .map(|shard| shard.state().region(|region| region.position()))
-            .sum::<u64>()
-    };
-    cluster.seats().filter_map(|seat| seat.with(held)).sum()
+    of_each(cluster, Region::position).values().sum()
+}
+
+/// Returns true if all nodes run, and hold the same events.
+pub fn hold_the_same(cluster: &Cluster) -> bool {
+    let frontiers = of_each(cluster, |region| region.frontier().clone());
+    let first = frontiers.values().next();
+    frontiers.len() == cluster.seats().count() && frontiers.values().all(|held| Some(held) == first)
+}
+
+/// Returns the users and roles of each running node.
+pub fn access(cluster: &Cluster) -> BTreeMap<String, Access> {
+    of_each(cluster, |region| region.access().clone())
+}
+
+fn of_each<T>(cluster: &Cluster, look: impl Fn(&Region) -> T) -> BTreeMap<String, T> {
+    let of_node = |node: &Node| Some(node.shards().values().next()?.state().region(&look));
+    cluster.seats().filter_map(|seat| Some((seat.at.to_string(), seat.with(of_node)??))).collect()
 }
 
 /// Returns the logs of the `wanted` nodes, with deleted events. Leaves out a log with a flipped bit.
