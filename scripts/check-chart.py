@@ -20,6 +20,7 @@ OTHERS = [
 GOOD = {
     "defaults": ({}, 8),
     "one of three regions": ({"regions": OTHERS}, 8),
+    "no access control": ({"access": False}, 8),
     "everything": (
         {
             "region": "eu-west",
@@ -28,7 +29,7 @@ GOOD = {
             "join": True,
             "config": '[log]\ncache-size = "128MiB"\n',
             "image": {"tag": "dev", "pullSecrets": ["registry"]},
-            "tls": {"api": True},
+            "tls": {"api": True, "clientCa": "made by check_config"},
             "storage": {"className": "fast"},
             "gossip": {
                 "type": "NodePort",
@@ -99,13 +100,17 @@ def check_objects(objects: list[dict]) -> None:
 
 def check_config(objects: list[dict], binary: str) -> None:
     """Lets the binary check the configuration, as each node would read it."""
-    text = next(item for item in objects if item["metadata"]["name"] == "eu-config")["data"]["region.toml"]
+    files = next(item for item in objects if item["metadata"]["name"] == "eu-config")["data"]
+    text = files["region.toml"]
     region = next(line for line in text.splitlines() if line.startswith("region = ")).split('"')[1]
     nodes = next(item for item in objects if item["kind"] == "StatefulSet")["spec"]["replicas"]
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run([binary, "certs", "init", folder, "--regions", region], check=True, stdout=subprocess.DEVNULL)
         for mounted, made in [("ca.crt", "ca.pem"), ("tls.crt", f"{region}.pem"), ("tls.key", f"{region}-key.pem")]:
             text = text.replace(f'"/certs/{mounted}"', f'"{folder}/{made}"')
+        Path(folder, "withdrawn.pem").write_text(files["withdrawn.pem"])
+        if "client-ca.pem" in files:
+            subprocess.run([binary, "certs", "client", "ann", "--dir", folder], check=True, stdout=subprocess.DEVNULL)
         file = Path(folder, "region.toml")
         file.write_text(text)
         for node in range(1, nodes + 1):

@@ -27,8 +27,16 @@ image:
 tls:
   # Secret with ca.crt, tls.crt and tls.key. The certificate carries the DNS name REGION.region.anabranch.
   secret: anabranch-tls
-  # Serve clients over TLS, too. The certificate then also carries the names that clients use.
+  # Serve clients over TLS also without access control.
   api: false
+  # Authority of the certificates of users, in PEM.
+  clientCa: ""
+  # Certificates that are refused, and revocation lists, in PEM.
+  withdrawn: ""
+
+# Access control (docs/access.md). Clients then use TLS, so the certificate also carries the names that they use.
+# With false, every caller may do everything.
+access: true
 
 storage:
   size: 50Gi

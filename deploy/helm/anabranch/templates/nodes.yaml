@@ -72,6 +72,14 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
             - {name: ANABRANCH_LISTEN_CONSOLE, value: "0.0.0.0:7104"}
+            {{- if or .Values.access .Values.tls.api }}
+            # Commands in the pod use the certificate of the region, which may do everything.
+            - {name: ANABRANCH_ENDPOINT, value: "https://127.0.0.1:7101"}
+            - {name: ANABRANCH_TLS_DOMAIN, value: "{{ include "anabranch.region" . }}.region.anabranch"}
+            - {name: ANABRANCH_CA, value: /certs/ca.crt}
+            - {name: ANABRANCH_CERT, value: /certs/tls.crt}
+            - {name: ANABRANCH_KEY, value: /certs/tls.key}
+            {{- end }}
           ports:
             - {name: api, containerPort: 7101}
             - {name: raft, containerPort: 7102}
