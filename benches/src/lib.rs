@@ -23,6 +23,7 @@ pub mod overload;
 pub mod processes;
 pub mod replay;
 pub mod sample;
+pub mod security;
 pub mod served;
 pub mod spread;
 pub mod subscribers;

@@ -2,7 +2,7 @@
 
 use anabranch_bench::{
     absence, ageing, aggregates, backup, compare, disasters, floors, groups, instructions, load,
-    overload, served, subscribers, suite,
+    overload, security, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -36,6 +36,8 @@ enum What {
     Backup(backup::BackupArgs),
     /// Measures retention, compaction and the archive.
     Ageing(ageing::AgeingArgs),
+    /// Measures the cost of TLS, of a user with permissions, and of encryption at rest.
+    Security(security::SecurityArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
     Groups(groups::GroupsArgs),
     /// Measures very many subscriptions, of which half stop reading.
@@ -73,6 +75,7 @@ fn main() -> anyhow::Result<()> {
             What::Disasters(args) => disasters::run(&args).await,
             What::Seal(args) => absence::seal(&args).await,
             What::Ageing(args) => ageing::run(&args).await,
+            What::Security(args) => security::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,
             What::Groups(args) => groups::run(&args).await,
