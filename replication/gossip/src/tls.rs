@@ -176,7 +176,10 @@ impl TlsIdentity {
         let server =
             WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider()).build()?;
         let as_server = server.verify_server_cert(own, others, &name, &[], then).map(drop);
-        let as_client = || self.trust.recognise(&self.chain, then).map(drop);
+        let as_client = || match self.trust.recognise(&self.chain, then)? {
+            Certified::Region(_) => Ok(()),
+            _ => Err(rustls::Error::General("the authority of users vouches for it".to_owned())),
+        };
         as_server.and_then(|()| as_client()).map_err(unbelieved)
     }
 

@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::serve::{Connection, Ending, GREETING_WITHIN, Remote};
 use super::{BoxStream, ByteStream};
@@ -38,7 +39,8 @@ impl Secured {
         }
         let greet = move |connection: io::Result<Connection>| {
             let secured = self.clone();
-            async move {
+            // In a task of its own, so that handshakes neither wait for each other nor hold up the listener.
+            let greeting = async move {
                 let connection = connection.ok()?;
                 let from = connection.remote().address;
                 let greeted = timeout(GREETING_WITHIN, secured.accept(connection)).await.ok()?;
@@ -46,7 +48,8 @@ impl Secured {
                     .inspect_err(|error| tracing::debug!(%from, %error, "refused a TLS connection"))
                     .ok()
                     .map(Ok)
-            }
+            };
+            AbortOnDropHandle::new(tokio::spawn(greeting)).map(|greeted| greeted.ok().flatten())
         };
         // The listener limits the number of connections.
         connections.map(greet).buffer_unordered(usize::MAX).filter_map(std::future::ready).boxed()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_gossip::{LiveTls, TlsError, TlsIdentity, region_server_name};
 use tokio::time::sleep;
 
-use super::Node;
+use super::{Inner, Node};
 use crate::config::{ConfigError, Tls, ValidConfig};
 use crate::env::blocking;
 
@@ -82,24 +82,27 @@ impl Node {
     ///
     /// Files count once they were the same at two looks, because they are not replaced all at once.
     pub async fn follow_certificates(&self) {
-        let mut tried = None;
+        let mut in_use = None;
         let mut seen = None;
+        let mut said = None;
         loop {
             let node = self.clone();
             let now = Some(blocking(move || hash_of_files(&node.inner.config.tls)).await);
-            if now == seen && now != tried {
+            // The files may have changed since the start, so the first looks read them too. A failure may pass with time.
+            if now == seen && now != in_use {
                 let node = self.clone();
-                // The files may have changed since the start, so the first look reads them too.
-                match blocking(move || node.reload_certificates()).await {
-                    Ok(()) if tried.is_none() => {}
-                    Ok(()) => {
+                let problem = blocking(move || node.reload_certificates()).await.err();
+                match &problem {
+                    None if in_use.is_none() && said.is_none() => {}
+                    None => {
                         tracing::info!("the certificate files have changed, and are in use now")
                     }
-                    Err(error) => {
+                    Some(_) if said == now => {}
+                    Some(error) => {
                         tracing::error!(%error, "the certificate files cannot be used; the node keeps what it has read before; {SEE}")
                     }
                 }
-                tried = now;
+                if problem.is_none() { in_use = now } else { said = now }
             }
             seen = now;
             sleep(LOOK_EVERY).await;
@@ -107,10 +110,15 @@ impl Node {
     }
 
     fn reload_certificates(&self) -> Result<(), ConfigError> {
-        let config = &self.inner.config;
+        let Inner { config, tls, .. } = &*self.inner;
         let read = Certificates::read(config)?;
-        read.check(config)?;
-        self.inner.tls.replace(read.0);
+        // A node whose own certificate has expired must still learn of withdrawn ones.
+        if tls.now().check(Duration::ZERO).is_ok() {
+            read.check(config)?
+        } else {
+            read.watch_their_end(config)?
+        }
+        tls.replace(read.0);
         Ok(())
     }
 }

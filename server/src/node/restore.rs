@@ -213,7 +213,9 @@ impl Drop for Claim {
         }
         // The caller reports the error that led here. The next restore refuses a folder with remains.
         let _ = fs::remove_dir_all(self.folder.path().join(UNFINISHED));
-        let _ = fs::remove_file(self.folder.path().join(at_rest::FILE));
+        for file in [at_rest::FILE, at_rest::NEW_FILE] {
+            let _ = fs::remove_file(self.folder.path().join(file));
+        }
         let _ = self.folder.disown();
     }
 }

@@ -1,11 +1,17 @@
 //! Certificates that can be replaced while the node runs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls_pki_types::CertificateDer;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::{Certified, TlsError, TlsIdentity};
+
+/// Pause between two checks that a user's certificate has not expired. Nodes keep their connections then, so that an
+/// expired certificate does not stop a region at once.
+const EXPIRY_EVERY: Duration = Duration::from_secs(60);
 
 /// Newest identity of a node. New connections use it, and open ones are checked against it. Clones share it.
 #[derive(Debug, Clone)]
@@ -45,7 +51,9 @@ impl LiveTls {
         let certified = identities.borrow_and_update().recognise(&chain)?;
         let admitted = certified.clone();
         let until_refused = async move {
-            while identities.changed().await.is_ok() {
+            let pause =
+                if let Certified::Client(_) = admitted { EXPIRY_EVERY } else { Duration::MAX };
+            while !matches!(timeout(pause, identities.changed()).await, Ok(Err(_))) {
                 match identities.borrow_and_update().recognise(&chain) {
                     Ok(now) if now == admitted => {}
                     Ok(_) => {

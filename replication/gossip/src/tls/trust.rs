@@ -14,8 +14,8 @@ use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use webpki::EndEntityCert;
 
 use super::{
-    TlsError, TlsIdentity, authorities, certificate_error, certified_region, pem_error, provider,
-    read,
+    TlsError, TlsIdentity, authorities, certificate_error, certificates, certified_region,
+    pem_error, provider, read,
 };
 
 /// Identifier of the common name in a subject. Source: RFC 5280, appendix A.1.
@@ -54,6 +54,8 @@ pub(super) struct Trust {
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// Authorities of both kinds.
     all: Arc<RootCertStore>,
+    /// One check for each revocation list. Within one check, only the first list of an authority would count.
+    lists: Vec<Arc<dyn ClientCertVerifier>>,
     /// Public keys of withdrawn certificates. The holder of a certificate can alter its signature, but not its key.
     withdrawn: BTreeSet<Vec<u8>>,
 }
@@ -61,9 +63,10 @@ pub(super) struct Trust {
 impl Trust {
     pub(super) fn of_nodes(roots: &Arc<RootCertStore>) -> Result<Self, TlsError> {
         Ok(Self {
-            nodes: verifier(roots, &[])?,
+            nodes: verifier(roots, None)?,
             clients: None,
             all: roots.clone(),
+            lists: Vec::new(),
             withdrawn: BTreeSet::new(),
         })
     }
@@ -74,32 +77,25 @@ impl Trust {
         now: UnixTime,
     ) -> Result<Certified, rustls::Error> {
         let (own, others) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
-        if chain
-            .iter()
-            .filter_map(|one| public_key(one).ok())
-            .any(|key| self.withdrawn.contains(&key))
+        let verify = |verifier: &Arc<dyn ClientCertVerifier>| {
+            verifier.verify_client_cert(own, others, now).map(drop)
+        };
+        let revoked = Err(CertificateError::Revoked.into());
+        if public_key(own).is_ok_and(|key| self.withdrawn.contains(&key))
+            || self.lists.iter().any(|list| verify(list) == revoked)
         {
             return Err(CertificateError::Revoked.into());
         }
-        let nameless = Certified::Nameless;
-        match (self.nodes.verify_client_cert(own, others, now), &self.clients) {
-            (Ok(_), _) => Ok(certified_region(chain)
-                .map_or_else(|error| nameless(error.to_string()), Certified::Region)),
-            (Err(error), Some(clients)) => {
-                clients.verify_client_cert(own, others, now).map_err(|of_clients| {
-                    if of_clients == CertificateError::UnknownIssuer.into() {
-                        error
-                    } else {
-                        of_clients
-                    }
-                })?;
-                Ok(common_name(own).map_or_else(
-                    || nameless("certificate must have one common name".to_owned()),
-                    Certified::Client,
-                ))
-            }
-            (Err(error), None) => Err(error),
-        }
+        // Users come first, because their authority may have been signed by that of the nodes.
+        let owner = if self.clients.as_ref().is_some_and(|clients| verify(clients).is_ok()) {
+            common_name(own)
+                .map(Certified::Client)
+                .ok_or("certificate must have one common name".to_owned())
+        } else {
+            verify(&self.nodes)?;
+            certified_region(chain).map(Certified::Region).map_err(|error| error.to_string())
+        };
+        Ok(owner.unwrap_or_else(Certified::Nameless))
     }
 }
 
@@ -115,31 +111,34 @@ impl TlsIdentity {
         withdrawn: Option<&Path>,
     ) -> Result<Self, TlsError> {
         let (lists, keys) = withdrawn.map(read_withdrawn).transpose()?.unwrap_or_default();
-        let mut trust = Trust {
-            nodes: verifier(&self.roots, &lists)?,
-            clients: None,
-            all: self.roots.clone(),
-            withdrawn: keys,
-        };
+        let mut trust = Trust { withdrawn: keys, ..Trust::of_nodes(&self.roots)? };
         if let Some(file) = client_ca {
             let name = file.display().to_string();
-            let clients = authorities(&name, &read(file)?)?;
-            let shares_key = |of_clients: &rustls_pki_types::TrustAnchor<'_>| {
-                self.roots
-                    .roots
-                    .iter()
-                    .any(|root| root.subject_public_key_info == of_clients.subject_public_key_info)
-            };
-            if clients.roots.iter().any(shares_key) {
+            let text = read(file)?;
+            if certificates(&name, &text)?.iter().any(|authority| self.vouches_for(authority)) {
                 return Err(certificate_error(
                     &name,
-                    "it holds an authority of the nodes; users need one of their own",
+                    "it holds an authority of the nodes, or one that they have signed; users need one of their own",
                 ));
             }
-            trust.clients = Some(verifier(&clients, &lists)?);
+            let clients = authorities(&name, &text)?;
+            trust.clients = Some(verifier(&clients, None)?);
             Arc::make_mut(&mut trust.all).extend(clients.roots.iter().cloned());
         }
+        trust.lists = lists
+            .into_iter()
+            .map(|list| verifier(&trust.all, Some(list)))
+            .collect::<Result<_, _>>()?;
         Ok(Self { trust, ..self })
+    }
+
+    fn vouches_for(&self, authority: &CertificateDer<'_>) -> bool {
+        EndEntityCert::try_from(authority).is_ok_and(|authority| {
+            let key = authority.subject_public_key_info();
+            self.roots.roots.iter().any(|root| {
+                *root.subject == *authority.issuer() || key.ends_with(&root.subject_public_key_info)
+            })
+        })
     }
 
     pub(super) fn recognise(&self, chain: &[CertificateDer<'_>]) -> Result<Certified, TlsError> {
@@ -184,11 +183,11 @@ impl TlsIdentity {
 
 fn verifier(
     roots: &Arc<RootCertStore>,
-    lists: &[CertificateRevocationListDer<'static>],
+    list: Option<CertificateRevocationListDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
     // An authority without a list has withdrawn nothing.
-    Ok(builder.with_crls(lists.to_vec()).allow_unknown_revocation_status().build()?)
+    Ok(builder.with_crls(list).allow_unknown_revocation_status().build()?)
 }
 
 type Withdrawn = (Vec<CertificateRevocationListDer<'static>>, BTreeSet<Vec<u8>>);
@@ -200,7 +199,9 @@ fn read_withdrawn(file: &Path) -> Result<Withdrawn, TlsError> {
     };
     let text = read(file)?;
     let (mut lists, mut keys) = Withdrawn::default();
+    let mut sections = 0;
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
+        sections += 1;
         match section.map_err(|error| wrong(&error))? {
             (SectionKind::Certificate, der) => {
                 keys.extend([public_key(&der.into()).map_err(|error| wrong(&error))?])
@@ -212,8 +213,9 @@ fn read_withdrawn(file: &Path) -> Result<Withdrawn, TlsError> {
             _ => return Err(wrong(&"it holds something else, perhaps a key")),
         }
     }
-    if lists.is_empty() && keys.is_empty() && !text.trim().is_empty() {
-        return Err(wrong(&"nothing found"));
+    // The parser passes over what it does not know, and a certificate that is passed over would stay valid.
+    if sections != text.matches("BEGIN ").count().max((!text.trim().is_empty()).into()) {
+        return Err(wrong(&"each one must begin at the start of a line of its own"));
     }
     Ok((lists, keys))
 }
@@ -282,7 +284,7 @@ mod tests {
     }
 
     fn chain(pem: &str) -> Vec<CertificateDer<'static>> {
-        super::super::certificates("test", pem).unwrap()
+        certificates("test", pem).unwrap()
     }
 
     #[test]
@@ -310,8 +312,8 @@ mod tests {
         assert!(all.identity("").unwrap_err().to_string().contains("users need one of their own"));
     }
 
-    #[test]
-    fn a_certificate_is_withdrawn_by_itself_or_by_a_list_and_others_stay() {
+    #[tokio::test]
+    async fn a_certificate_is_withdrawn_by_itself_or_by_a_list_and_others_stay() {
         let all = Authorities::new();
         let [ann, bob, eve] = [("ann", 1), ("bob", 2), ("eve", 3)].map(|(name, serial)| {
             let mut params = CertificateParams::default();
@@ -320,20 +322,22 @@ mod tests {
             params.signed_by(&KeyPair::generate().unwrap(), &all.users.issuer).unwrap().pem()
         });
         let day = |day| date_time_ymd(2025, 1, day);
-        let list = CertificateRevocationListParams {
+        let list = |serial: u64| CertificateRevocationListParams {
             this_update: day(1),
             next_update: day(2),
             crl_number: 1.into(),
             issuing_distribution_point: None,
             revoked_certs: vec![RevokedCertParams {
-                serial_number: 2.into(),
+                serial_number: serial.into(),
                 revocation_time: day(1),
                 reason_code: None,
                 invalidity_date: None,
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        let list = list.signed_by(&all.users.issuer).unwrap().pem().unwrap();
+        let list = [9, 2]
+            .map(|serial| list(serial).signed_by(&all.users.issuer).unwrap().pem().unwrap())
+            .concat();
         let live = LiveTls::from(all.identity("").unwrap());
         let mut open = [&ann, &bob, &eve].map(|pem| live.admit(chain(pem)).unwrap().1.boxed());
         live.replace(all.identity(&(list + &eve)).unwrap());
@@ -345,7 +349,7 @@ mod tests {
             [&ann, &bob, &eve].map(|pem| live.admit(chain(pem)).is_err()),
             [false, true, true]
         );
-        for wrong in ["eve", all.users.key_pem(), &eve[..200]] {
+        for wrong in ["eve", all.users.key_pem(), &eve[..200], &(ann.trim().to_owned() + &eve)] {
             assert!(all.identity(wrong).unwrap_err().to_string().contains("withdrawn.pem"));
         }
     }

@@ -30,7 +30,8 @@ use crate::env::{Seeds, blocking};
 
 /// Name of the file with the data keys, in the data folder.
 pub const FILE: &str = "data-keys";
-const NEW_FILE: &str = "data-keys.new";
+/// Name of that file while it is written.
+pub const NEW_FILE: &str = "data-keys.new";
 const VERSION: u8 = 1;
 /// Pauses between two looks at the disk key. A command may ask a service that charges for each call.
 const FILE_EVERY: Duration = Duration::from_secs(1);
