@@ -235,6 +235,7 @@ impl Service for Api {
         let mut passed = after.clone();
         let mut looked_at = 0;
         let mut bytes = 0;
+        let mut turn = None;
         loop {
             let page = aggregates
                 .page(&request.category, passed, READ_AT_ONCE, &session, deadline)
@@ -265,6 +266,9 @@ impl Service for Api {
                 account.check()?;
                 return Ok(Response::new(response));
             }
+            // A caller who may read little passes over many pages, and takes turns for that.
+            drop(turn);
+            turn = Some(account.step().await?);
         }
     }
 }

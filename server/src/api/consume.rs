@@ -55,9 +55,14 @@ impl Api {
         let receipts = read_receipts("receipt", receipts).map_err(Failed::from)?;
         let dots = receipts.iter().map(|receipt| receipt.dot.clone()).collect();
         let state = Arc::clone(shard.state());
+        let settings =
+            state.region(|region| named(region, &group).map(|group| group.settings().clone()))?;
         let turn = pass.account.step().await?;
         let events = blocking(move || {
-            let kept = |one| (!is_deleted(&*state, &one)).then(|| recorded(&state, one));
+            let kept = |one: PlacedEvent| {
+                (settings.has(&one.event.stream) && !is_deleted(&*state, &one))
+                    .then(|| recorded(&state, one))
+            };
             let found = by_dots(state.store(), dots, kept)?.into_iter();
             found
                 .map(|(dot, event)| Ok((dot, event.transpose()?)))

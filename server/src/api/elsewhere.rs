@@ -52,7 +52,7 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 /// Largest request that is passed on. The largest ones carry session tokens and receipts.
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
-const METHODS: [&str; 15] = [
+pub(super) const METHODS: [&str; 15] = [
     super::consume::CLAIM,
     super::subjects::ERASURE,
     "/anabranch.v1.Groups/List",

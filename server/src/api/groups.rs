@@ -30,8 +30,6 @@ use crate::views::read::groups::{Lag, before_time, by_dots};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const ATTEMPTS_DEFAULT: u32 = 10;
-/// Bytes of all names in the filter of a group. Every node keeps them in memory.
-const FILTER_BYTES: usize = 4 * 1024;
 /// Most failing events in a description.
 const FAILING_SHOWN: usize = 100;
 /// Steps through the log in which a lag is counted: about 100,000 events.
@@ -205,20 +203,20 @@ impl Api {
         if filter.times.is_some() {
             return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
         }
-        let names = filter.types.iter().chain(&filter.stream_prefixes).chain([&wire.category]);
-        at_most("filter", "bytes", FILTER_BYTES, names.map(String::len).sum())
-            .map_err(Failed::from)?;
         if wire.category.contains('-') {
             return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
         }
-        Ok(Settings {
+        let settings = Settings {
             category: wire.category,
             types: filter.types,
             stream_prefixes: filter.stream_prefixes,
             is_regional: wire.regional,
             timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
             attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
-        })
+        };
+        at_most("filter", "bytes", groups::FILTER_BYTES, settings.filter_bytes())
+            .map_err(Failed::from)?;
+        Ok(settings)
     }
 
     /// Returns the events that a group leaves out if it begins at `start`.
@@ -381,7 +379,10 @@ fn describe(
     });
     let mut names = names.map_err(|error| of_read(error.into()))?;
     let mut shown = |(dot, failed): (&Dot, &groups::Failed)| {
-        let (stream, r#type) = names.remove(dot).unwrap_or_default();
+        let (stream, r#type) = names
+            .remove(dot)
+            .filter(|(stream, _)| group.settings().has(stream))
+            .unwrap_or_default();
         v1::ParkedEvent {
             dot: Some(dot.into()),
             stream,

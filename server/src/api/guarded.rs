@@ -1,5 +1,6 @@
 //! Logs the caller of every call in, and gives its pass to the service.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -7,14 +8,16 @@ use anabranch_core::Refusal;
 use anabranch_proto::convert::refusal_status;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request, Response};
+use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
 use super::Api;
+use super::elsewhere::METHODS;
 use crate::admission::Caller;
 use crate::env::Remote;
 use crate::gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
@@ -22,6 +25,7 @@ use crate::gateway::{Credentials, Gateway, Pass, Taken};
 
 /// Beginnings of the paths that need no log-in. They tell nothing about the data.
 const PUBLIC: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
+const APPEND_MANY: &str = "/anabranch.v1.Events/AppendMany";
 
 /// Serves what `inner` serves, to callers that are let in.
 #[derive(Clone)]
@@ -50,14 +54,44 @@ where
         // The service that is ready goes with the call.
         let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
         async move {
-            match log_in(&gateway, &mut request).await {
-                Ok(pass) => request.extensions_mut().insert(pass),
+            let mut pass = match log_in(&gateway, &mut request).await {
+                Ok(pass) => pass,
                 Err(refusal) => return Ok(refusal_status(refusal).into_http()),
             };
-            inner.call(request).await
+            request.extensions_mut().insert(Arc::clone(&pass));
+            // That call renews its pass for each message.
+            if pass.permissions().is_none() || request.uri().path() == APPEND_MANY {
+                return inner.call(request).await;
+            }
+            let only_reads = METHODS.contains(&request.uri().path());
+            let request = request.map(|body| in_time(body, gateway.clone(), Arc::clone(&pass)));
+            let answer = inner.call(request).await?;
+            // A read may have waited for events from after a revocation.
+            let still_allowed =
+                if only_reads { check_unchanged(&gateway, &mut pass) } else { Ok(()) };
+            Ok(still_allowed.map_or_else(Status::into_http, |()| answer))
         }
         .boxed()
     }
+}
+
+/// Lets a request fail if the pass has changed by its end. Otherwise a caller could log in now, and send the request days later.
+fn in_time(body: Body, gateway: Gateway, mut pass: Arc<Pass>) -> Body {
+    let end = stream::once(async move { check_unchanged(&gateway, &mut pass).err().map(Err) });
+    Body::new(StreamBody::new(
+        BodyStream::new(body)
+            .take_while(|frame| ready(!frame.as_ref().is_ok_and(|frame| frame.is_trailers())))
+            .chain(end.filter_map(ready)),
+    ))
+}
+
+fn check_unchanged(gateway: &Gateway, pass: &mut Arc<Pass>) -> Result<(), Status> {
+    if gateway.renew(pass).map_err(refusal_status)? {
+        return Err(refusal_status(Refusal::no_leader(
+            "the permissions of the user have changed; call again",
+        )));
+    }
+    Ok(())
 }
 
 async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pass>, Refusal> {

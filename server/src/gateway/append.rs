@@ -17,7 +17,7 @@ use super::carry::HOPS_MAX;
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
-use crate::admission::{Account, Held};
+use crate::admission::Held;
 use crate::raft::Passage;
 use crate::shard::{self, Shard};
 use crate::traces::{Span, TraceParent};
@@ -125,7 +125,7 @@ pub struct Appended {
 struct Admitted<'a> {
     began: Instant,
     deadline: Instant,
-    account: &'a Arc<Account>,
+    call: &'a Call,
     held: Held,
     span: Option<&'a Span>,
 }
@@ -172,14 +172,12 @@ impl Gateway {
         let result = match leader {
             _ if leadership.mine => {
                 let as_leader = async {
-                    self.check_current(&call, leadership.ready)?;
                     let _in_flight = call
                         .pass
                         .charge(shard, &append.submission.request.events, checked.bytes)
                         .await?;
-                    let admitted =
-                        Admitted { began, deadline, account: &call.pass.account, held, span };
-                    self.append_here(shard, append, call.hops, admitted).await
+                    let admitted = Admitted { began, deadline, call: &call, held, span };
+                    self.append_here(shard, append, admitted).await
                 };
                 as_leader.await
             }
@@ -207,10 +205,11 @@ impl Gateway {
         &self,
         shard: &Shard,
         mut append: Append,
-        hops: u32,
         mut admitted: Admitted<'_>,
     ) -> Result<Appended, Failed> {
-        let Admitted { began, deadline, account, .. } = admitted;
+        let Admitted { began, deadline, call, .. } = admitted;
+        let account = &call.pass.account;
+        let hops = call.hops;
         self.await_seen(shard, &append, deadline).await?;
         self.check_schemas(shard, account, &mut append.submission).await?;
         let mut asked = Vec::new();
@@ -278,7 +277,8 @@ impl Gateway {
         append: Append,
         admitted: &mut Admitted<'_>,
     ) -> Result<Appended, AppendError> {
-        let Admitted { began, deadline, account, span, .. } = *admitted;
+        let Admitted { began, deadline, call, span, .. } = *admitted;
+        let account = &call.pass.account;
         let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
         let place = account.try_queue(admitted.held.bytes());
         let place =
@@ -288,6 +288,8 @@ impl Gateway {
             shard.throttle().check()?;
         }
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
+        // After all waits: the caller chooses how long some of them take.
+        self.check_current(shard, call)?;
         let streams = streams_of(&submission.request.events);
         let queued = Instant::now();
         let left = deadline.saturating_duration_since(queued);

@@ -115,6 +115,10 @@ impl Gateway {
                 Err(Refusal::NotNow(_)) => Vec::new(),
                 packed => wire::unpack(packed?)?,
             };
+            // This refusal names no stream of another user's transaction.
+            if events.iter().any(|event| !call.pass.may_on(Verb::Append, &event.stream)) {
+                call.pass.check(&Verb::Append.on(Streams::ALL))?;
+            }
             check_writer(&call.pass, &events)?;
         }
         let stream = prepare.event.stream.to_string();

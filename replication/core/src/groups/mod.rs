@@ -25,7 +25,7 @@ pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_
 use crate::atlas::members::Members;
 use crate::class::Home;
 use crate::context::Context;
-use crate::event::{Event, EventId};
+use crate::event::{Event, EventId, category};
 use crate::id::{Dot, RegionName};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
@@ -39,6 +39,9 @@ pub const GROUPS_MAX: usize = 16_384;
 pub const PARKED_MAX: usize = 10_000;
 /// Largest number of events that one member holds.
 pub const HELD_MAX: usize = 500;
+
+/// Bytes of all names in the filter of a group. Every node keeps them in memory.
+pub const FILTER_BYTES: usize = 4 * 1024;
 
 /// Events that a group handles, and how. They never change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +58,22 @@ pub struct Settings {
     pub timeout: Duration,
     /// Number of failed attempts after which an event is parked.
     pub attempts: u32,
+}
+
+impl Settings {
+    /// Returns the size of the filter, to compare with [`FILTER_BYTES`]. An empty entry counts too.
+    pub fn filter_bytes(&self) -> usize {
+        let entries = self.types.iter().chain(&self.stream_prefixes);
+        self.category.len() + entries.map(|name| name.len().max(1)).sum::<usize>()
+    }
+
+    /// Returns true if the group may get events of a stream. Members can make receipts up, so a dot in a record proves nothing.
+    pub fn has(&self, stream: &str) -> bool {
+        let prefixes = &self.stream_prefixes;
+        !stream.starts_with('$')
+            && (self.category.is_empty() || self.category == category(stream))
+            && (prefixes.is_empty() || prefixes.iter().any(|prefix| stream.starts_with(prefix)))
+    }
 }
 
 /// Event that a member could not handle.

@@ -168,6 +168,14 @@ impl Receipt {
 impl Record {
     /// Returns the event that records this for a group.
     pub fn event(&self, group: &str) -> Event {
+        let stream = self.stream(group);
+        let mut payload = vec![VERSION];
+        let kind = self.put(&mut payload).to_owned();
+        Event { stream, id: None, kind, metadata: BTreeMap::new(), payload: payload.into() }
+    }
+
+    /// Returns the stream that the record belongs in.
+    pub(crate) fn stream(&self, group: &str) -> String {
         let mut stream = format!("{PREFIX}{group}");
         // All regions settle for a regional group at once. In one stream, that would count as conflicts.
         if let Self::Settled(settled) = self
@@ -175,9 +183,7 @@ impl Record {
         {
             stream += &format!("/{}", first.dot.origin.region);
         }
-        let mut payload = vec![VERSION];
-        let kind = self.put(&mut payload).to_owned();
-        Event { stream, id: None, kind, metadata: BTreeMap::new(), payload: payload.into() }
+        stream
     }
 
     /// Writes the payload, and returns the type of the event.

@@ -69,12 +69,13 @@ impl Gateway {
     /// may not have applied its whole log yet. The client's next attempt is checked anew.
     pub(in crate::gateway) fn check_current(
         &self,
+        shard: &Shard,
         call: &Call,
-        is_ready: bool,
     ) -> Result<(), Refusal> {
         if call.pass.version().is_none() || planted::is(Bug::OldPermissionCounts) {
             return Ok(());
         }
+        let is_ready = shard.raft().leadership().borrow().ready;
         let newest = self.shard_of_access().state().region(|region| region.access().version());
         let is_old = !is_ready
             || call.checked_by_version.is_some_and(|version| version < newest)

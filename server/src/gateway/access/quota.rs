@@ -22,6 +22,8 @@ use crate::shard::Shard;
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Bytes that a record in the audit log counts as.
+const RECORD_BYTES: u64 = 200;
 /// Largest number of quotas in metrics.
 const SHOWN_MAX: usize = 1_000;
 
@@ -37,7 +39,7 @@ pub(super) struct Gauges {
 struct Gauge {
     level: Mutex<Level>,
     streams: Mutex<StreamCount>,
-    /// Second gauge of a rate of events, for the records of its users in the audit log.
+    /// Second gauge of a rate, for the records of its users in the audit log.
     records: OnceLock<Arc<Gauge>>,
 }
 
@@ -195,17 +197,16 @@ impl Quota {
 }
 
 impl Pass {
-    /// Limits the caller's records in the audit log to its rate of events. On the same gauge, a record would use up the room
+    /// Limits the caller's records in the audit log to its rates. On the same gauge, a record would use up the room
     /// that its change needs.
     pub(super) fn charge_records(&self, records: usize) -> Result<(), Refusal> {
-        self.quotas().iter().filter(|quota| quota.limit == Limit::EventsPerSecond).try_for_each(
-            |quota| {
-                let gauge = Arc::clone(quota.gauge.records.get_or_init(Arc::default));
-                Quota { gauge, holder: quota.holder.clone(), ..*quota }
-                    .take(records as u64)
-                    .map(Taken::spend)
-            },
-        )
+        self.quotas().iter().filter(|quota| quota.limit.is_rate()).try_for_each(|quota| {
+            let each = if quota.limit == Limit::BytesPerSecond { RECORD_BYTES } else { 1 };
+            let gauge = Arc::clone(quota.gauge.records.get_or_init(Arc::default));
+            Quota { gauge, holder: quota.holder.clone(), ..*quota }
+                .take(each * records as u64)
+                .map(Taken::spend)
+        })
     }
 
     /// Charges an append to all quotas of the caller, or to none. Keep the result until the append is answered.

@@ -5,8 +5,8 @@
 use super::rule::DECLARATIONS;
 use super::{Change, Rule, STREAM, Streams, Verb};
 use crate::event::Event;
-use crate::groups::{self, Settings, Why};
-use crate::refusal::Refusal;
+use crate::groups::{self, FILTER_BYTES, Settings, Why};
+use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
 use crate::retention::{self, Scope};
 use crate::subject;
@@ -44,13 +44,17 @@ impl Need {
             audited(vec![Verb::Declare.on(Streams::Category(of.to_owned()))])
         } else if stream.starts_with(retention::PREFIX) {
             let record = retention::Record::read(stream, kind, payload)?;
-            let audit = Some(format!("{kind} for {}", record.scope()));
-            let scopes = match record {
+            let first = record.scope().to_string();
+            let scopes: Vec<_> = match record {
                 retention::Record::Rule(scope, _) => vec![scope],
                 retention::Record::Deleted { cuts, .. } => {
                     cuts.into_iter().map(|(scope, _)| scope).collect()
                 }
             };
+            let audit = Some(match scopes.len() {
+                1 => format!("{kind} for {first}"),
+                count => format!("{kind} for {count} streams or categories, named in {stream}"),
+            });
             Self {
                 rules: scopes.into_iter().map(|scope| Verb::Delete.on(scope.into())).collect(),
                 audit,
@@ -61,6 +65,7 @@ impl Need {
         } else if let Some(name) = groups::name_in(stream)
             && let Ok(record) = groups::Record::read(kind, payload)
         {
+            check_form(stream, name, &record)?;
             let rules = of_record(region, name, &record)?;
             if matches!(record, groups::Record::Settled(_)) {
                 Self { rules, audit: None }
@@ -71,6 +76,15 @@ impl Need {
             audited(vec![Rule::ADMINISTER])
         })
     }
+}
+
+/// Refuses a record that no call of the API makes, and that would take memory on every node.
+fn check_form(stream: &str, name: &str, record: &groups::Record) -> Result<(), Invalid> {
+    let is_too_large = matches!(record, groups::Record::Started { settings, .. } if settings.filter_bytes() > FILTER_BYTES);
+    if is_too_large || record.stream(name) != stream {
+        return Err(Invalid::new("events", format!("has a bad record of group {name:.100}"), 0, 0));
+    }
+    Ok(())
 }
 
 fn of_record(region: &Region, name: &str, record: &groups::Record) -> Result<Vec<Rule>, Refusal> {
@@ -95,12 +109,11 @@ pub fn of_group(settings: &Settings) -> Vec<Rule> {
     } else {
         Streams::Category(settings.category.clone())
     };
-    if settings.stream_prefixes.is_empty() {
-        return vec![Verb::Consume.on(whole)];
-    }
-    let prefixes = settings.stream_prefixes.iter().cloned().map(Streams::Prefix);
-    prefixes
-        .map(|part| Verb::Consume.on(if whole.covers(&part) { part } else { whole.clone() }))
+    let parts: Vec<_> = settings.stream_prefixes.iter().cloned().map(Streams::Prefix).collect();
+    let is_narrower = !parts.is_empty() && parts.iter().all(|part| whole.covers(part));
+    if is_narrower { parts } else { vec![whole] }
+        .into_iter()
+        .map(|streams| Verb::Consume.on(streams))
         .collect()
 }
 

@@ -135,3 +135,31 @@ fn an_event_of_the_store_needs_the_rule_for_its_effect() {
         assert_eq!(need.audit.is_none(), needed.starts_with("append"), "{kind} in {stream}");
     }
 }
+
+#[test]
+fn a_record_of_a_group_must_be_small_and_in_its_own_stream() {
+    use crate::groups::{FILTER_BYTES, Record, Settings};
+    let started = |prefixes| {
+        let stream_prefixes = vec![String::new(); prefixes];
+        let settings = Settings {
+            category: "orders".into(),
+            types: Vec::new(),
+            stream_prefixes,
+            is_regional: false,
+            timeout: Default::default(),
+            attempts: 1,
+        };
+        Record::Started {
+            number: 1,
+            settings,
+            home: crate::sample::name("eu"),
+            after: Default::default(),
+        }
+        .event("billing")
+    };
+    let rules =
+        |event| Need::of(&crate::sample::born("eu"), &event).map(|need| need.rules.len()).ok();
+    assert_eq!(rules(started(100)), Some(1));
+    assert_eq!(rules(started(FILTER_BYTES)), None);
+    assert_eq!(rules(crate::Event { stream: "$group-billing/more".into(), ..started(1) }), None);
+}

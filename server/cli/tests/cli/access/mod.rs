@@ -3,6 +3,7 @@
 mod certificates;
 mod methods;
 mod quotas;
+mod tricks;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
