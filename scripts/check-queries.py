@@ -13,6 +13,8 @@ def has_answer(url: str, query: str) -> bool:
     with build_opener(ProxyHandler({})).open(f"{url}/api/v1/query?{asked}", timeout=10) as answer:
         # Lists of alerts and of failed calls are empty while all is well. A wrong query raises an error.
         may_be_empty = query.startswith("ALERTS") or 'outcome!="ok"' in query
+        # The demo has no users.
+        may_be_empty |= "anabranch_quota_" in query or "anabranch_access_time_left" in query
         return bool(json.load(answer)["data"]["result"]) or may_be_empty
 
 

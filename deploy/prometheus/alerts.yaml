@@ -181,6 +181,18 @@ groups:
           summary: "{{ $labels.region }}: the certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/certificates.md
 
+      # Half of `access.cut-off-limit` is left, and at most two days.
+      - alert: AnabranchUsersCutOff
+        expr: |
+          min by (region, node) (
+            anabranch_access_time_left_seconds <= max_over_time(anabranch_access_time_left_seconds[2d]) / 2
+          )
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: node {{ $labels.node }} is cut off, and serves users for {{ $value | humanizeDuration }} more"
+          runbook_url: docs/runbooks/region-silent.md
+
       - alert: AnabranchOpenFiles
         expr: |
           max by (region, node) (process_open_fds / process_max_fds) > 0.8

@@ -249,6 +249,21 @@ tests:
           - exp_labels: {severity: ticket, region: eu, node: "1"}
             exp_annotations: {summary: "eu: node 1 has 90.04% of the allowed files open", runbook_url: docs/runbooks/open-files.md}
 
+  - name: A node that will soon serve no users, one that serves none, and one in an idle region
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_access_time_left_seconds{region="eu", node="1"}', values: 3600-60x50}
+      - {series: 'anabranch_access_time_left_seconds{region="eu", node="2"}', values: 0x50}
+      - {series: 'anabranch_access_time_left_seconds{region="us", node="1"}', values: 28800-60x50}
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: AnabranchUsersCutOff
+        exp_alerts:
+          - exp_labels: {severity: page, region: eu, node: "1"}
+            exp_annotations: {summary: "eu: node 1 is cut off, and serves users for 20m 0s more", runbook_url: docs/runbooks/region-silent.md}
+          - exp_labels: {severity: page, region: eu, node: "2"}
+            exp_annotations: {summary: "eu: node 2 is cut off, and serves users for 0s more", runbook_url: docs/runbooks/region-silent.md}
+
   - name: A consumer group that is behind, and one that parks
     interval: 1m
     input_series:
