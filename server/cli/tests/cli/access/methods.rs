@@ -217,7 +217,7 @@ async fn no_method_changes_or_shows_the_streams_of_others() {
         "read --all",
         "read --all --backwards",
         "read --category wages --order global --backwards",
-        "aggregate list wages",
+        "aggregate query wages",
     ] {
         let mut shown = String::new();
         eventually(command, || {
