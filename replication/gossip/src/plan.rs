@@ -2,7 +2,8 @@
 //!
 //! Normally a region's origins are pulled from that region. A neighbour is asked instead if the region
 //! is out of reach, or if it gives us less of an origin than a neighbour holds. Of several neighbours,
-//! the one that holds most is asked.
+//! the one that holds most is asked. If a region says that it has events and does not give them, another one
+//! has its turn. So no region can keep events from us that another one holds.
 //!
 //! The plan is pure: it gets facts and `now`, and returns an assignment. The same facts always give the
 //! same assignment.
@@ -15,9 +16,14 @@ use anabranch_core::{Context, Digest, Origin, RegionName, Seq};
 /// Region through which each origin is pulled.
 pub type Assignment = BTreeMap<Origin, RegionName>;
 
-/// Most origins that a plan remembers. A new origin appears only when a region is rebuilt, so a real
-/// installation stays far below. The limit protects against a neighbour that invents origins.
-const ORIGINS_MAX: usize = 4_096;
+/// Most origins that a plan learns of from one neighbour. A new origin appears only when a region is rebuilt, so
+/// a real installation stays far below. A neighbour that invents origins does not keep out those of the others.
+const ORIGINS_MAX: usize = 1_024;
+
+/// Time after which a region that gives nothing has failed, as a multiple of the time after which a relay is asked. It
+/// doubles with each failure in a row, because a large bundle on a slow link looks the same.
+const FAILS_AFTER: u32 = 5;
+const DOUBLED_MAX: u32 = 6;
 
 /// Knowledge about the session with one neighbour.
 #[derive(Debug, Clone)]
@@ -31,6 +37,8 @@ struct Link {
     /// True until the neighbour has said on this session what it holds. It may hold less than before:
     /// its disks may have been set back to an older copy, or it began anew.
     silent: bool,
+    /// Number of origins that the plan has first heard of from the neighbour.
+    named: usize,
 }
 
 /// Knowledge about one origin.
@@ -44,6 +52,12 @@ struct Course {
     behind_since: Option<Instant>,
     /// Time until which the origin is not pulled, because the importer held it back.
     held_until: Option<Instant>,
+    /// Region that was asked last, and the time since which it has had events for us and given none.
+    owes: Option<(RegionName, Instant)>,
+    /// Region that last failed to give events of the origin.
+    failed: Option<RegionName>,
+    /// Number of failures since events last arrived.
+    failures: u32,
 }
 
 /// Plan of the regions through which origins are pulled.
@@ -73,8 +87,10 @@ impl Plan {
 
     /// Adds a neighbour, which is down at `now`.
     pub fn add(&mut self, now: Instant, peer: RegionName) {
-        self.links
-            .insert(peer, Link { up: false, since: now, holds: Context::new(), silent: true });
+        self.links.insert(
+            peer,
+            Link { up: false, since: now, holds: Context::new(), silent: true, named: 0 },
+        );
     }
 
     /// Sets the origin of this region's own log.
@@ -86,7 +102,7 @@ impl Plan {
     pub fn up(&mut self, now: Instant, region: &RegionName, origin: Option<Origin>) {
         self.set_up(now, region, true);
         if let Some(origin) = origin {
-            self.hear_of(now, &origin);
+            self.hear_of(now, region, &origin);
         }
     }
 
@@ -97,18 +113,20 @@ impl Plan {
 
     /// Takes a digest that region `via` sent. Only the region's own digest says what the region holds.
     pub fn digest(&mut self, now: Instant, via: &RegionName, digest: &Digest) {
-        self.hear_of(now, &digest.origin);
+        self.hear_of(now, via, &digest.origin);
         if digest.origin.region != *via {
             return;
         }
         for (origin, _) in digest.frontier.iter() {
-            self.hear_of(now, origin);
+            self.hear_of(now, via, origin);
         }
         if let Some(link) = self.links.get_mut(via) {
             if std::mem::take(&mut link.silent) {
                 link.holds = Context::new();
             }
-            link.holds.merge(&digest.frontier);
+            let known =
+                digest.frontier.iter().filter(|(origin, _)| self.courses.contains_key(origin));
+            known.for_each(|(origin, seq)| link.holds.advance(origin, seq));
         }
     }
 
@@ -116,6 +134,8 @@ impl Plan {
     pub fn arrived(&mut self, now: Instant, origin: &Origin) {
         if let Some(course) = self.courses.get_mut(origin) {
             course.moved_at = now;
+            course.owes = None;
+            course.failures = 0;
         }
     }
 
@@ -180,34 +200,55 @@ impl Plan {
         }
         course.held_until = None;
         course.via.take_if(|via| !may_take(via));
-        let best = self.best_neighbour(origin, course.via.as_ref(), may_take);
-        let ahead = best.as_ref().is_some_and(|(_, held)| *held > have);
+        let ahead = self.holders(origin, may_take).any(|(_, held)| held > have);
         course.behind_since = ahead.then(|| course.behind_since.unwrap_or(now));
         let stuck_since = course.behind_since.map(|since| since.max(course.moved_at));
         let stuck = stuck_since.is_some_and(|since| since + self.relay_after <= now);
-        let relay = best.map(|(neighbour, _)| neighbour);
+        self.look_for_failure(now, origin, have, course);
+        let relay = self.best_neighbour(origin, have, course, may_take);
+        let relay_gives = relay.as_ref().is_some_and(|relay| self.held_by(relay, origin) > have);
+        course.failed.take_if(|failed| *failed == origin.region && !relay_gives);
+        if course.failed.as_ref() == Some(&origin.region) {
+            return relay;
+        }
         let direct = self.links.get(&origin.region).filter(|_| may_take(&origin.region));
         match direct {
-            Some(link) if link.up => self.choose_with_direct(origin, course, relay, stuck),
+            Some(link) if link.up => self.choose_with_direct(origin, have, course, relay, stuck),
             Some(link) if now < link.since + self.relay_after => None,
             _ => self.choose_relay(origin, course, relay, stuck),
         }
     }
 
-    /// Chooses for an origin whose own region is up: that region, unless it gives us less than a
-    /// neighbour holds.
+    /// Marks the region that was asked last as failed, if it has given nothing for too long. The time also runs while the
+    /// importer refuses what it gives.
+    fn look_for_failure(&self, now: Instant, origin: &Origin, have: Seq, course: &mut Course) {
+        if let Some(via) = &course.via
+            && course.owes.as_ref().is_none_or(|(asked, _)| asked != via)
+        {
+            course.owes = Some((via.clone(), now));
+        }
+        course.owes.take_if(|(asked, _)| self.held_by(asked, origin) <= have);
+        let patience = self.relay_after * (FAILS_AFTER << course.failures.min(DOUBLED_MAX));
+        if let Some((asked, _)) = course.owes.take_if(|(_, since)| *since + patience <= now) {
+            course.failed = Some(asked);
+            course.failures += 1;
+        }
+    }
+
+    /// Chooses for an origin whose own region is up: that region, unless it has nothing more for us, and
+    /// a neighbour has.
     fn choose_with_direct(
         &self,
         origin: &Origin,
+        have: Seq,
         course: &Course,
         relay: Option<RegionName>,
         stuck: bool,
     ) -> Option<RegionName> {
         let own_region = Some(origin.region.clone());
-        let serves = match &relay {
-            Some(relay) => self.held_by(&origin.region, origin) >= self.held_by(relay, origin),
-            None => true,
-        };
+        let held = self.held_by(&origin.region, origin);
+        let serves =
+            held > have || relay.as_ref().is_none_or(|relay| held >= self.held_by(relay, origin));
         match course.via == own_region || course.via.is_none() {
             true if stuck && !serves => relay,
             true => own_region,
@@ -230,24 +271,39 @@ impl Plan {
         if stays && !stuck { course.via.clone() } else { relay }
     }
 
-    /// Returns the neighbour within reach that holds most of `origin`, other than the origin's own
-    /// region. Among equals, prefers the one in use, then the first by name.
+    /// Returns the neighbour that holds most of `origin`. The one that failed last comes after all others that have
+    /// something for us. Among equals, prefers the one in use, then the first by name.
     fn best_neighbour(
         &self,
         origin: &Origin,
-        in_use: Option<&RegionName>,
+        have: Seq,
+        course: &Course,
         may_take: &dyn Fn(&RegionName) -> bool,
-    ) -> Option<(RegionName, Seq)> {
+    ) -> Option<RegionName> {
+        let rank = |(name, held): &(&RegionName, Seq)| {
+            (
+                *held > have,
+                course.failed.as_ref() != Some(name) || *held <= have,
+                *held,
+                course.via.as_ref() == Some(name),
+            )
+        };
+        self.holders(origin, may_take).rev().max_by_key(rank).map(|(name, _)| name.clone())
+    }
+
+    /// Returns the neighbours within reach that hold events of `origin`, other than the origin's own region.
+    fn holders(
+        &self,
+        origin: &Origin,
+        may_take: &dyn Fn(&RegionName) -> bool,
+    ) -> impl DoubleEndedIterator<Item = (&RegionName, Seq)> {
         let neighbours = self
             .links
             .iter()
-            .filter(|(name, link)| link.up && **name != origin.region && may_take(name));
-        let holders = neighbours.map(|(name, link)| (name, link.holds.seq(origin)));
-        holders
+            .filter(move |(name, link)| link.up && **name != origin.region && may_take(name));
+        neighbours
+            .map(|(name, link)| (name, link.holds.seq(origin)))
             .filter(|(_, held)| *held > Seq(0))
-            .rev()
-            .max_by_key(|(name, held)| (*held, in_use == Some(*name)))
-            .map(|(name, held)| (name.clone(), held))
     }
 
     fn held_by(&self, region: &RegionName, origin: &Origin) -> Seq {
@@ -268,9 +324,19 @@ impl Plan {
         }
     }
 
-    fn hear_of(&mut self, now: Instant, origin: &Origin) {
-        if !self.courses.contains_key(origin) && self.courses.len() < ORIGINS_MAX {
-            let new = Course { via: None, moved_at: now, behind_since: None, held_until: None };
+    fn hear_of(&mut self, now: Instant, via: &RegionName, origin: &Origin) {
+        let Some(link) = self.links.get_mut(via) else { return };
+        if !self.courses.contains_key(origin) && link.named < ORIGINS_MAX {
+            link.named += 1;
+            let new = Course {
+                via: None,
+                moved_at: now,
+                behind_since: None,
+                held_until: None,
+                owes: None,
+                failed: None,
+                failures: 0,
+            };
             self.courses.insert(origin.clone(), new);
         }
     }

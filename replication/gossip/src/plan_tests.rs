@@ -34,7 +34,7 @@ impl Case {
     }
     fn holds(&mut self, region: &str, held: &[(&str, u64)]) -> &mut Self {
         let frontier: Context = held.iter().map(|(r, seq)| (origin(r), Seq(*seq))).collect();
-        let digest = Digest { origin: origin(region), stamp: Stamp(1), frontier };
+        let digest = Digest { origin: origin(region), stamp: Stamp(1), frontier, proof: None };
         self.plan.digest(self.now, &name(region), &digest);
         self
     }
@@ -123,7 +123,7 @@ fn a_healed_link_is_direct_again_once_it_serves_what_the_relay_has() {
     let mut case = Case::new();
     case.up("asia").holds("asia", &[("eu", 5)]);
     assert_eq!(case.after(RELAY).eu(), via("asia"));
-    case.up("eu").holds("eu", &[("eu", 3)]);
+    case.up("eu").holds("eu", &[("eu", 3)]).arrived("eu", 3);
     assert_eq!(case.eu(), via("asia"), "a node of eu that is behind");
     case.holds("eu", &[("eu", 5)]);
     assert_eq!(case.eu(), via("eu"));
@@ -182,7 +182,7 @@ fn what_a_neighbour_relays_of_others_does_not_count_as_what_it_holds() {
     let mut case = Case::new();
     case.up("asia");
     let frontier: Context = [(origin("eu"), Seq(9))].into_iter().collect();
-    let relayed = Digest { origin: origin("eu"), stamp: Stamp(1), frontier };
+    let relayed = Digest { origin: origin("eu"), stamp: Stamp(1), frontier, proof: None };
     case.plan.digest(case.now, &name("asia"), &relayed);
     assert_eq!(case.after(2 * RELAY).eu(), None, "asia holds nothing of eu");
     assert!(case.plan.origins().contains(&origin("eu")), "but eu is known to exist");
@@ -196,8 +196,42 @@ fn made_up_origins_are_not_remembered_without_end() {
         let mut made_up = origin("eu");
         made_up.incarnation.0 = incarnation;
         let frontier = [(made_up, Seq(1))].into_iter().collect();
-        let digest = Digest { origin: origin("asia"), stamp: Stamp(1), frontier };
+        let digest = Digest { origin: origin("asia"), stamp: Stamp(1), frontier, proof: None };
         case.plan.digest(case.now, &name("asia"), &digest);
     }
     assert_eq!(case.plan.origins().len(), ORIGINS_MAX + 1);
+    assert_eq!(case.up("eu").eu(), via("eu"), "other regions are still heard of");
+}
+
+#[test]
+fn a_neighbour_that_claims_too_much_cannot_keep_events_from_us() {
+    let mut case = Case::new();
+    case.up("eu").up("asia").up("sa").holds("asia", &[("eu", 1_000)]);
+    assert_eq!(case.eu(), via("eu"));
+    assert_eq!(case.after(RELAY).eu(), via("asia"));
+    assert_eq!(
+        case.holds("eu", &[("eu", 9)]).arrived("eu", 1).eu(),
+        via("eu"),
+        "although asia gives a little"
+    );
+    assert_eq!(case.holds("sa", &[("eu", 9)]).down("eu").after(RELAY).eu(), via("asia"));
+    assert_eq!(case.eu(), via("asia"));
+    // The importer refuses what asia gives.
+    case.plan.held(case.now, &origin("eu"));
+    assert_eq!(case.eu(), None);
+    assert_eq!(case.after(2 * RELAY).eu(), via("asia"));
+    assert_eq!(case.after(3 * RELAY).eu(), via("sa"));
+    assert_eq!(case.eu(), via("sa"));
+    assert_eq!(case.after(10 * RELAY - MS).eu(), via("sa"), "the link may be slow");
+    assert_eq!(case.after(MS).eu(), via("asia"));
+}
+
+#[test]
+fn a_region_cannot_keep_from_us_what_it_has_given_to_a_neighbour() {
+    let mut case = Case::new();
+    case.up("eu").up("asia").holds("eu", &[("eu", 9)]).holds("asia", &[("eu", 5)]);
+    assert_eq!([case.eu(), case.eu()], [via("eu"), via("eu")]);
+    assert_eq!(case.after(5 * RELAY).eu(), via("asia"));
+    assert_eq!(case.arrived("eu", 4).eu(), via("asia"));
+    assert_eq!(case.arrived("eu", 5).eu(), via("eu"));
 }
