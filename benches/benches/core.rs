@@ -146,6 +146,7 @@ fn all_is_final(bundles: u64) -> Finality {
     assert_eq!(eu.apply(&import), Outcome::Accepted);
     let digests = ["asia", "us"]
         .map(|name| Digest {
+            proof: None,
             origin: sample::origin(name),
             stamp: Stamp(u64::MAX / 2),
             frontier: frontier.clone(),

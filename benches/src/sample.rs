@@ -25,7 +25,8 @@ pub fn origin(region: &str) -> Origin {
 pub fn born(own: &str) -> Region {
     let mut region = Region::new();
     let members = ["asia", "eu", "us"].map(|name| origin(name).region).into();
-    let outcome = region.apply(&Command::Genesis { origin: origin(own), members, shards: 1 });
+    let outcome =
+        region.apply(&Command::Genesis { origin: origin(own), members, shards: 1, secret: None });
     assert_eq!(outcome, Outcome::Accepted, "a new log accepts its genesis");
     region
 }

@@ -15,11 +15,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::signing::Scheme;
 use anabranch_core::{Incarnation, ShardId};
-use anabranch_gossip::{Callers, Gossip, GossipConfig, LiveTls, ReadOn, Served, Tuning, WallClock};
+use anabranch_gossip::{
+    Callers, Gossip, GossipConfig, LiveTls, ReadOn, Served, Source, Tuning, WallClock,
+};
 use anabranch_log::LogOptions;
 use anabranch_log::archive::ArchiveOptions;
 use anabranch_log::derived::{FileCheckpoints, Opened};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -36,8 +40,8 @@ use crate::api::{self, Api};
 use crate::config::ValidConfig;
 use crate::console;
 use crate::env::{
-    CHECKPOINTS, Clock, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage, SystemClock,
-    TokioNet, blocking,
+    CHECKPOINTS, Clock, Ed25519, Listener, Net, OsSeeds, RealStorage, Routed, Seeds, Storage,
+    SystemClock, TokioNet, blocking,
 };
 use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
@@ -61,6 +65,9 @@ const SHARDS: u16 = 1;
 pub type GossipSocket =
     Arc<dyn Fn(SocketAddr, WallClock) -> io::Result<anabranch_gossip::Environment> + Send + Sync>;
 
+/// Function that gets what a shard has for other regions, and returns what they are told.
+pub type Tell = Arc<dyn Fn(Arc<dyn Source>) -> Arc<dyn Source> + Send + Sync>;
+
 /// The interfaces of a node to the outside world.
 #[derive(Clone)]
 pub struct Environment {
@@ -74,6 +81,10 @@ pub struct Environment {
     pub storage: Arc<dyn Storage>,
     /// Packets between regions.
     pub gossip: GossipSocket,
+    /// Signatures between regions.
+    pub scheme: Arc<dyn Scheme>,
+    /// Words to other regions. Tests make a hostile region with it.
+    pub tell: Tell,
 }
 
 impl Environment {
@@ -85,6 +96,8 @@ impl Environment {
             seeds: Arc::new(OsSeeds),
             storage: Arc::new(RealStorage),
             gossip: Arc::new(anabranch_gossip::Environment::udp),
+            scheme: Arc::new(Ed25519),
+            tell: Arc::new(|source| source),
         }
     }
 }
@@ -124,7 +137,16 @@ impl Node {
     /// Must be called within a tokio runtime.
     /// # Errors
     /// [`StartError`]; nothing keeps running then, and the data folder is free again.
-    pub async fn start(
+    // A future is compiled in the crate that polls it. Without the box, each caller would compile most of the server again.
+    #[inline(never)]
+    pub fn start(
+        config: ValidConfig,
+        environment: Environment,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::put_together(config, environment))
+    }
+
+    async fn put_together(
         config: ValidConfig,
         mut environment: Environment,
     ) -> Result<Self, StartError> {
@@ -170,7 +192,10 @@ impl Node {
         let served = |(id, shard): (&ShardId, &Shard)| {
             (
                 *id,
-                Served { source: shard.source(), answer: Some(gateway.answerer(api::answer_call)) },
+                Served {
+                    source: (environment.tell)(shard.source()),
+                    answer: Some(gateway.answerer(api::answer_call)),
+                },
             )
         };
         let served = shards.iter().map(served).collect();
@@ -411,6 +436,7 @@ async fn parts(
         tls: Some(tls.clone()),
         clock: Arc::clone(&environment.clock),
         seeds: Arc::clone(&environment.seeds),
+        scheme: Arc::clone(&environment.scheme),
         gossip,
     })
 }

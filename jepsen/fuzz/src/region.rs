@@ -103,6 +103,7 @@ fn import(encoded: Bytes) -> bool {
         origin: origin("eu"),
         members: ["eu", "us"].map(|name| origin(name).region).into(),
         shards: 1,
+        secret: None,
     });
     let mut importer = Importer::new(DRIFT_MAX);
     importer.offer(&region, bundle);

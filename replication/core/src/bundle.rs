@@ -8,8 +8,11 @@
 //!
 //! Only compaction changes them: it replaces deleted events by stubs. The bundle keeps its chain hash then, and gets a
 //! second hash over its new bytes.
+//!
+//! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -19,6 +22,7 @@ use crate::event::{EventRef, EventView, Request, RequestRef};
 use crate::id::{Dot, Origin, Seq};
 use crate::region::fingerprint;
 use crate::retention::{Deleted, may_become_stub};
+use crate::signing::{Signature, SignedHead};
 use crate::stamp::Stamp;
 
 /// Hash over the history of an origin up to the end of a bundle: blake3, cut to 16 bytes.
@@ -31,7 +35,8 @@ impl Chain {
     /// Chain hash before the first bundle of an origin.
     pub const START: Self = Self([0; 16]);
 
-    fn of(bytes: &[u8]) -> Self {
+    /// Returns the hash of bytes.
+    pub fn of(bytes: &[u8]) -> Self {
         let hash = blake3::hash(bytes);
         Self(hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes"))
     }
@@ -50,6 +55,8 @@ impl fmt::Display for Chain {
 
 const VERSION: u8 = 1;
 const COMPACTED: u8 = 2;
+/// A signature follows, and then a bundle of one of the versions above.
+const SIGNED: u8 = 3;
 const CHAIN_LEN: usize = 16;
 
 /// Description of a bundle, which comes before its events.
@@ -77,6 +84,7 @@ pub struct Bundle {
     chain: Chain,
     body: Bytes,
     encoded: Bytes,
+    signature: Option<Arc<Signature>>,
 }
 
 impl BundleHeader {
@@ -137,7 +145,7 @@ impl Bundle {
         out.put(&chain.0);
         let whole = Bytes::from(out);
         let body = whole.slice(start + head.len()..body_end);
-        (Self { header, chain, body, encoded: whole.slice(start..) }, whole)
+        (Self { header, chain, body, encoded: whole.slice(start..), signature: None }, whole)
     }
 
     /// Reads a bundle from another region or node. Checks the chain hash and every event.
@@ -160,6 +168,12 @@ impl Bundle {
     /// # Errors
     /// Any [`DecodeError`] of the header.
     pub fn decode_trusted(encoded: Bytes) -> Result<Self, DecodeError> {
+        let (signature, encoded) = if encoded.first() == Some(&SIGNED) {
+            let mut reader = Reader::new(encoded.slice(1..));
+            (Some(Signature::decode(&mut reader)?.into()), reader.rest())
+        } else {
+            (None, encoded)
+        };
         let mut reader = Reader::new(encoded.clone());
         let hashes = match reader.byte("bundle version")? {
             VERSION => CHAIN_LEN,
@@ -185,7 +199,7 @@ impl Bundle {
         let body = reader.take("body", body_len.ok_or(short)?)?;
         let chain = Chain(reader.array("chain")?);
         let header = BundleHeader { origin, first, events, stamp, context, prev };
-        Ok(Self { header, chain, body, encoded })
+        Ok(Self { header, chain, body, encoded, signature })
     }
 
     /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
@@ -212,7 +226,9 @@ impl Bundle {
         out.put(&self.chain.0);
         let hash = Chain::of(&out);
         out.put(&hash.0);
-        Some((Self::decode_trusted(out.into()).expect("its header was read before"), bytes))
+        let compacted = Self::decode_trusted(out.into()).expect("its header was read before");
+        // The signature still proves the chain hash, though not these bytes.
+        Some((compacted.with_signature(self.signature.clone()), bytes))
     }
 
     /// Returns true if the bundle has stubs.
@@ -248,9 +264,44 @@ impl Bundle {
     pub fn chain(&self) -> Chain {
         self.chain
     }
-    /// Returns the bytes as they are stored and sent.
+    /// Returns the bytes without the signature.
     pub fn encoded(&self) -> &Bytes {
         &self.encoded
+    }
+    /// Returns the number of bytes that [`put_signed`](Self::put_signed) appends.
+    pub fn signed_len(&self) -> usize {
+        self.encoded.len() + self.signature.as_ref().map_or(0, |_| 1 + Signature::LEN)
+    }
+    /// Appends the signature, if there is one, and the bytes.
+    pub fn put_signed(&self, out: &mut Vec<u8>) {
+        if let Some(signature) = &self.signature {
+            out.put_byte(SIGNED);
+            signature.encode(out);
+        }
+        out.put(&self.encoded);
+    }
+
+    /// Returns the hash of the bytes as they are now. It is the chain hash, unless the bundle was compacted.
+    pub fn content(&self) -> Chain {
+        Chain(*self.encoded.last_chunk().expect("a bundle ends with a hash"))
+    }
+    /// Returns the bundle with another signature, or with none.
+    pub fn with_signature(self, signature: Option<Arc<Signature>>) -> Self {
+        Self { signature, ..self }
+    }
+    /// Returns the end of the bundle with the signature, if it has one.
+    pub fn signed_head(&self) -> Option<SignedHead> {
+        let signature = self.signature.clone()?;
+        Some(SignedHead {
+            origin: self.origin().clone(),
+            last: self.last(),
+            chain: self.chain,
+            signature,
+        })
+    }
+    /// Returns true if the bundle has a signature, and was not compacted since. The signature is not checked.
+    pub fn is_as_signed(&self) -> bool {
+        self.signature.as_ref().is_some_and(|signature| signature.content == self.content())
     }
 
     /// Returns the requests of the bundle, oldest first. They borrow the bytes of the bundle.

@@ -17,6 +17,7 @@ use crate::digest::Digest;
 use crate::event::Request;
 use crate::id::{Incarnation, Origin, RegionName};
 use crate::retention::Deleted;
+use crate::signing::Secret;
 use crate::stamp::Stamp;
 
 /// Bundle, with the revisions that its events get in the streams of this region.
@@ -39,6 +40,8 @@ pub enum Command {
         members: Vec<RegionName>,
         /// Number of shards of this region. It never changes: streams are hashed to shards by it.
         shards: u16,
+        /// Secret to sign with. Logs of earlier versions were born without one.
+        secret: Option<Secret>,
     },
     /// Events that were appended in this region.
     Local {
@@ -68,6 +71,11 @@ pub enum Command {
         /// New incarnation.
         incarnation: Incarnation,
     },
+    /// A log that was born without a secret signs from now on.
+    Sign {
+        /// Secret to sign with.
+        secret: Secret,
+    },
 }
 
 /// Genesis of a region with one shard.
@@ -78,17 +86,23 @@ const CLOSE: u8 = 4;
 /// Genesis with a number of shards. Versions that do not know it have one shard only.
 const GENESIS_OF_SHARDS: u8 = 5;
 const RENEW: u8 = 6;
+/// Genesis with a number of shards and a secret.
+const GENESIS_WITH_SECRET: u8 = 7;
+/// Import whose digests may have signatures.
+const IMPORT_SIGNED: u8 = 8;
+const SIGN: u8 = 9;
 
 impl PlacedBundle {
     fn encoded_len(&self) -> usize {
         let revisions: usize = self.revisions.iter().map(|r| varint_len(*r)).sum();
-        let bundle = self.bundle.encoded().len();
+        let bundle = self.bundle.signed_len();
         revisions + varint_len(self.revisions.len() as u64) + varint_len(bundle as u64) + bundle
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         encode_revisions(&self.revisions, out);
-        out.put_slice_with_len(self.bundle.encoded());
+        out.put_varint(self.bundle.signed_len() as u64);
+        self.bundle.put_signed(out);
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
@@ -137,8 +151,12 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.encoded_len_hint());
         match self {
-            Self::Genesis { origin, members, shards } => {
-                if *shards == 1 {
+            Self::Genesis { origin, members, shards, secret } => {
+                if let Some(secret) = secret {
+                    out.put_byte(GENESIS_WITH_SECRET);
+                    out.put_varint((*shards).into());
+                    out.put(&secret.0);
+                } else if *shards == 1 {
                     out.put_byte(GENESIS);
                 } else {
                     out.put_byte(GENESIS_OF_SHARDS);
@@ -154,12 +172,14 @@ impl Command {
                 placed.encode(&mut out);
             }
             Self::Import { position, bundles, digests } => {
-                out.put_byte(IMPORT);
+                let is_signed = digests.iter().any(|digest| digest.proof.is_some());
+                let encode = if is_signed { Digest::encode_signed } else { Digest::encode };
+                out.put_byte(if is_signed { IMPORT_SIGNED } else { IMPORT });
                 out.put_varint(*position);
                 out.put_varint(bundles.len() as u64);
                 bundles.iter().for_each(|bundle| bundle.encode(&mut out));
                 out.put_varint(digests.len() as u64);
-                digests.iter().for_each(|digest| digest.encode(&mut out));
+                digests.iter().for_each(|digest| encode(digest, &mut out));
             }
             Self::Close { stamp } => {
                 out.put_byte(CLOSE);
@@ -168,6 +188,10 @@ impl Command {
             Self::Renew { incarnation } => {
                 out.put_byte(RENEW);
                 out.put_u128(incarnation.0);
+            }
+            Self::Sign { secret } => {
+                out.put_byte(SIGN);
+                out.put(&secret.0);
             }
         }
         out.into()
@@ -178,33 +202,37 @@ impl Command {
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let command = match reader.byte("command kind")? {
-            kind @ (GENESIS | GENESIS_OF_SHARDS) => {
+            kind @ (GENESIS | GENESIS_OF_SHARDS | GENESIS_WITH_SECRET) => {
                 let shards = if kind == GENESIS { 1 } else { reader.shards()? };
+                let secret = (kind == GENESIS_WITH_SECRET)
+                    .then(|| reader.array("secret").map(Secret))
+                    .transpose()?;
                 let origin = Origin::decode(&mut reader)?;
                 let count = reader.count("members", 2)?;
                 let members = (0..count)
                     .map(|_| RegionName::decode(&mut reader))
                     .collect::<Result<Vec<_>, _>>()?;
-                Self::Genesis { origin, members, shards }
+                Self::Genesis { origin, members, shards, secret }
             }
             LOCAL => {
                 let position = reader.varint("position")?;
                 Self::Local { position, placed: PlacedBundle::decode(&mut reader)? }
             }
-            IMPORT => {
+            kind @ (IMPORT | IMPORT_SIGNED) => {
+                let decode = if kind == IMPORT { Digest::decode } else { Digest::decode_signed };
                 let position = reader.varint("position")?;
                 let count = reader.count("bundles", 2)?;
                 let bundles = (0..count)
                     .map(|_| PlacedBundle::decode(&mut reader))
                     .collect::<Result<Vec<_>, _>>()?;
                 let count = reader.count("digests", Origin::ENCODED_MIN)?;
-                let digests = (0..count)
-                    .map(|_| Digest::decode(&mut reader))
-                    .collect::<Result<Vec<_>, _>>()?;
+                let digests =
+                    (0..count).map(|_| decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
                 Self::Import { position, bundles, digests }
             }
             CLOSE => Self::Close { stamp: Stamp(reader.u64("close stamp")?) },
             RENEW => Self::Renew { incarnation: Incarnation(reader.u128("incarnation")?) },
+            SIGN => Self::Sign { secret: Secret(reader.array("secret")?) },
             value => {
                 return Err(DecodeError::Invalid { what: "command kind", value: value.into() });
             }
@@ -218,7 +246,9 @@ impl Command {
         match self {
             Self::Local { placed, .. } => std::slice::from_ref(placed),
             Self::Import { bundles, .. } => bundles,
-            Self::Genesis { .. } | Self::Close { .. } | Self::Renew { .. } => &[],
+            Self::Genesis { .. } | Self::Close { .. } | Self::Renew { .. } | Self::Sign { .. } => {
+                &[]
+            }
         }
     }
 

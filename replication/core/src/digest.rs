@@ -1,8 +1,11 @@
 //! Digests: what a region says about its own log.
 
+use std::sync::Arc;
+
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::id::{Origin, Seq};
+use crate::signing::Proof;
 use crate::stamp::Stamp;
 
 /// Summary of a region's log at one point: a *statement* and a *receipt*.
@@ -21,9 +24,34 @@ pub struct Digest {
     pub stamp: Stamp,
     /// All events that the region held at that point, including its own.
     pub frontier: Context,
+    /// Signature of the origin, if these are its very words.
+    pub proof: Option<Arc<Proof>>,
 }
 
 impl Digest {
+    /// Returns a digest without a signature.
+    pub fn new(origin: Origin, stamp: Stamp, frontier: Context) -> Self {
+        Self { origin, stamp, frontier, proof: None }
+    }
+    /// Returns true if this digest says all that `other`, a digest of the same origin, says.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.stamp >= other.stamp && self.frontier.covers(&other.frontier)
+    }
+    /// Adds what another digest of the same origin says. A signature stays only with the words that it was made for.
+    ///
+    /// A region's digests describe prefixes of one log, so this gives the later one. The stamp alone does not tell
+    /// which is later: imports can extend the frontier without raising the stamp.
+    pub fn merge(&mut self, other: Self) {
+        if self.covers(&other) {
+            self.proof = self.proof.take().or(other.proof.clone().filter(|_| other.covers(self)));
+        } else if other.covers(self) {
+            *self = other;
+        } else {
+            self.stamp = self.stamp.max(other.stamp);
+            self.frontier.merge(&other.frontier);
+            self.proof = None;
+        }
+    }
     /// Returns the number of the statement. The `stamp` says nothing without it.
     pub fn seq(&self) -> Seq {
         self.frontier.seq(&self.origin)
@@ -45,6 +73,21 @@ impl Digest {
         let origin = Origin::decode(reader)?;
         let stamp = Stamp(reader.u64("digest stamp")?);
         let frontier = Context::decode(reader)?;
-        Ok(Self { origin, stamp, frontier })
+        Ok(Self::new(origin, stamp, frontier))
+    }
+    /// Appends the digest with its signature, if it has one.
+    pub fn encode_signed(&self, out: &mut Vec<u8>) {
+        self.encode(out);
+        out.put_byte(self.proof.is_some().into());
+        self.proof.iter().for_each(|proof| proof.encode(out));
+    }
+    /// Reads what [`encode_signed`](Self::encode_signed) wrote.
+    pub fn decode_signed(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let digest = Self::decode(reader)?;
+        match reader.byte("proof flag")? {
+            0 => Ok(digest),
+            1 => Ok(Self { proof: Some(Proof::decode(reader)?.into()), ..digest }),
+            value => Err(DecodeError::Invalid { what: "proof flag", value: value.into() }),
+        }
     }
 }

@@ -4,7 +4,9 @@
 //! A bundle that may not go in is held back with its reason, and so is everything after it of that
 //! origin. It is never skipped and never applied, and its stamp never changes this region's clock.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod signed;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
@@ -13,12 +15,12 @@ use crate::context::Context;
 use crate::digest::Digest;
 use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::region::Region;
+use crate::region::{OriginHead, Region};
 use crate::stamp::Stamp;
+use signed::Checks;
 
-/// Largest number of origins without events in this log that the digests of one region may name. Digests are merged and
-/// logged, so invented origins would fill the disk. A guest that hears of more takes the digest after it has caught up.
-const UNKNOWN_ORIGINS_MAX: usize = 64;
+/// Number of bundles of an origin whose chain hashes are remembered, to compare them with those of other regions.
+const CHAINS_MAX: usize = 4_096;
 
 /// Reason why bundles of an origin do not go into the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +61,42 @@ pub enum Held {
         says: Seq,
         /// Number of its last event that this region holds.
         held: Seq,
+    },
+    /// Another region holds other events of the origin than this one, and the origin has signed both. Events that
+    /// continue this region's history are still taken.
+    #[error(
+        "{origin} has forked: it has given {via} other events up to {at} than this region; rebuild that region"
+    )]
+    TwoHistories {
+        /// Origin that has forked.
+        origin: Origin,
+        /// Event after which the chain hashes differ.
+        at: Seq,
+        /// Region that holds the other history.
+        via: RegionName,
+    },
+    /// A signature is wrong. This concerns only what came with it: the origin's own events are still taken.
+    #[error(
+        "{via} sent something in the name of {origin} with a wrong signature; one of the two regions is \
+         compromised or damaged"
+    )]
+    Forged {
+        /// Origin that is said to have signed.
+        origin: Origin,
+        /// Region that sent it.
+        via: RegionName,
+    },
+    /// No signature covers the bytes. This ends when another region offers the events with one, or when an operator
+    /// vouches for the sender.
+    #[error(
+        "{via} offers events of {origin} that no signature covers, perhaps because it has compacted them; if {region} \
+         is gone and you trust {via}, run `anabranch regions lift {region} --from {via}`", region = .origin.region
+    )]
+    Unsigned {
+        /// Origin whose events were offered.
+        origin: Origin,
+        /// Region that offered them.
+        via: RegionName,
     },
     /// The region is parked, and the region that offers its events may not know that yet, or is parked
     /// too. This ends when another member offers them, or when the region returns.
@@ -116,6 +154,9 @@ pub struct Importer {
     drift_max: Duration,
     queues: BTreeMap<Origin, Queue>,
     digests: BTreeMap<Origin, Heard>,
+    /// Last digest of a region, if it names origins that are not known yet. It never goes into the log.
+    early: BTreeMap<Origin, Digest>,
+    checks: Option<Checks>,
     /// Logs that the neighbours run now.
     neighbours: BTreeMap<RegionName, Origin>,
     /// Number of changes of the members under which the bundles were taken.
@@ -131,6 +172,8 @@ struct Queue {
     /// First number that is not queued.
     next: Seq,
     chain: Chain,
+    /// Ends of the last bundles, oldest first.
+    chains: VecDeque<(Seq, Chain)>,
     stamp: Stamp,
     bytes: usize,
     held: Option<Held>,
@@ -170,6 +213,8 @@ impl Importer {
             drift_max,
             queues: BTreeMap::new(),
             digests,
+            early: BTreeMap::new(),
+            checks: None,
             neighbours: BTreeMap::new(),
             change: 0,
             served: None,
@@ -219,7 +264,9 @@ impl Importer {
         let origin = bundle.origin().clone();
         if region.awaits_restorer(&origin) {
             let is_next = bundle.first() == Seq(1) && bundle.header().context == *region.frontier();
-            if !is_next && !self.queues.contains_key(&origin) {
+            // Any region can invent restorers, so only one may wait.
+            let is_first = !self.queues.keys().any(|other| region.awaits_restorer(other));
+            if !(self.queues.contains_key(&origin) || (is_next && is_first)) {
                 return Offered::Held(Held::Restored { origin });
             }
         } else if !self.admits(region, &origin) {
@@ -228,11 +275,18 @@ impl Importer {
         if !self.may_take(region, &origin, via) {
             return Offered::Held(Held::Parked { origin, via: via.clone() });
         }
-        let head = region.head(&origin);
-        let queue = self
-            .queues
-            .entry(origin.clone())
-            .or_insert_with(|| Queue::after(head.seq, head.chain, head.stamp));
+        // This comes first, so that a forged bundle cannot pass for a fork.
+        let checked = self.check_bundle(region, via, bundle);
+        let queue = self.queue(region, &origin);
+        let bundle = match checked {
+            Ok(bundle) => bundle,
+            Err(held) => {
+                if matches!(held, Held::Unsigned { .. }) {
+                    queue.held.get_or_insert_with(|| held.clone());
+                }
+                return Offered::Held(held);
+            }
+        };
         queue.stamp = queue.stamp.max(region.promised(&origin));
         if let Some(held @ Held::Fork { .. }) = &queue.held {
             return Offered::Held(held.clone());
@@ -254,12 +308,20 @@ impl Importer {
         if !continues || !rises || region.has_passed(&bundle) {
             return queue.hold_fork(origin, bundle.first());
         }
-        queue.next = bundle.last().next();
-        queue.chain = bundle.chain();
-        queue.stamp = bundle.stamp();
-        queue.bytes += bundle.encoded().len();
-        queue.bundles.push_back(bundle);
+        queue.push(bundle);
         Offered::Queued
+    }
+
+    fn queue(&mut self, region: &Region, origin: &Origin) -> &mut Queue {
+        self.queues.entry(origin.clone()).or_insert_with(|| Queue::after(region.head(origin)))
+    }
+
+    /// Forgets why the origins of a region are held back, and the digests that are not in the log. If the reason still
+    /// exists, they are held back again. Returns true if anything was held back.
+    pub fn lift(&mut self, region: &RegionName) -> bool {
+        self.digests.retain(|origin, _| origin.region != *region);
+        let queues = self.queues.iter_mut().filter(|(origin, _)| origin.region == *region);
+        queues.filter_map(|(_, queue)| queue.held.take()).count() > 0
     }
 
     /// Notes the log that a neighbour runs. Call it before offering bundles that came from there.
@@ -267,14 +329,15 @@ impl Importer {
         self.neighbours.insert(neighbour.region.clone(), neighbour.clone());
     }
 
-    /// Takes the digest of a region, which may have come through another region.
+    /// Takes the digest of a region, which may have come through another region. Call
+    /// [`check_digest`](Self::check_digest) first.
     pub fn offer_digest(&mut self, region: &Region, digest: Digest) {
         self.follow_members(region);
-        if !self.admits(region, &digest.origin) || self.names_too_many(region, &digest) {
+        if !self.admits(region, &digest.origin) || self.boasts(region, &digest) {
             return;
         }
         let head = region.head(&digest.origin);
-        let in_log = Queue::after(head.seq, head.chain, head.stamp);
+        let in_log = Queue::after(head);
         let queued = self.queues.get(&digest.origin);
         let heard = self.digests.get(&digest.origin).map(|heard| &heard.newest);
         let disproved = in_log.disproves(&digest)
@@ -291,29 +354,46 @@ impl Importer {
             let queue = self.queues.entry(digest.origin.clone()).or_insert(in_log);
             queue.hold_forgetful(&lie, digest.seq());
         }
+        if let Some(proof) = &digest.proof
+            && self.differs(region, &digest.origin, digest.seq(), proof.chain)
+        {
+            return self.note_two_histories(
+                region,
+                &digest.origin,
+                digest.seq(),
+                &digest.origin.region,
+            );
+        }
+        if !self.accounts_for(region, &digest) {
+            self.early.insert(digest.origin.clone(), digest);
+            return;
+        }
+        self.early.remove(&digest.origin);
         match self.digests.get_mut(&digest.origin) {
-            // A region's digests describe prefixes of one log, so merging them gives the later one.
-            // The stamp alone does not tell which is later: imports can extend the frontier without
-            // raising the stamp.
-            Some(heard) => {
-                heard.newest.stamp = heard.newest.stamp.max(digest.stamp);
-                heard.newest.frontier.merge(&digest.frontier);
-            }
+            Some(heard) => heard.newest.merge(digest),
             None => {
                 self.digests.insert(digest.origin.clone(), Heard { newest: digest, logged: None });
             }
         }
     }
 
-    fn names_too_many(&self, region: &Region, digest: &Digest) -> bool {
-        let earlier =
-            self.heard().chain(region.peers()).filter(|word| word.origin == digest.origin);
-        let named = earlier.chain([digest]).flat_map(|word| word.frontier.iter());
-        let unknown: BTreeSet<_> = named
-            .map(|(origin, _)| origin)
-            .filter(|origin| region.head(origin).seq == Seq(0))
-            .collect();
-        unknown.len() > UNKNOWN_ORIGINS_MAX
+    /// Returns true if all origins that a digest names are known to exist. Digests are merged and logged, so what a region
+    /// invents would stay for ever.
+    fn accounts_for(&self, region: &Region, digest: &Digest) -> bool {
+        digest.frontier.iter().all(|(origin, _)| {
+            region.origin() == Some(origin)
+                || *origin == digest.origin
+                || region.head(origin).seq > Seq(0)
+                || self
+                    .lives()
+                    .chain(region.peers().map(|word| &word.origin))
+                    .any(|life| life == origin)
+        })
+    }
+
+    /// Returns the origins of which bundles or digests were offered. Some come twice.
+    fn lives(&self) -> impl Iterator<Item = &Origin> {
+        self.queues.keys().chain(self.digests.keys()).chain(self.early.keys())
     }
 
     /// Returns true if events of `origin` may be taken from the region `via`.
@@ -325,6 +405,9 @@ impl Importer {
         let members = region.membership();
         if !members.is_present(origin) {
             return region.awaits_restorer(origin);
+        }
+        if !self.admits(region, origin) {
+            return false;
         }
         if members.has(&origin.region) || planted::is(Bug::ParkedGivesItself) {
             return true;
@@ -350,6 +433,7 @@ impl Importer {
         if self.change != members.change() {
             self.queues.retain(|origin, _| members.has_life(origin));
             self.digests.retain(|origin, _| members.is_present(origin));
+            self.early.retain(|origin, _| members.is_present(origin));
             self.change = members.change();
         }
     }
@@ -365,12 +449,13 @@ impl Importer {
     /// known here.
     fn admits(&self, region: &Region, origin: &Origin) -> bool {
         let other_life = |known: &Origin| known.region == origin.region && known != origin;
-        region.admits(origin) && !self.queues.keys().chain(self.digests.keys()).any(other_life)
+        region.admits(origin) && !self.lives().any(other_life)
     }
 
     /// Returns the newest digest of every other region. It may be newer than the one in the log.
     pub fn heard(&self) -> impl Iterator<Item = &Digest> {
-        self.digests.values().map(|heard| &heard.newest)
+        let merged = self.digests.iter().filter(|(origin, _)| !self.early.contains_key(origin));
+        merged.map(|(_, heard)| &heard.newest).chain(self.early.values())
     }
 
     /// Returns the number of regions known to hold `origin`'s events up to `seq`. This
@@ -417,7 +502,7 @@ impl Importer {
                 if bytes < bytes_max
                     && let Some(bundle) = queue.pop_ready(unix_ms, self.drift_max, &frontier)
                 {
-                    bytes += bundle.encoded().len();
+                    bytes += bundle.signed_len();
                     frontier.advance(origin, bundle.last());
                     batch.bundles.push(bundle);
                     self.served = Some(origin.clone());
@@ -436,8 +521,10 @@ impl Importer {
                     self.digests.remove(origin);
                 }
             }
-            let fresh = self.digests.values_mut().filter_map(|heard| heard.take_new(&frontier));
-            batch.digests.extend(fresh);
+            let in_time =
+                |heard: &&mut Heard| heard.newest.stamp.ahead_of(unix_ms) <= self.drift_max;
+            let heard = self.digests.values_mut().filter(in_time);
+            batch.digests.extend(heard.filter_map(|heard| heard.take_new(&frontier)));
             // Later bundles must keep these promises, even before the log holds them.
             for digest in &batch.digests {
                 if let Some(queue) = self.queues.get_mut(&digest.origin) {
@@ -458,8 +545,30 @@ impl Importer {
 }
 
 impl Queue {
-    fn after(seq: Seq, chain: Chain, stamp: Stamp) -> Self {
-        Self { bundles: VecDeque::new(), next: seq.next(), chain, stamp, bytes: 0, held: None }
+    fn after(OriginHead { seq, chain, stamp }: OriginHead) -> Self {
+        let chains = VecDeque::from([(seq, chain)]);
+        Self {
+            bundles: VecDeque::new(),
+            next: seq.next(),
+            chain,
+            chains,
+            stamp,
+            bytes: 0,
+            held: None,
+        }
+    }
+
+    fn push(&mut self, bundle: Bundle) {
+        self.held.take_if(|held| matches!(held, Held::Unsigned { .. }));
+        self.next = bundle.last().next();
+        self.chain = bundle.chain();
+        if self.chains.len() == CHAINS_MAX {
+            self.chains.pop_front();
+        }
+        self.chains.push_back((bundle.last(), bundle.chain()));
+        self.stamp = bundle.stamp();
+        self.bytes += bundle.signed_len();
+        self.bundles.push_back(bundle);
     }
 
     /// Returns the number of the last event before the one that is wanted next.
@@ -497,7 +606,10 @@ impl Queue {
         let ahead = bundle.stamp().ahead_of(unix_ms);
         if ahead > drift_max && !planted::is(Bug::DriftUnchecked) {
             let region = bundle.origin().region.clone();
-            if !matches!(self.held, Some(Held::Fork { .. } | Held::Forgetful { .. })) {
+            if !matches!(
+                self.held,
+                Some(Held::Fork { .. } | Held::Forgetful { .. } | Held::TwoHistories { .. })
+            ) {
                 self.held = Some(Held::Clock { region, ahead, drift_max });
             }
             return None;
@@ -509,7 +621,7 @@ impl Queue {
             return None;
         }
         let bundle = self.bundles.pop_front()?;
-        self.bytes -= bundle.encoded().len();
+        self.bytes -= bundle.signed_len();
         Some(bundle)
     }
 }

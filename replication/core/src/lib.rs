@@ -13,6 +13,7 @@
 //! - [`region`]: applies commands. It is deterministic, and it has the last word on every command
 //! - [`sequencer`], [`import`] and [`order`]: decide about appends, about bundles of other regions,
 //!   and about the global order
+//! - [`signing`]: keeps regions from speaking in each other's name
 #![deny(missing_docs)]
 
 pub mod aggregate;
@@ -46,6 +47,7 @@ pub mod rights;
 #[cfg(test)]
 mod sample;
 pub mod sequencer;
+pub mod signing;
 pub mod stamp;
 pub mod subject;
 

@@ -220,6 +220,16 @@ bugs! {
     OldPermissionCounts = "old-permission-counts",
     /// A change is made without a record in the audit log (law of access).
     ChangeNotAudited = "change-not-audited",
+    /// The signature of a bundle is not checked: a relay invents events of another region (law 4).
+    RelayedEventsUnchecked = "relayed-events-unchecked",
+    /// A compacted bundle needs no signature: a relay calls its inventions compacted (law 4).
+    CompactedUnchecked = "compacted-unchecked",
+    /// The signature of a relayed digest is not checked: a relay promises time for another region (law 6).
+    RelayedDigestUnchecked = "relayed-digest-unchecked",
+    /// A region believes without proof that it has lost events, and stops writing (law of recovery).
+    ClaimUnchecked = "claim-unchecked",
+    /// A region that others have accepted believes that it is known by another log, and stops writing (law of recovery).
+    OtherLifeBelieved = "other-life-believed",
 }
 
 impl Bug {
@@ -229,6 +239,15 @@ impl Bug {
         Self::PassNotRenewed,
         Self::OldPermissionCounts,
         Self::ChangeNotAudited,
+    ];
+
+    /// Bugs about signatures. Only the simulation's runs with a region that lies can find them.
+    pub const OF_SIGNATURES: &[Self] = &[
+        Self::RelayedEventsUnchecked,
+        Self::CompactedUnchecked,
+        Self::RelayedDigestUnchecked,
+        Self::ClaimUnchecked,
+        Self::OtherLifeBelieved,
     ];
 
     /// Bugs about deleting. Only the simulation's runs that delete can find them.

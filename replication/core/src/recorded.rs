@@ -19,8 +19,10 @@ use crate::command::Command;
 use crate::cursor::{Cursor, ReadOrder, SessionToken};
 use crate::event::{Event, EventId, Request};
 use crate::sample::{
-    Author, accept, at, born, cut, digest, event, genesis, import, local, origin, tag,
+    Author, accept, at, born, cut, digest, event, genesis, import, local, origin, signer, signing,
+    tag,
 };
+use crate::signing::Secret;
 
 /// Compares `written` with the bytes recorded under `name`, and returns the recorded bytes.
 pub(crate) fn recorded(name: &str, written: &[u8]) -> Bytes {
@@ -73,7 +75,9 @@ fn commands() -> [(&'static str, Command); 6] {
     let theirs = Author::new(origin("us")).one(at(3));
     let digests = vec![digest("us", at(5), &[("us", 1), ("asia", 2)])];
     let genesis_of = |shards| match genesis("eu") {
-        Command::Genesis { origin, members, .. } => Command::Genesis { origin, members, shards },
+        Command::Genesis { origin, members, .. } => {
+            Command::Genesis { origin, members, shards, secret: None }
+        }
         _ => unreachable!("it is a genesis"),
     };
     [
@@ -93,6 +97,35 @@ fn commands_and_bundles_keep_their_bytes() {
     for (name, command) in commands() {
         assert_eq!(Command::decode(recorded(name, &command.encode())).unwrap(), command);
     }
+}
+
+#[test]
+fn secrets_and_signatures_keep_their_bytes() {
+    let secret = Secret([5; 32]);
+    let theirs = signer("us").bundle(Author::new(origin("us")).one(at(3)));
+    let digests = vec![
+        signer("us").digest(digest("us", at(5), &[("us", 1)]), theirs.chain()),
+        digest("asia", at(4), &[]),
+    ];
+    let import = import(0, vec![(theirs, &[0])], digests);
+    let genesis = Command::Genesis {
+        origin: origin("eu"),
+        members: vec![origin("eu").region],
+        shards: 1,
+        secret: Some(secret.clone()),
+    };
+    for (name, command) in [
+        ("command-genesis-with-secret", &genesis),
+        ("command-sign", &Command::Sign { secret }),
+        ("command-import-signed", &import),
+    ] {
+        assert_eq!(Command::decode(recorded(name, &command.encode())).as_ref(), Ok(command));
+    }
+    let mut region = signing("eu");
+    accept(&mut region, &import);
+    accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
+    let bytes = recorded("checkpoint-9-signatures", &region.encode_checkpoint());
+    assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
 }
 
 /// Events keep their payload as it was written, so votes of every version must stay readable.
@@ -155,7 +188,12 @@ fn a_checkpoint_keeps_the_number_of_shards() {
         let mut region = crate::Region::new();
         accept(
             &mut region,
-            &Command::Genesis { origin: origin("eu"), members: members.clone(), shards },
+            &Command::Genesis {
+                origin: origin("eu"),
+                members: members.clone(),
+                shards,
+                secret: None,
+            },
         );
         let read = crate::Region::decode_checkpoint(region.encode_checkpoint()).unwrap();
         assert_eq!(read.shards(), Some(shards));

@@ -32,6 +32,7 @@ mod membership;
 mod renewal;
 mod requests;
 mod restore;
+mod signatures;
 mod streams;
 
 pub use checkpoint::Snapshot;
@@ -63,6 +64,7 @@ use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
 use fingerprint::Buckets;
 use requests::{Ids, Requests};
+use signatures::Signatures;
 use streams::{Place, Streams};
 
 /// Result of applying one command.
@@ -196,6 +198,7 @@ pub struct Region {
     groups: Groups,
     retention: Retention,
     access: Access,
+    signatures: Signatures,
     /// Place up to which the global order is known to be complete. It only rises.
     watermark: Stamp,
     /// Newest change of the members after which no region was parked and every member's word counted.
@@ -225,13 +228,16 @@ impl Region {
     /// Applies one command, or refuses it and changes nothing.
     pub fn apply(&mut self, command: &Command) -> Outcome {
         let result = match command {
-            Command::Genesis { origin, members, shards } => self.genesis(origin, members, *shards),
+            Command::Genesis { origin, members, shards, secret } => self
+                .genesis(origin, members, *shards)
+                .and_then(|()| secret.iter().try_for_each(|secret| self.sign(secret))),
             Command::Local { position, placed } => self.local(*position, placed),
             Command::Import { position, bundles, digests } => {
                 self.import(*position, bundles, digests)
             }
             Command::Close { stamp } => self.close(*stamp),
             Command::Renew { incarnation } => self.renew(*incarnation),
+            Command::Sign { secret } => self.sign(secret),
         };
         let held = self.frontier.events();
         assert_eq!(self.position, held, "positions are dense: one for each event in the frontier");
@@ -457,7 +463,8 @@ impl Region {
             frontier.advance(bundle.origin(), bundle.last());
             let origin = bundle.origin().clone();
             let stamp = bundle.stamp();
-            self.hear(Digest { origin, stamp, frontier });
+            self.hear(Digest::new(origin, stamp, frontier));
+            self.signatures.take_bundle(bundle);
         }
     }
 
@@ -497,11 +504,10 @@ impl Region {
         if self.members.is_former(&digest.origin) {
             return;
         }
+        self.signatures.take_digest(&digest);
+        let digest = Digest { proof: None, ..digest };
         match self.peers.get_mut(&digest.origin) {
-            Some(known) => {
-                known.stamp = known.stamp.max(digest.stamp);
-                known.frontier.merge(&digest.frontier);
-            }
+            Some(known) => known.merge(digest),
             None => {
                 self.peers.insert(digest.origin.clone(), digest);
             }
@@ -590,7 +596,7 @@ impl Region {
         if planted::is(Bug::PromisesAhead) {
             stamp = Stamp::from_unix_ms(stamp.unix_ms() + 1_000);
         }
-        Some(Digest { origin, stamp, frontier: self.frontier.clone() })
+        Some(Digest::new(origin, stamp, self.frontier.clone()))
     }
     /// Returns the digests of other regions, as far as this log contains them.
     pub fn peers(&self) -> impl Iterator<Item = &Digest> {

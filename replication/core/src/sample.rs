@@ -11,6 +11,7 @@ use crate::digest::Digest;
 use crate::event::{Event, EventId, ProducerTag, Request};
 use crate::id::{Incarnation, Origin, ProducerId, RegionName, Seq, ShardId};
 use crate::region::{Outcome, Refused, Region};
+use crate::signing::{Insecure, Secret, Signer};
 use crate::stamp::{EPOCH_UNIX_MS, Stamp};
 
 pub(crate) const NOW: u64 = EPOCH_UNIX_MS + 1_000_000;
@@ -50,7 +51,19 @@ pub(crate) fn genesis(own: &str) -> Command {
         origin: origin(own),
         members: ["eu", "us", "asia"].map(name).into(),
         shards: 1,
+        secret: None,
     }
+}
+
+/// Returns the region `own` after its genesis command, with a secret.
+pub(crate) fn signing(own: &str) -> Region {
+    let mut region = born(own);
+    accept(&mut region, &Command::Sign { secret: Secret(blake3::hash(own.as_bytes()).into()) });
+    region
+}
+
+pub(crate) fn signer(region: &str) -> Signer {
+    signing(region).signer(&Insecure, &origin(region)).unwrap()
 }
 
 pub(crate) fn accept(region: &mut Region, command: &Command) {
@@ -149,5 +162,5 @@ pub(crate) fn import(
 }
 
 pub(crate) fn digest(region: &str, stamp: Stamp, frontier: &[(&str, u64)]) -> Digest {
-    Digest { origin: origin(region), stamp, frontier: cut(frontier) }
+    Digest { origin: origin(region), stamp, frontier: cut(frontier), proof: None }
 }

@@ -33,6 +33,7 @@ use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::refusal::{Refusal, WrongRevision};
 use crate::region::{Known, LastRevisions, Receipt, Region, RequestKey};
+use crate::signing::Secret;
 use crate::stamp::{ClockBehind, Stamp, StampClock};
 pub use admit::ClassRefused;
 use overlay::{OnItsWay, Overlay};
@@ -459,6 +460,13 @@ impl Sequencer {
         let command = Command::Close { stamp };
         let encoded = command.encode();
         Ok(self.send(OnItsWay::new(self.next_ticket), command, encoded))
+    }
+
+    /// Writes the command by which a log without a secret begins to sign.
+    pub fn sign(&mut self, secret: Secret) -> Ticketed {
+        let command = Command::Sign { secret };
+        let encoded = command.encode();
+        self.send(OnItsWay::new(self.next_ticket), command, encoded)
     }
 
     /// Notes that a command was applied. The region's state now contains its changes, so they leave

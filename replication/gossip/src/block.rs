@@ -74,9 +74,10 @@ impl Block {
         let last = self.bundles.last();
         let head = head.expect("a block holds at least one bundle");
         let end = last.expect("a block holds at least one bundle").last().next();
-        let mut raw = Vec::with_capacity(self.bundles.iter().map(|g| g.encoded().len() + 4).sum());
+        let mut raw = Vec::with_capacity(self.bundles.iter().map(|g| g.signed_len() + 4).sum());
         for bundle in &self.bundles {
-            raw.put_slice_with_len(bundle.encoded());
+            raw.put_varint(bundle.signed_len() as u64);
+            bundle.put_signed(&mut raw);
         }
         let body = zstd::bulk::compress(&raw, ZSTD_LEVEL).expect("compressing into memory");
         let mut out = Vec::with_capacity(body.len() + 128);

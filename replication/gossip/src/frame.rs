@@ -6,6 +6,7 @@
 //! error; it is never skipped. Decoding never panics and never holds more than [`FRAME_BYTES_MAX`].
 
 use anabranch_core::codec::{Put, Reader};
+use anabranch_core::signing::SignedHead;
 use anabranch_core::{DecodeError, Digest, NodeId, Origin, RegionName, Seq, ShardId};
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -15,7 +16,7 @@ pub const WIRE_VERSION: u16 = 2;
 /// Most bytes of a frame that is read. The largest possible bundle fits, with room to spare.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Most digests in one frame.
+/// Most digests in one frame, and most heads.
 const DIGESTS_MAX: usize = 1_024;
 
 /// Number of bytes of the length before a frame.
@@ -52,6 +53,8 @@ pub struct Report {
     pub clock_unix_ms: u64,
     /// Digests: the sender's own first, then the digests of others that it relays.
     pub digests: Vec<Digest>,
+    /// Ends of the other regions' histories that the sender holds. They prove what its digest claims.
+    pub heads: Vec<SignedHead>,
 }
 
 /// Frame of a session's own stream.
@@ -89,6 +92,8 @@ const WANT: u8 = 2;
 const UNWANT: u8 = 3;
 const BUNDLE: u8 = 4;
 const REPORT: u8 = 5;
+/// Report with signatures. Only a log that signs sends it.
+const REPORT_SIGNED: u8 = 6;
 
 impl Frame {
     /// Returns the bytes of the frame, including its length.
@@ -134,7 +139,7 @@ impl Frame {
             },
             UNWANT => Self::Unwant { id: WantId(reader.u32("want id")?) },
             BUNDLE => Self::Bundle { id: WantId(reader.u32("want id")?), bundle: reader.rest() },
-            REPORT => Self::Report(Report::decode(&mut reader)?),
+            kind @ (REPORT | REPORT_SIGNED) => Self::Report(Report::decode(kind, &mut reader)?),
             value => return Err(DecodeError::Invalid { what: "frame kind", value: value.into() }),
         };
         reader.finish("frame")?;
@@ -182,22 +187,47 @@ impl Hello {
 
 impl Report {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.put_byte(REPORT);
+        let is_signed =
+            !self.heads.is_empty() || self.digests.iter().any(|digest| digest.proof.is_some());
+        let encode = if is_signed { Digest::encode_signed } else { Digest::encode };
+        out.put_byte(if is_signed { REPORT_SIGNED } else { REPORT });
         out.put_u64(self.clock_unix_ms);
-        let digests = &self.digests[..self.digests.len().min(DIGESTS_MAX)];
-        out.put_varint(digests.len() as u64);
-        digests.iter().for_each(|digest| digest.encode(out));
+        put_list(&self.digests, encode, out);
+        if is_signed {
+            put_list(&self.heads, SignedHead::encode, out);
+        }
     }
 
-    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+    fn decode(kind: u8, reader: &mut Reader) -> Result<Self, DecodeError> {
         let clock_unix_ms = reader.u64("clock")?;
-        let count = reader.count("digests", Origin::ENCODED_MIN)?;
-        if count > DIGESTS_MAX {
-            return Err(DecodeError::Invalid { what: "digests", value: count as u64 });
+        if kind == REPORT {
+            return Ok(Self {
+                clock_unix_ms,
+                digests: list("digests", Digest::decode, reader)?,
+                heads: Vec::new(),
+            });
         }
-        let digests = (0..count).map(|_| Digest::decode(reader)).collect::<Result<_, _>>()?;
-        Ok(Self { clock_unix_ms, digests })
+        let digests = list("digests", Digest::decode_signed, reader)?;
+        Ok(Self { clock_unix_ms, digests, heads: list("heads", SignedHead::decode, reader)? })
     }
+}
+
+fn put_list<T>(items: &[T], encode: fn(&T, &mut Vec<u8>), out: &mut Vec<u8>) {
+    let items = &items[..items.len().min(DIGESTS_MAX)];
+    out.put_varint(items.len() as u64);
+    items.iter().for_each(|item| encode(item, out));
+}
+
+fn list<T>(
+    what: &'static str,
+    decode: fn(&mut Reader) -> Result<T, DecodeError>,
+    reader: &mut Reader,
+) -> Result<Vec<T>, DecodeError> {
+    let count = reader.count(what, Origin::ENCODED_MIN)?;
+    if count > DIGESTS_MAX {
+        return Err(DecodeError::Invalid { what, value: count as u64 });
+    }
+    (0..count).map(|_| decode(reader)).collect()
 }
 
 /// Datagram that travels beside the streams. It waits neither behind history nor for a slow reader, so
@@ -318,7 +348,7 @@ mod tests {
     fn samples() -> Vec<Frame> {
         let eu = origin("eu");
         let frontier = [(eu.clone(), Seq(8)), (origin("us"), Seq(300))].into_iter().collect();
-        let digest = Digest { origin: eu.clone(), stamp: Stamp(99), frontier };
+        let digest = Digest { origin: eu.clone(), stamp: Stamp(99), frontier, proof: None };
         vec![
             Frame::Hello(Hello {
                 version: WIRE_VERSION,
@@ -331,7 +361,11 @@ mod tests {
             Frame::Want { id: WantId(1), origin: eu, from: Seq(9) },
             Frame::Unwant { id: WantId(1) },
             Frame::Bundle { id: WantId(2), bundle: Bytes::from_static(b"bundle") },
-            Frame::Report(Report { clock_unix_ms: 5, digests: vec![digest.clone(), digest] }),
+            Frame::Report(Report {
+                clock_unix_ms: 5,
+                digests: vec![digest.clone(), digest],
+                heads: vec![],
+            }),
         ]
     }
 

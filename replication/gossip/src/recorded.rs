@@ -12,6 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use anabranch_core::signing::{Insecure, Secret, Signer};
 use anabranch_core::{Context, Digest, NodeId, Seq, ShardId, Stamp};
 use bytes::Bytes;
 
@@ -54,11 +55,12 @@ fn name_of(frame: &Frame) -> &'static str {
         Frame::Want { .. } => "frame-want",
         Frame::Unwant { .. } => "frame-unwant",
         Frame::Bundle { .. } => "frame-bundle",
-        Frame::Report(_) => "frame-report",
+        Frame::Report(Report { heads, .. }) if heads.is_empty() => "frame-report",
+        Frame::Report(_) => "frame-report-signed",
     }
 }
 
-fn frames() -> [Frame; 6] {
+fn frames() -> [Frame; 7] {
     let eu = origin("eu");
     let hello = |origin| {
         Frame::Hello(Hello {
@@ -71,14 +73,25 @@ fn frames() -> [Frame; 6] {
         })
     };
     let frontier: Context = [(eu.clone(), Seq(8)), (origin("us"), Seq(300))].into_iter().collect();
-    let digest = Digest { origin: eu.clone(), stamp: Stamp(99), frontier };
+    let digest = Digest { origin: eu.clone(), stamp: Stamp(99), frontier, proof: None };
+    let signer = Signer::new(&Insecure, &Secret([5; 32]), &eu, Seq(1));
+    let signed = signer.bundle(history("eu", 1, 2).remove(0));
     [
         hello(Some(eu.clone())),
         hello(None),
         Frame::Want { id: WantId(1), origin: eu.clone(), from: Seq(300) },
         Frame::Unwant { id: WantId(1) },
         Frame::Bundle { id: WantId(2), bundle: history("eu", 1, 2)[0].encoded().clone() },
-        Frame::Report(Report { clock_unix_ms: 1_800_000_000_000, digests: vec![digest] }),
+        Frame::Report(Report {
+            clock_unix_ms: 1_800_000_000_000,
+            digests: vec![digest.clone()],
+            heads: vec![],
+        }),
+        Frame::Report(Report {
+            clock_unix_ms: 1,
+            digests: vec![signer.digest(digest.clone(), signed.chain()), digest],
+            heads: signed.signed_head().into_iter().collect(),
+        }),
     ]
 }
 

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::signing::SignedHead;
 use anabranch_core::{Bundle, Digest, Origin, RegionName, Seq, ShardId};
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -60,6 +61,12 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the newest known digest of every origin, for relaying. The region's own digest comes
     /// first.
     fn digests(&self) -> Vec<Digest>;
+
+    /// Returns the signed ends of the other regions' histories. They reach at least as far as the digests that were
+    /// returned before.
+    fn heads(&self) -> Vec<SignedHead> {
+        Vec::new()
+    }
 
     /// Reads bundles of `origin`, oldest first.
     ///
@@ -200,8 +207,15 @@ pub trait Sink: Send + Sync + 'static {
         bundles: Vec<Bundle>,
     ) -> BoxFuture<'_, Result<(), OfferError>>;
 
-    /// Takes a digest. Never waits. The newest digest of a region wins.
-    fn offer_digest(&self, via: &RegionName, digest: Digest);
+    /// Takes a digest, also one of this log that comes back. Never waits. The newest digest of a region wins.
+    ///
+    /// Returns false if the digest is not believed, or says nothing new. Gossip then does not act on it.
+    fn offer_digest(&self, via: &RegionName, digest: Digest) -> bool;
+
+    /// Takes the end of a history that the region `via` holds. Never waits.
+    fn offer_head(&self, via: &RegionName, head: &SignedHead) {
+        let _ = (via, head);
+    }
 
     /// Takes the time that a node of region `via` answered. Never waits.
     fn hear_clock(&self, via: &RegionName, answer: ClockAnswer);

@@ -173,7 +173,7 @@ impl History {
         }
         let bundle = Bundle::build(header, &[self.request(1)]);
         let bundles = vec![PlacedBundle { bundle, revisions: vec![0] }];
-        let digests = vec![Digest { origin: us, stamp, frontier: ahead }];
+        let digests = vec![Digest { origin: us, stamp, frontier: ahead, proof: None }];
         let position = self.known.len() as u64;
         Entry::Refused(Arc::new(Command::Import { position, bundles, digests }))
     }

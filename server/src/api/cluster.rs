@@ -93,7 +93,12 @@ pub(super) fn of_members(request: &v1::ChangeMembershipRequest) -> String {
 /// Describes a change of a region for the audit log.
 pub(super) fn of_region(request: &v1::ChangeRegionRequest) -> String {
     let alone = if request.accept_loss.is_empty() { "" } else { ", without a majority" };
-    format!("{:?} region {:.63}{alone}", request.goal(), request.region)
+    let from = if request.from.is_empty() {
+        String::new()
+    } else {
+        format!(", unsigned from {:.63}", request.from)
+    };
+    format!("{:?} region {:.63}{alone}{from}", request.goal(), request.region)
 }
 
 /// Answer to a change of the members that comes to the API's port.
@@ -187,7 +192,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
-    let v1::ChangeRegionRequest { gossip, accept_loss, why, take_rights, .. } = message;
+    let v1::ChangeRegionRequest { gossip, accept_loss, why, take_rights, from, .. } = message;
     for (field, bytes) in
         [("accept_loss", accept_loss.len()), ("why", why.len()), ("gossip", gossip.concat().len())]
     {
@@ -211,6 +216,11 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
         Wanted::Renew => Goal::Renew(terms),
         Wanted::StandBy => Goal::StandBy,
         Wanted::Promote => Goal::Promote,
+        Wanted::Sign => Goal::Sign,
+        Wanted::Lift => {
+            let via = (!from.is_empty()).then(|| RegionName::new(&from)).transpose();
+            Goal::Lift(via.map_err(|error| invalid("from", &error.to_string(), 0, 0))?)
+        }
         Wanted::SwitchOver => Goal::SwitchOver,
         Wanted::Leave => Goal::Leave,
     })

@@ -6,6 +6,7 @@
 pub mod blocking;
 pub mod clock;
 pub mod dial;
+mod ed25519;
 mod files;
 pub mod net;
 mod offset_clock;
@@ -18,6 +19,7 @@ mod tls;
 pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
 pub use dial::{dial, dial_node};
+pub use ed25519::Ed25519;
 pub use files::{forbid_core_dumps, raise_open_files};
 pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet, is_address};
 pub use offset_clock::OffsetClock;

@@ -11,6 +11,7 @@ mod park;
 mod renew;
 mod seal;
 mod standby;
+mod trust;
 mod unattended;
 mod vote;
 
@@ -57,6 +58,10 @@ pub enum Goal {
     SwitchOver,
     /// The region stands by, and is sealed once all members hold all its events.
     Leave,
+    /// This region signs, and checks signatures. The region that is named does not matter.
+    Sign,
+    /// This region no longer holds back the region's events. It takes them from this relay without signatures.
+    Lift(Option<RegionName>),
 }
 
 /// Choices of an operator who continues without the log of a region.
@@ -120,6 +125,12 @@ pub async fn change(
         Goal::Promote => procedure.promote(region).await,
         Goal::SwitchOver => procedure.switch_over().await,
         Goal::Leave => procedure.leave().await,
+        Goal::Sign => {
+            return procedure.sign().await.map(|was_so| Changed { change: before, was_so });
+        }
+        Goal::Lift(via) => {
+            return procedure.lift(via.as_ref()).map(|was_so| Changed { change: before, was_so });
+        }
     }?;
     let change = changes();
     Ok(Changed { change, was_so: change == before })

@@ -1,12 +1,15 @@
 //! Takes in what other regions send. The leader's importer keeps it, within a limit on its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
 use anabranch_core::import::{Batch, Held, Importer, Offered};
+use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
+use anabranch_core::signing::SignedHead;
 use anabranch_core::{Bundle, Context, Digest, Origin, RegionName, Seq};
 use anabranch_gossip::{BoxFuture, ClockAnswer, ClockTrust, Gossip, OfferError, Sink};
 use parking_lot::Mutex;
@@ -46,11 +49,16 @@ struct AboutUs {
     /// Log of this region that `known` and `other_life` are about.
     own: Option<Origin>,
     /// Last event of this region that each other region holds. It never goes down: a region keeps what it
-    /// holds.
+    /// holds. Of a region that signs, only what it has proven beyond this log is here.
     known: BTreeMap<RegionName, Seq>,
     /// Another incarnation of this region that some region knows: the region that knows it, the origin, and
     /// the last event that it holds of that origin.
     other_life: Option<(RegionName, Origin, Seq)>,
+    /// True if another region has taken `own` into its log. Then this log is not one that began anew, whatever
+    /// a third region says.
+    is_accepted: bool,
+    /// Regions that were logged as not signing.
+    unsigned: BTreeSet<RegionName>,
     /// Regions that have said themselves what they hold.
     spoken: BTreeSet<RegionName>,
     /// Regions that now have another incarnation than the one that this region knows.
@@ -61,6 +69,23 @@ struct AboutUs {
     trouble: Option<String>,
     /// Text for people that says what this region's log has forgotten.
     forgetful: Option<String>,
+}
+
+impl AboutUs {
+    /// Forgets what was said about another life of this log.
+    fn follow(&mut self, own: &Origin) {
+        if self.own.as_ref() != Some(own) {
+            self.own = Some(own.clone());
+            self.known.clear();
+            self.other_life = None;
+            self.is_accepted = false;
+        }
+    }
+
+    fn note_held(&mut self, holder: &RegionName, seq: Seq) {
+        let known = self.known.entry(holder.clone()).or_default();
+        *known = seq.max(*known);
+    }
 }
 
 impl Inlet {
@@ -99,7 +124,10 @@ impl Inlet {
         if let Some((knows, &theirs)) = most.filter(|(_, theirs)| **theirs > ours) {
             return Some(Forgetful { origin: own.clone(), knows: knows.clone(), theirs, ours });
         }
-        let (knows, origin, theirs) = about_us.other_life.clone()?;
+        let (knows, origin, theirs) = about_us
+            .other_life
+            .clone()
+            .filter(|_| !about_us.is_accepted || planted::is(Bug::OtherLifeBelieved))?;
         Some(Forgetful { origin, knows, theirs, ours: Seq(0) })
     }
 
@@ -154,12 +182,20 @@ impl Inlet {
         self.importer.lock().as_ref().is_some_and(|importer| importer.bytes() > 0)
     }
 
-    /// Returns true if a region is heard that the log knows nothing about yet. Only the log can tell that
-    /// region's incarnation from another one.
+    /// Returns true if a region is heard whose incarnation or key the log lacks. Only the log can tell them from
+    /// other ones.
     pub(super) fn hears_a_stranger(&self, region: &Region) -> bool {
         let is_known = |origin: &Origin| region.peers().any(|known| known.origin == *origin);
         let importer = self.importer.lock();
-        importer.iter().flat_map(Importer::heard).any(|word| !is_known(&word.origin))
+        importer.as_ref().is_some_and(|importer| {
+            importer.has_new_key(region) || importer.heard().any(|word| !is_known(&word.origin))
+        })
+    }
+
+    pub(super) fn lift(&self, region: &RegionName, via: Option<&RegionName>) -> bool {
+        let Some(importer) = &mut *self.importer.lock() else { return false };
+        via.into_iter().for_each(|via| importer.vouch(region, via));
+        importer.lift(region)
     }
 
     pub(super) fn held(&self) -> Vec<(Origin, String)> {
@@ -244,7 +280,9 @@ fn told(held: &Held) -> String {
     let runbook = match held {
         Held::Clock { .. } => "clock",
         Held::Parked { .. } => "region-silent",
+        Held::Forged { .. } | Held::Unsigned { .. } => "signatures",
         Held::Fork { .. }
+        | Held::TwoHistories { .. }
         | Held::Forgetful { .. }
         | Held::NotMember { .. }
         | Held::Restored { .. } => "region-set-back",
@@ -261,6 +299,8 @@ pub(super) struct InletSink {
     gossip: Weak<watch::Receiver<Option<Gossip>>>,
     /// Reason that was last logged for each origin that is held back.
     said: Mutex<BTreeMap<Origin, String>>,
+    /// Regions whose wrong signatures were logged.
+    forgers: Mutex<BTreeSet<RegionName>>,
 }
 
 impl InletSink {
@@ -270,23 +310,41 @@ impl InletSink {
         clock: Arc<dyn Clock>,
         gossip: Weak<watch::Receiver<Option<Gossip>>>,
     ) -> Self {
-        Self { inlet, state, clock, gossip, said: Mutex::default() }
+        Self { inlet, state, clock, gossip, said: Mutex::default(), forgers: Mutex::default() }
+    }
+
+    /// Counts a wrong signature from the region `via`, and logs the first one.
+    fn note_forgery(&self, via: &RegionName, forged: &Held) {
+        self.state.tally().forgeries.fetch_add(1, Ordering::Relaxed);
+        if self.forgers.lock().insert(via.clone()) {
+            tracing::error!(%via, reason = told(forged), "refusing what another region sent");
+        }
     }
 
     /// Notes what another region holds of this region's own events.
     fn hear_about_us(&self, via: &RegionName, state: &Region, digest: &Digest) {
         let mut about_us = self.inlet.about_us.lock();
-        if about_us.own.as_ref() != state.origin() {
-            about_us.own = state.origin().cloned();
-            about_us.known.clear();
-            about_us.other_life = None;
-        }
         let region = &digest.origin.region;
         if let Some(own) = state.origin() {
-            // A neighbour could invent any number of names.
-            let holder = if state.membership().status(region).is_some() { region } else { via };
-            let known = about_us.known.entry(holder.clone()).or_default();
-            *known = (*known).max(digest.frontier.seq(own));
+            about_us.follow(own);
+            let holds_ours = |word: &Digest| word.origin == *own || word.frontier.seq(own) > Seq(0);
+            about_us.is_accepted |= state.peers().chain([digest]).any(holds_ours);
+            // A region that does not sign keeps no signatures, so it has no proof to show.
+            let is_unsigned =
+                region == via && digest.proof.is_none() && state.key_of(&digest.origin).is_none();
+            if state.signs() && is_unsigned && about_us.unsigned.insert(via.clone()) {
+                tracing::warn!(%via, "another region does not sign, so its claims are believed without proof (docs/signatures.md)");
+            }
+            if !state.signs() || is_unsigned {
+                // A neighbour could invent any number of names.
+                let holder = if state.membership().status(region).is_some() && digest.origin != *own
+                {
+                    region
+                } else {
+                    via
+                };
+                about_us.note_held(holder, digest.frontier.seq(own));
+            }
             let members = state.membership();
             let is_rival = |life: &Origin| {
                 life.region == own.region
@@ -340,6 +398,10 @@ impl InletSink {
             // These pass by themselves: another region is chosen to give the events, or the earlier ones arrive.
             Some(Offered::Held(held @ (Held::Parked { .. } | Held::Restored { .. }))) => {
                 Err(OfferError::Held { origin, reason: held.to_string() })
+            }
+            Some(Offered::Held(forged @ Held::Forged { .. })) => {
+                self.note_forgery(via, &forged);
+                Err(OfferError::Held { origin, reason: forged.to_string() })
             }
             Some(Offered::Held(held)) => {
                 let reason = told(&held);
@@ -411,21 +473,61 @@ impl Sink for InletSink {
         })
     }
 
-    fn offer_digest(&self, via: &RegionName, digest: Digest) {
-        self.state.region(|region| {
+    fn offer_digest(&self, via: &RegionName, digest: Digest) -> bool {
+        let is_believed = self.state.region(|region| {
+            let checked = self
+                .inlet
+                .importer
+                .lock()
+                .as_mut()
+                .map(|importer| importer.check_digest(region, via, digest.clone()));
+            // A new guest hears other regions before it has an importer.
+            let checked = checked.unwrap_or(Ok(Some(digest)));
+            let Ok(Some(digest)) = checked.inspect_err(|forged| self.note_forgery(via, forged))
+            else {
+                return false;
+            };
             if !is_guest(region, via) {
                 self.hear_about_us(via, region, &digest);
             }
+            if region.origin() == Some(&digest.origin) {
+                return false;
+            }
             self.hear_whose_life(via, region, &digest.origin);
+            let is_direct = digest.origin.region == *via;
+            let is_believed = is_direct || region.admits(&digest.origin);
             if let Some(importer) = &mut *self.inlet.importer.lock() {
-                if digest.origin.region == *via {
+                if is_direct {
                     importer.meet(&digest.origin);
                 }
                 importer.offer_digest(region, digest);
             }
+            is_believed
         });
-        self.inlet.heard.send_modify(|count| *count += 1);
-        self.inlet.offered.notify_one();
+        if is_believed {
+            self.inlet.heard.send_modify(|count| *count += 1);
+            self.inlet.offered.notify_one();
+        }
+        is_believed
+    }
+
+    fn offer_head(&self, via: &RegionName, head: &SignedHead) {
+        let proves_loss = self.state.region(|region| {
+            self.inlet
+                .importer
+                .lock()
+                .as_mut()
+                .map(|importer| importer.offer_head(region, via, head))
+        });
+        match proves_loss {
+            Some(Ok(true)) => {
+                let mut about_us = self.inlet.about_us.lock();
+                about_us.follow(&head.origin);
+                about_us.note_held(via, head.last);
+            }
+            Some(Err(forged)) => self.note_forgery(via, &forged),
+            Some(Ok(false)) | None => {}
+        }
     }
 
     fn hear_clock(&self, via: &RegionName, answer: ClockAnswer) {

@@ -25,6 +25,7 @@ use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Outcome, Receipt, Region};
 use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed, Verdict};
+use anabranch_core::signing::Scheme;
 use anabranch_core::{Origin, Refusal, RegionName};
 use anabranch_gossip::{Gossip, Sink};
 use anabranch_log::{Log, Room};
@@ -116,6 +117,7 @@ pub(super) struct Lead {
     pub(super) gossip: Arc<watch::Receiver<Option<Gossip>>>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) seeds: Arc<dyn Seeds>,
+    pub(super) scheme: Arc<dyn Scheme>,
     pub(super) drift_max: Duration,
     pub(super) watch: Watch,
     pub(super) jobs: mpsc::Receiver<Job>,
@@ -191,7 +193,9 @@ impl Lead {
         // An operator's wish from an earlier leadership may be long out of date. If the operator still waits,
         // it comes again.
         self.wishes.take();
-        self.inlet.set(Some(Importer::new(self.drift_max)));
+        self.wishes.take_secret();
+        self.warn_if_unsigned();
+        self.inlet.set(Some(Importer::new(self.drift_max).checking(Arc::clone(&self.scheme))));
         self.pull(true);
         self.watch.begin(self.raft.was_told_whole(WORD));
         let mut reign = Reign {
@@ -244,7 +248,7 @@ impl Lead {
     }
 
     /// Returns true if the log should take in what other regions say about themselves. This is so if someone
-    /// may wait for the global order, or if the log knows nothing about a region yet.
+    /// may wait for the global order, or if the log lacks the incarnation or the key of a region.
     fn wants_statements(&self) -> bool {
         let events = self.state.region(Region::position);
         self.state.order_position() < events
@@ -353,7 +357,10 @@ impl Reign {
         for _ in 0..ON_THEIR_WAY {
             let (fitness, time_ms) = self.fitness(lead);
             let turns = self.turns.next(Instant::now(), &fitness);
-            if fitness == Fitness::Fit && !turns.is_empty() && self.vote(lead, time_ms) {
+            if fitness == Fitness::Fit
+                && !turns.is_empty()
+                && (self.vote(lead, time_ms) || self.sign(lead))
+            {
                 continue;
             }
             let took = turns.iter().any(|turn| match turn {

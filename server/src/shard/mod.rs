@@ -43,7 +43,8 @@ pub use wishes::Ballot;
 
 use std::sync::Arc;
 
-use anabranch_core::{Context, Digest, Durations, Origin, ShardId};
+use anabranch_core::signing::Scheme;
+use anabranch_core::{Context, Digest, Durations, Origin, RegionName, ShardId};
 use anabranch_gossip::Source;
 use anabranch_log::{Lack, Room};
 use parking_lot::Mutex;
@@ -74,6 +75,7 @@ struct Inner {
     inlet: Arc<Inlet>,
     wishes: Arc<Wishes>,
     clock: Arc<dyn Clock>,
+    scheme: Arc<dyn Scheme>,
     jobs: mpsc::Sender<Job>,
     /// Room for the bytes of the appends that wait in `jobs`.
     room: Arc<Semaphore>,
@@ -111,11 +113,11 @@ impl Shard {
     }
     /// Returns what gossip serves to other regions.
     pub fn source(&self) -> Arc<dyn Source> {
-        let Inner { state, inlet, clock, raft, .. } = &*self.inner;
+        let Inner { state, inlet, clock, scheme, raft, .. } = &*self.inner;
         let state = Arc::clone(state);
         let inlet = Arc::clone(inlet);
         let clock = Arc::clone(clock);
-        Arc::new(outlet::Outlet::new(state, inlet, clock, raft.clone()))
+        Arc::new(outlet::Outlet::new(state, inlet, clock, Arc::clone(scheme), raft.clone()))
     }
     /// Returns the size in bytes of the shard's log on this node's disk.
     pub fn log_bytes(&self) -> u64 {
@@ -207,6 +209,18 @@ impl Shard {
     pub fn call_vote(&self, ballot: Ballot) {
         self.inner.wishes.put(ballot);
         self.inner.inlet.offered.notify_one();
+    }
+
+    /// Asks the leader of the shard to give the log a secret, if it has none. Has an effect only on the node that leads.
+    pub fn call_for_secret(&self) {
+        self.inner.wishes.put_secret();
+        self.inner.inlet.offered.notify_one();
+    }
+
+    /// Forgets why events of a region are held back. With `via`, also takes them from there without signatures. Both
+    /// last until the leadership ends. Returns true if any were held back.
+    pub fn lift(&self, region: &RegionName, via: Option<&RegionName>) -> bool {
+        self.inner.inlet.lift(region, via)
     }
 
     /// Waits until this node has applied everything in `context`.

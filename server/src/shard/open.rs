@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::region::Region;
+use anabranch_core::signing::Scheme;
 use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_gossip::LiveTls;
@@ -86,6 +87,8 @@ pub struct ShardParts {
     pub clock: Arc<dyn Clock>,
     /// Source of randomness.
     pub seeds: Arc<dyn Seeds>,
+    /// Algorithm of signatures between regions.
+    pub scheme: Arc<dyn Scheme>,
     /// Gossip of the node, once it runs. It starts after the shards.
     pub gossip: watch::Receiver<Option<Gossip>>,
 }
@@ -236,6 +239,7 @@ impl Shard {
             gossip: Arc::new(parts.gossip),
             clock: Arc::clone(&parts.clock),
             seeds: parts.seeds,
+            scheme: Arc::clone(&parts.scheme),
             drift_max: config.drift_max,
             jobs: queue,
             stop: stop.subscribe(),
@@ -277,6 +281,7 @@ impl Shard {
             inlet,
             wishes,
             clock: parts.clock,
+            scheme: parts.scheme,
             jobs,
             room: jobs_room,
             throttle: Default::default(),

@@ -1,10 +1,13 @@
-//! Serves other regions: the committed bundles, and what this region says about itself.
+//! Serves other regions: the committed bundles, and what this region says about itself. Signs its own words.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::atlas::members::Status;
-use anabranch_core::{Bundle, Digest, Origin, RegionName, Seq};
+use anabranch_core::signing::{Scheme, SignedHead, Signer};
+use anabranch_core::{Bundle, Chain, Digest, Origin, RegionName, Seq};
 use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::clock_guard::Reading;
@@ -18,8 +21,13 @@ pub(super) struct Outlet {
     state: Arc<ShardState>,
     inlet: Arc<Inlet>,
     clock: Arc<dyn Clock>,
+    scheme: Arc<dyn Scheme>,
     raft: RaftGroup,
     changed: watch::Receiver<u64>,
+    /// Signers for the lives of this log. No other lock is taken while one of these two is held.
+    signers: Mutex<BTreeMap<Origin, Arc<Signer>>>,
+    /// Digest that was signed last. Heartbeats and all sessions send the same one.
+    signed: Mutex<Option<Digest>>,
 }
 
 impl Outlet {
@@ -27,6 +35,7 @@ impl Outlet {
         state: Arc<ShardState>,
         inlet: Arc<Inlet>,
         clock: Arc<dyn Clock>,
+        scheme: Arc<dyn Scheme>,
         raft: RaftGroup,
     ) -> Self {
         let mut applied = state.applied();
@@ -40,7 +49,33 @@ impl Outlet {
                 }
             }
         });
-        Self { state, inlet, clock, raft, changed }
+        Self {
+            state,
+            inlet,
+            clock,
+            scheme,
+            raft,
+            changed,
+            signers: Mutex::default(),
+            signed: Mutex::default(),
+        }
+    }
+
+    /// Returns the signer for an origin, if this log signs for it.
+    fn signer(&self, origin: &Origin) -> Option<Arc<Signer>> {
+        if let Some(signer) = self.signers.lock().get(origin) {
+            return Some(Arc::clone(signer));
+        }
+        let signer = Arc::new(self.state.region(|region| region.signer(&*self.scheme, origin))?);
+        self.signers.lock().insert(origin.clone(), Arc::clone(&signer));
+        Some(signer)
+    }
+
+    fn sign(&self, digest: Digest, chain: Chain) -> Digest {
+        let Some(signer) = self.signer(&digest.origin) else { return digest };
+        let mut signed = self.signed.lock();
+        signed.take_if(|last| last.origin != digest.origin || !last.covers(&digest));
+        signed.get_or_insert_with(|| signer.digest(digest, chain)).clone()
     }
 }
 
@@ -54,9 +89,17 @@ impl Source for Outlet {
     fn digests(&self) -> Vec<Digest> {
         // The word of an earlier life of this region would be taken for this log's own.
         let is_other = |word: &&Digest| word.origin.region != *self.raft.identity().region();
-        self.state.region(|region| {
-            region.digest().into_iter().chain(region.peers().filter(is_other).cloned()).collect()
-        })
+        let (own, others): (_, Vec<_>) = self.state.region(|region| {
+            let others = region.peers().filter(is_other);
+            let others =
+                others.map(|word| region.signed_digest(&word.origin).unwrap_or(word).clone());
+            (region.digest().map(|own| (region.head(&own.origin).chain, own)), others.collect())
+        });
+        own.map(|(chain, own)| self.sign(own, chain)).into_iter().chain(others).collect()
+    }
+
+    fn heads(&self) -> Vec<SignedHead> {
+        self.state.region(|region| region.signed_heads().cloned().collect())
     }
 
     fn read_origin(
@@ -71,7 +114,12 @@ impl Source for Outlet {
             from,
             source: Box::new(source),
         })?;
-        Ok(bundles.iter().map(|slice| slice.bundle().clone()).collect())
+        let signer = bundles.first().and_then(|_| self.signer(origin));
+        let sign = |bundle: Bundle| match &signer {
+            Some(signer) if !bundle.is_as_signed() => signer.bundle(bundle),
+            _ => bundle,
+        };
+        Ok(bundles.iter().map(|slice| sign(slice.bundle().clone())).collect())
     }
 
     fn withheld(&self, asker: &RegionName, origin: &Origin) -> Option<Seq> {

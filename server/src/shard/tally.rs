@@ -18,6 +18,7 @@ pub struct Tally {
     /// Events that were imported from other regions.
     pub imported: Written,
     read: AtomicU64,
+    pub(super) forgeries: AtomicU64,
     pub(super) deleted_bytes: AtomicU64,
 }
 
@@ -44,7 +45,10 @@ impl Size {
             Command::Import { bundles, .. } => {
                 (true, bundles.iter().map(|placed| placed.revisions.len() as u64).sum())
             }
-            Command::Genesis { .. } | Command::Close { .. } | Command::Renew { .. } => (false, 0),
+            Command::Genesis { .. }
+            | Command::Close { .. }
+            | Command::Renew { .. }
+            | Command::Sign { .. } => (false, 0),
         };
         Self { is_import, events, bytes: bytes as u64 }
     }
@@ -72,6 +76,11 @@ impl Tally {
     /// Counts events that were read for a caller.
     pub fn read(&self, events: usize) {
         self.read.fetch_add(events as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the number of wrong signatures that other regions have sent.
+    pub fn forgeries(&self) -> u64 {
+        self.forgeries.load(Ordering::Relaxed)
     }
 
     /// Returns the number of events that were read for callers.

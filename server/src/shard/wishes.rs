@@ -1,12 +1,17 @@
-//! Ballot that an operator needs, until the shard's leader opens it.
+//! Wishes of an operator, until the shard's leader carries them out.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anabranch_core::atlas::members::Change;
 use parking_lot::Mutex;
 
-/// Latest ballot that an operator needs. A newer one replaces it.
+/// Wishes that wait.
 #[derive(Debug, Default)]
 pub(super) struct Wishes {
+    /// Latest ballot that an operator needs. A newer one replaces it.
     ballot: Mutex<Option<Ballot>>,
+    /// True if the log is to get a secret.
+    secret: AtomicBool,
 }
 
 /// Ballot to open.
@@ -27,5 +32,11 @@ impl Wishes {
     }
     pub(super) fn take(&self) -> Option<Ballot> {
         self.ballot.lock().take()
+    }
+    pub(super) fn put_secret(&self) {
+        self.secret.store(true, Ordering::Relaxed);
+    }
+    pub(super) fn take_secret(&self) -> bool {
+        self.secret.swap(false, Ordering::Relaxed)
     }
 }

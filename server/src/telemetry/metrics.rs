@@ -58,6 +58,9 @@ impl Page<'_> {
         self.counter("events_read", "Events that this node sent to readers", [([], tally.events_read())])
     }
 
+    pub(super) fn forgeries(&mut self, tally: &Tally) -> fmt::Result {
+        self.counter("forgeries", "Events, digests and claims with a wrong signature that other regions sent to this node", [([], tally.forgeries())])
+    }
     pub(super) fn replication_lag(&mut self, to: impl IntoIterator<Item = (String, Duration)>) -> fmt::Result {
         self.gauge("replication_lag_seconds", "Age of the oldest event of this region that region `to` is not known to hold; 0 if it holds all. Known to the leader", to.into_iter().map(|(to, lag)| ([("to", to)], lag.as_secs_f64())))
     }

@@ -143,6 +143,7 @@ impl Collector for Readings {
         page.events_appended(tally)?;
         page.bytes_appended(tally)?;
         page.events_read(tally)?;
+        page.forgeries(tally)?;
         self.regions(&mut page, &status, leads)?;
         page.global_order_lag(self.global_order_lag())?;
         let waits_for = |region: &str| status.blocked_by.iter().any(|waited| waited == region);

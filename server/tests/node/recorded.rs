@@ -10,15 +10,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anabranch_client::{Client, event};
 use anabranch_server::config::{Config, Size};
+use anabranch_server::regions::{self, Goal};
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::{client, region, start};
 
-/// Recorded folders in `server/recorded`, oldest first.
-const FOLDERS: [&str; 1] = ["1"];
+/// Recorded folders in `server/recorded`, oldest first. The log of the first one has no secret.
+const FOLDERS: [&str; 2] = ["1", "2"];
 
 /// Number of events in a recorded folder.
 const EVENTS: u64 = 12;
@@ -87,6 +90,14 @@ async fn a_node_opens_the_data_folders_of_earlier_versions() {
         assert_eq!(read(&client).await, recorded, "events of recorded/{name}");
         append(&client, EVENTS).await;
         assert_eq!(read(&client).await.len() as u64, EVENTS + 1, "recorded/{name} and a new event");
+        let shard = node.shards().values().next().unwrap();
+        let is_signed = || shard.source().digests()[0].proof.is_some();
+        assert_eq!(is_signed(), name != "1", "an old log signs only when an operator asks");
+        let until = Instant::now() + Duration::from_secs(20);
+        regions::change(shard, node.gossip(), node.config().region(), &Goal::Sign, until)
+            .await
+            .unwrap();
+        assert!(is_signed());
         node.drain().await;
     }
 }

@@ -211,7 +211,8 @@ fn digests_enter_the_log_once_and_only_after_their_events() {
 
 #[test]
 fn late_and_repeated_digests_say_nothing_new() {
-    let region = born("eu");
+    let mut region = born("eu");
+    accept(&mut region, &import(0, Vec::new(), vec![digest("asia", at(1), &[])]));
     let mut importer = importer();
     let older = digest("us", at(5), &[("asia", 1)]);
     // The stamp is the same but more events are held: an import does not always raise the stamp.
@@ -327,16 +328,30 @@ fn holders_counts_each_region_once() {
 }
 
 #[test]
-fn invented_origins_cannot_fill_the_log_even_over_many_leaderships() {
+fn a_digest_goes_into_the_log_only_once_all_that_it_names_is_known() {
     let mut region = born("eu");
-    for round in 0..100 {
-        let mut importer = importer();
-        for nth in 0..3 {
-            let frontier = [(life("asia", 3 * round + nth), Seq(1))].into_iter().collect();
-            importer.offer_digest(&region, Digest { origin: origin("us"), stamp: at(1), frontier });
-        }
-        let digests = take(&mut importer, &region).digests;
-        accept(&mut region, &import(0, Vec::new(), digests));
+    let mut importer = importer();
+    for invented in [cut(&[("mars", 1)]), cut(&[("asia", 1)])] {
+        importer.offer_digest(&region, Digest::new(origin("us"), at(1), invented));
+        assert_eq!(take(&mut importer, &region).digests, []);
     }
-    assert_eq!(region.peers().flat_map(|word| word.frontier.iter()).count(), UNKNOWN_ORIGINS_MAX);
+    importer.offer_digest(&region, digest("asia", at(1), &[("asia", 1)]));
+    importer.offer_digest(&region, digest("us", at(2), &[("asia", 1)]));
+    let digests = take(&mut importer, &region).digests;
+    assert_eq!(digests, [digest("us", at(2), &[("asia", 1)])], "nothing invented has stayed");
+    accept(&mut region, &import(0, Vec::new(), digests));
+    importer.offer_digest(
+        &region,
+        Digest::new(origin("us"), at(3), [(life("asia", 2), Seq(1))].into_iter().collect()),
+    );
+    assert_eq!(take(&mut importer, &region).digests, [], "asia has one life");
+}
+
+#[test]
+fn a_digest_that_is_stamped_too_far_ahead_waits_for_the_clock() {
+    let region = born("eu");
+    let mut importer = importer();
+    importer.offer_digest(&region, digest("us", at(501), &[]));
+    assert_eq!(take(&mut importer, &region).digests, []);
+    assert_eq!(importer.take(&region, NOW + 1, region.frontier(), MUCH, true).digests.len(), 1);
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::fingerprint::Fingerprint;
 use super::requests::Requests;
+use super::signatures::Signatures;
 use super::streams::{Head, Rows};
 use super::{Identity, OriginHead, Region};
 use crate::atlas::access::{self, Access};
@@ -40,8 +41,9 @@ pub struct Snapshot {
     streams: Rows,
     after_streams: Vec<u8>,
     retention: Retention,
-    /// Last part, if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
+    /// Part that is there if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
     access: Option<Access>,
+    signatures: Signatures,
 }
 
 impl Snapshot {
@@ -63,6 +65,7 @@ impl Snapshot {
         }
         self.retention.encode(&mut self.after_streams);
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
+        self.signatures.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
         parts
     }
@@ -99,6 +102,7 @@ impl Region {
             after_streams,
             retention: self.retention.clone(),
             access: self.stream(access::STREAM).map(|_| self.access.clone()),
+            signatures: self.signatures.clone(),
         }
     }
 
@@ -147,6 +151,7 @@ impl Region {
         if region.stream(access::STREAM).is_some() {
             region.access = Access::decode(&mut reader)?;
         }
+        region.signatures = Signatures::decode(&mut reader)?;
         if planted::is(Bug::ProducersNotInCheckpoint) {
             region.requests = Default::default();
         }

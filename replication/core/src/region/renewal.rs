@@ -36,8 +36,10 @@ impl Region {
                 origin: identity.origin.clone(),
                 stamp: self.watermark.min(self.last_stamp),
                 frontier: self.frontier.without(&identity.origin),
+                proof: None,
             });
         }
+        self.signatures.end_life(&identity.origin);
         identity.origin.incarnation = incarnation;
         self.identity = Some(identity);
         Ok(())

@@ -60,7 +60,12 @@ fn a_region_that_is_no_founder_is_born_as_a_guest() {
     let mut region = Region::new();
     accept(
         &mut region,
-        &Command::Genesis { origin: origin("mars"), members: vec![name("eu")], shards: 1 },
+        &Command::Genesis {
+            origin: origin("mars"),
+            members: vec![name("eu")],
+            shards: 1,
+            secret: None,
+        },
     );
     assert_eq!(region.inactive(), Some(crate::refusal::Inactive::Guest));
     assert_eq!(region.members(), [name("eu")]);
@@ -342,7 +347,10 @@ fn a_snapshot_shows_the_moment_at_which_it_was_taken() {
 fn the_smallest_names_fit_in_a_checkpoint() {
     let mut region = Region::new();
     let members = vec![name("a")];
-    accept(&mut region, &Command::Genesis { origin: origin("a"), members, shards: 1 });
+    accept(
+        &mut region,
+        &Command::Genesis { origin: origin("a"), members, shards: 1, secret: None },
+    );
     let bundle = Author::new(origin("a")).write(at(1), cut(&[]), &[with_ids("s", &[1])]);
     accept(&mut region, &local(0, bundle, &[0]));
     let back = Region::decode_checkpoint(region.encode_checkpoint());

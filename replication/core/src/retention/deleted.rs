@@ -110,6 +110,14 @@ impl Deleted {
             .collect()
     }
 
+    /// Returns a table in which only the events of one stream are deleted.
+    #[cfg(test)]
+    pub(crate) fn of_one_stream(stream: &str, cut: &Context) -> Self {
+        let mut deleted = Self::default();
+        deleted.widen(&Scope::Stream(stream.to_owned()), cut);
+        deleted
+    }
+
     /// Adds `cut` to the cut of a scope, and returns its row.
     pub(super) fn widen(&mut self, scope: &Scope, cut: &Context) -> &mut Row {
         for (origin, _) in cut.iter() {

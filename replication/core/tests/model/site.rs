@@ -128,7 +128,8 @@ impl Leader {
 
 impl Site {
     pub fn new(origin: Origin, members: Vec<RegionName>) -> Self {
-        let genesis = Command::Genesis { origin: origin.clone(), members, shards: 1 }.encode();
+        let genesis =
+            Command::Genesis { origin: origin.clone(), members, shards: 1, secret: None }.encode();
         let region = replay(std::slice::from_ref(&genesis), REMEMBERED_BYTES);
         Self {
             leader: Leader::of(&region),

@@ -398,7 +398,7 @@ impl<'a> Session<'a> {
         Ok(self.puller.handle(now(), Input::Heard)?)
     }
 
-    fn take_report(&self, report: Report) {
+    fn take_report(&self, mut report: Report) {
         let link = self.link;
         let region = &self.link.peer.region;
         let measured = Measured {
@@ -406,16 +406,12 @@ impl<'a> Session<'a> {
             bytes: self.connection.stats().udp_rx.bytes,
             local_unix_ms: (link.shared.clock)(),
         };
-        link.board().report(region, &report, &measured);
-        let own = link.shared.shards[&link.shard].source.origin();
+        report.heads.iter().for_each(|head| link.sink.offer_head(region, head));
         // A report starts with the region's own digest. The sink gets that one last. When it arrives,
         // the sink knows everything that the region relays.
-        for digest in report.digests.into_iter().rev() {
-            // Digests of this region that others relay are older than what this region knows itself.
-            if Some(&digest.origin) != own.as_ref() {
-                link.sink.offer_digest(region, digest);
-            }
-        }
+        report.digests.reverse();
+        report.digests.retain(|digest| link.sink.offer_digest(region, digest.clone()));
+        link.board().report(region, &report, &measured);
     }
 }
 

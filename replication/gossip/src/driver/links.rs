@@ -378,11 +378,15 @@ mod tests {
         // Both hold the five events of eu.
         let word = |of: &str, stamp| {
             let frontier = [(origin("eu"), Seq(5))].into_iter().collect();
-            Digest { origin: origin(of), stamp: Stamp(stamp), frontier }
+            Digest { origin: origin(of), stamp: Stamp(stamp), frontier, proof: None }
         };
         let say = |via: &str, digests: Vec<Digest>| {
             let measured = Measured { rtt: Duration::ZERO, bytes: 0, local_unix_ms: 0 };
-            board.report(&name(via), &Report { clock_unix_ms: 0, digests }, &measured);
+            board.report(
+                &name(via),
+                &Report { clock_unix_ms: 0, digests, heads: vec![] },
+                &measured,
+            );
         };
         let eu = || {
             board.assign(Some(origin("us")), |_| Seq(6), |_, _| true);

@@ -210,7 +210,11 @@ impl<'a> Session<'a> {
     fn report(&self) -> Result<Report, LinkError> {
         // An invitation can be withdrawn.
         check_known(self.shared, &self.answering.from)?;
-        Ok(Report { clock_unix_ms: (self.shared.clock)(), digests: self.source.digests() })
+        Ok(Report {
+            clock_unix_ms: (self.shared.clock)(),
+            digests: self.source.digests(),
+            heads: self.source.heads(),
+        })
     }
 
     fn read(&self, request: ReadRequest) -> Reading {

@@ -249,7 +249,7 @@ fn hellos_that_do_not_match_are_refused() {
 fn frames_out_of_place_are_refused() {
     let now = tokio::time::Instant::now().into_std();
     let mut early = Puller::new(now, hello("us"), name("eu"), SILENCE);
-    let report = || Frame::Report(Report { clock_unix_ms: 1, digests: vec![] });
+    let report = || Frame::Report(Report { clock_unix_ms: 1, digests: vec![], heads: vec![] });
     assert!(early.handle(now, Input::Frame(report())).is_err());
     for frame in [Frame::Hello(hello("eu")), Frame::Unwant { id: WantId(1) }] {
         let refused = Case::connected().try_give(Input::Frame(frame)).unwrap_err();
@@ -260,8 +260,8 @@ fn frames_out_of_place_are_refused() {
 
 #[test]
 fn a_region_speaks_for_itself_first_and_only_about_this_shard() {
-    let digest = |origin| Digest { origin, stamp: Stamp(1), frontier: Context::new() };
-    let report = |digests| Report { clock_unix_ms: 1, digests };
+    let digest = |origin| Digest { origin, stamp: Stamp(1), frontier: Context::new(), proof: None };
+    let report = |digests| Report { clock_unix_ms: 1, digests, heads: vec![] };
     let give = |digests| {
         let mut case = Case::connected();
         case.try_give(Input::Frame(Frame::Report(report(digests)))).map(|()| case.actions())

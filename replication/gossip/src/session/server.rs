@@ -242,7 +242,9 @@ impl Server {
                     flow.mode = Mode::CatchUp;
                 }
                 let send = |bundle: Bundle| {
-                    Action::Send(Frame::Bundle { id, bundle: bundle.encoded().clone() })
+                    let mut signed = Vec::with_capacity(bundle.signed_len());
+                    bundle.put_signed(&mut signed);
+                    Action::Send(Frame::Bundle { id, bundle: signed.into() })
                 };
                 self.actions.extend(bundles.into_iter().map(send));
             }

@@ -117,7 +117,7 @@ impl Source for Log {
     fn digests(&self) -> Vec<Digest> {
         let frontier = self.frontier();
         let stamp = Stamp(frontier.events());
-        let mut digests = vec![Digest { origin: self.own.clone(), stamp, frontier }];
+        let mut digests = vec![Digest { origin: self.own.clone(), stamp, frontier, proof: None }];
         digests.extend(self.heard.lock().unwrap().values().cloned());
         digests
     }
@@ -189,8 +189,12 @@ impl Sink for Log {
             Ok(())
         })
     }
-    fn offer_digest(&self, _: &RegionName, digest: Digest) {
-        self.heard.lock().unwrap().insert(digest.origin.clone(), digest);
+    fn offer_digest(&self, _: &RegionName, digest: Digest) -> bool {
+        let is_other = digest.origin != self.own;
+        if is_other {
+            self.heard.lock().unwrap().insert(digest.origin.clone(), digest);
+        }
+        is_other
     }
     fn hear_clock(&self, via: &RegionName, answer: ClockAnswer) {
         self.clocks.lock().unwrap().entry(via.clone()).or_default().push(answer);

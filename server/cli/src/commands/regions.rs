@@ -16,6 +16,9 @@ use super::Exit;
 use super::connect::answered;
 use super::members::Region;
 
+/// Seconds that a change may take by default.
+const WITHIN_S: u32 = 30;
+
 /// Show the regions, add one, remove one, or continue without one that is lost
 ///
 /// These commands ask the region of the configuration file, at its Raft ports and with its certificate.
@@ -65,6 +68,20 @@ pub enum Command {
     Promote(Change),
     /// Put a region on standby, and promote the region that you ask; nothing is lost
     SwitchOver(Change),
+    /// Stop holding back the events of a region, if the reason was wrong
+    ///
+    /// This concerns only the region that you ask. If the reason still exists, the events are held back again.
+    Lift {
+        /// Take the events from this region even without signatures, until the leader changes
+        #[arg(long, value_name = "REGION")]
+        from: Option<String>,
+        #[command(flatten)]
+        change: Change,
+    },
+    /// Make a region of an earlier version sign its events, and check those of others
+    ///
+    /// Update all nodes of all regions first: earlier versions cannot read signatures. Then ask each region.
+    Sign(Reach),
 }
 
 /// Change that gives up the log of a region
@@ -100,7 +117,7 @@ pub struct Change {
     #[arg(long)]
     dry_run: bool,
     /// Longest time for the change, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(long, value_name = "SECONDS", default_value_t = WITHIN_S)]
     within: u32,
     #[command(flatten)]
     reach: Reach,
@@ -145,6 +162,16 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Standby(change) => (change, to(Goal::StandBy)),
         Command::Promote(change) => (change, to(Goal::Promote)),
         Command::SwitchOver(change) => (change, to(Goal::SwitchOver)),
+        Command::Lift { from, change } => {
+            (change, ChangeRegionRequest { from: from.unwrap_or_default(), ..to(Goal::Lift) })
+        }
+        Command::Sign(reach) => {
+            let (_, status) = Region::read(&reach.config)?.leader().await?;
+            (
+                Change { region: status.region, dry_run: false, within: WITHIN_S, reach },
+                to(Goal::Sign),
+            )
+        }
     };
     run_change(&change, message).await
 }

@@ -71,6 +71,42 @@ async fn deleted_bytes_leave_the_disk_and_never_reach_a_region_that_was_away() {
 }
 
 #[tokio::test]
+async fn compacted_events_of_a_lost_region_come_through_another_one_only_if_an_operator_says_so() {
+    let (_dir, [mut asia, mut eu, mut us]) = three_regions();
+    us.stop();
+    us.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+    us.start();
+    at(&eu, "append first-1 Noted");
+    agree(&eu);
+    assert!(at(&asia, "regions sign").starts_with("asia already signs"));
+    asia.kill();
+    eventually("asia is parked", || try_at(&eu, "regions park asia").is_ok());
+    let in_eu = client("eu", &eu);
+    for (stream, text) in [("gone-1", "secret"), ("kept-1", "public")] {
+        in_eu.append(stream, event("Noted").payload(text.repeat(20_000))).await.unwrap();
+    }
+    eventually("us has the bytes", || is_in_log(&us, "secret"));
+    in_eu.delete("gone-1").await.unwrap();
+    eventually("the bytes are gone", || !is_in_log(&us, "secret"));
+    eu.kill();
+    // It would serve the bundle from its memory.
+    us.stop();
+    us.start();
+    asia.start();
+    eventually("asia says what to do", || {
+        try_at(&asia, "regions lift eu --dry-run")
+            .is_ok_and(|plan| plan.contains("anabranch regions lift eu --from us"))
+    });
+    assert!(!is_in_log(&asia, "public"));
+    assert!(try_at(&asia, "regions lift eu --from mars").is_err());
+    assert!(
+        at(&asia, "regions lift eu --from us")
+            .starts_with("asia no longer holds back events of eu")
+    );
+    eventually("asia has the events", || is_in_log(&asia, "public"));
+}
+
+#[tokio::test]
 async fn a_tombstone_of_a_homed_stream_holds_at_once_in_every_region() {
     let (_dir, [eu, us]) = two_regions();
     at(&us, "classes declare deed us --wait");

@@ -61,7 +61,10 @@ impl Frontier {
             return false;
         }
         match command {
-            Command::Genesis { .. } | Command::Close { .. } | Command::Renew { .. } => true,
+            Command::Genesis { .. }
+            | Command::Close { .. }
+            | Command::Renew { .. }
+            | Command::Sign { .. } => true,
             Command::Local { placed, .. } => {
                 let bundle = &placed.bundle;
                 self.head(bundle.origin()).continued_by(bundle)

@@ -1,12 +1,13 @@
-//! The first command of a new log, and the one with which a log begins a new life.
+//! The first command of a new log, the one with which a log begins a new life, and the one with which it begins to sign.
 
 use std::time::Duration;
 
 use anabranch_core::region::Outcome;
+use anabranch_core::signing::Secret;
 use anabranch_core::{Command, Incarnation, Origin, RegionName};
 use tokio::sync::watch;
 
-use super::{CONFIRM, Lead};
+use super::{CONFIRM, Lead, Reign};
 use crate::raft::{Leadership, Proposed};
 use crate::shard::ask_founders;
 
@@ -33,7 +34,9 @@ impl Lead {
         let bearing = async {
             let members =
                 if self.is_guest { self.await_invitation().await } else { self.members.clone() };
-            self.bear(term, &Command::Genesis { origin, members, shards: self.shards }).await
+            let secret = Some(self.secret());
+            self.bear(term, &Command::Genesis { origin, members, shards: self.shards, secret })
+                .await
         };
         let mut stop = self.stop.clone();
         tokio::select! {
@@ -41,6 +44,23 @@ impl Lead {
             _ = stop.wait_for(|stop| *stop) => false,
             _ = leadership.wait_for(|now| !now.ready || now.term != term) => false,
             born = bearing => born,
+        }
+    }
+
+    fn secret(&self) -> Secret {
+        let mut bytes = [0; 32];
+        bytes
+            .chunks_mut(8)
+            .for_each(|part| part.copy_from_slice(&self.seeds.next_u64().to_le_bytes()));
+        Secret(bytes)
+    }
+
+    pub(super) fn warn_if_unsigned(&self) {
+        if self.state.region(|region| !region.signs() && region.regions().len() > 1) {
+            tracing::warn!(region = %self.region,
+                "this region neither signs nor checks signatures, so any region can speak in its name; once all nodes \
+                 of all regions are updated, run `anabranch regions sign` (docs/signatures.md)"
+            );
         }
     }
 
@@ -94,5 +114,17 @@ impl Lead {
             }
             tokio::time::sleep(ASK_EVERY).await;
         }
+    }
+}
+
+impl Reign {
+    /// Gives the log a secret, if an operator has asked for that. Returns false if there is nothing to write.
+    pub(super) fn sign(&mut self, lead: &Lead) -> bool {
+        let is_asked = lead.log.lack().is_none() && lead.wishes.take_secret();
+        if is_asked {
+            let command = self.sequencer.sign(lead.secret());
+            self.propose(lead, command);
+        }
+        is_asked
     }
 }

@@ -138,7 +138,7 @@ impl Site {
         };
         let mut members: Vec<_> = members.iter().map(|m| RegionName::new(m).unwrap()).collect();
         members.sort();
-        site.commit(Command::Genesis { origin: origin(region), members, shards: 1 });
+        site.commit(Command::Genesis { origin: origin(region), members, shards: 1, secret: None });
         let sequencer = site.state.region(|r| Sequencer::new(r, Duration::from_secs(3600)));
         site.inner.lock().sequencer = sequencer;
         Arc::new(site)

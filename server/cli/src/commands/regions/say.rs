@@ -56,6 +56,13 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
             "{region} is {already}on standby, and {own} accepts appends. {own} has the homes and rights of {region}"
         ),
         Goal::Promote => format!("{region} {already}accepts appends"),
+        Goal::Sign => {
+            format!("{region} {already}signs its events, and checks those of other regions")
+        }
+        Goal::Lift if was_so => format!("{own} does not hold back events of {region}"),
+        Goal::Lift => format!(
+            "{own} no longer holds back events of {region}. If the reason still exists, `anabranch status` shows it again"
+        ),
         Goal::Leave if was_so => {
             format!("{region} is already sealed, and its homes are taken over")
         }
@@ -94,6 +101,7 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> Stri
     let voters = members(status).count();
     let others: Vec<_> = members(status).filter(|member| member.region != *name).collect();
     let effect = match goal {
+        Goal::Lift => return effect(status, region, goal),
         Goal::Park if region.parked => return said(status, name, goal, true),
         Goal::Return if others.len() < voters => return said(status, name, goal, true),
         _ if part == "sealed" && !matches!(goal, Goal::Renew | Goal::Join) => {
@@ -160,7 +168,13 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String 
         }
         Goal::Promote => format!("would let {name} accept appends."),
         Goal::Leave => format!("would let {name} leave for good, without a loss. {gifts}"),
-        Goal::Unspecified => unreachable!("every command has a goal"),
+        Goal::Lift if region.held => {
+            format!("would forget this reason to hold back {name}: {}", clean(&region.problem))
+        }
+        Goal::Lift => said(status, name, goal, true),
+        Goal::Sign | Goal::Unspecified => {
+            unreachable!("every command with a dry run has another goal")
+        }
     }
 }
 

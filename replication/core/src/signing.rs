@@ -1,0 +1,229 @@
+//! Signatures, by which a region that relays events and digests cannot alter or invent them.
+//!
+//! A log holds a [`Secret`], and each of its lives has a key that follows from it. A node signs the bundles and digests
+//! of its own region when it sends them, so an append never waits for a signature. Other regions keep the signatures in
+//! their logs, and pass them on.
+//!
+//! A region learns a key only from the key's own region, in a session that TLS protects. It keeps the first key for
+//! ever. Source: docs/adr/0030-signatures.md.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::bundle::{Bundle, Chain};
+use crate::codec::{DecodeError, Put, Reader};
+use crate::digest::Digest;
+use crate::id::{Origin, Seq};
+
+/// Algorithm of signatures. It is passed in, because this crate knows no library for them.
+pub trait Scheme: Send + Sync + 'static {
+    /// Returns the private key that follows from `seed`.
+    fn private_key(&self, seed: &[u8; 32]) -> Box<dyn PrivateKey>;
+    /// Returns true if the owner of the `public` key has signed `message`.
+    fn verify(&self, public: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool;
+}
+
+/// Private key of a [`Scheme`].
+pub trait PrivateKey: Send + Sync {
+    /// Returns the public key.
+    fn public(&self) -> [u8; 32];
+    /// Signs a message.
+    fn sign(&self, message: &[u8]) -> [u8; 64];
+}
+
+/// Random bytes from which the keys of a log follow. They never leave the region's nodes and backups.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub [u8; 32]);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// Public key of an origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Key {
+    /// Bytes of the key.
+    pub public: [u8; 32],
+    /// Last event that the origin wrote before it had the key. Other regions may hold these events without signatures.
+    pub after: Seq,
+}
+
+/// Signature of a bundle.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Signature {
+    /// Hash of the bytes that were signed. It differs from the chain hash if the bundle was compacted before.
+    pub content: Chain,
+    /// Bytes of the signature.
+    pub bytes: [u8; 64],
+}
+
+impl Signature {
+    /// Number of bytes of an encoded signature.
+    pub(crate) const LEN: usize = 16 + 64;
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put(&self.content.0);
+        out.put(&self.bytes);
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self { content: Chain(reader.array("signed hash")?), bytes: reader.array("signature")? })
+    }
+}
+
+/// End of a bundle with its signature: the proof that an origin has written this history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SignedHead {
+    /// Origin of the bundle.
+    pub origin: Origin,
+    /// Number of its last event.
+    pub last: Seq,
+    /// Chain hash after that event.
+    pub chain: Chain,
+    /// Signature of the bundle.
+    pub signature: Arc<Signature>,
+}
+
+impl SignedHead {
+    /// Returns true if the signature was made with this key.
+    pub fn is_by(&self, key: &Key, scheme: &dyn Scheme) -> bool {
+        let message = bundle_message(&self.origin, self.last, self.chain, self.signature.content);
+        scheme.verify(&key.public, &message, &self.signature.bytes)
+    }
+
+    /// Appends all fields.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.origin.encode(out);
+        out.put_varint(self.last.0);
+        out.put(&self.chain.0);
+        self.signature.encode(out);
+    }
+
+    /// Reads what [`encode`](Self::encode) wrote.
+    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            origin: Origin::decode(reader)?,
+            last: Seq(reader.varint("signed seq")?),
+            chain: Chain(reader.array("signed chain")?),
+            signature: Signature::decode(reader)?.into(),
+        })
+    }
+}
+
+/// Signature of a digest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Proof {
+    /// Key of the digest's origin.
+    pub key: Key,
+    /// Chain hash after the origin's last event.
+    pub chain: Chain,
+    /// Bytes of the signature.
+    pub bytes: [u8; 64],
+}
+
+impl Proof {
+    /// Returns true if this proof was made for `digest`, with this key.
+    pub fn is_by(&self, digest: &Digest, key: &Key, scheme: &dyn Scheme) -> bool {
+        self.key == *key
+            && scheme.verify(&key.public, &digest_message(digest, self.chain), &self.bytes)
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put(&self.key.public);
+        out.put_varint(self.key.after.0);
+        out.put(&self.chain.0);
+        out.put(&self.bytes);
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let public = reader.array("public key")?;
+        let after = Seq(reader.varint("last unsigned seq")?);
+        let chain = Chain(reader.array("signed chain")?);
+        Ok(Self { key: Key { public, after }, chain, bytes: reader.array("signature")? })
+    }
+}
+
+/// Signer for one origin.
+pub struct Signer {
+    key: Key,
+    private: Box<dyn PrivateKey>,
+}
+
+impl Signer {
+    /// Makes the key of `origin`. Its events up to `after` were written before the log had the secret.
+    pub fn new(scheme: &dyn Scheme, secret: &Secret, origin: &Origin, after: Seq) -> Self {
+        let mut material = secret.0.to_vec();
+        origin.encode(&mut material);
+        let private =
+            scheme.private_key(&blake3::derive_key("anabranch key of an origin", &material));
+        Self { key: Key { public: private.public(), after }, private }
+    }
+
+    /// Returns the public key.
+    pub fn key(&self) -> Key {
+        self.key
+    }
+
+    /// Returns the bundle with a signature.
+    pub fn bundle(&self, bundle: Bundle) -> Bundle {
+        let content = bundle.content();
+        let message = bundle_message(bundle.origin(), bundle.last(), bundle.chain(), content);
+        bundle
+            .with_signature(Some(Signature { content, bytes: self.private.sign(&message) }.into()))
+    }
+
+    /// Returns the digest with a proof. `chain` is the chain hash after the last event that it covers.
+    pub fn digest(&self, digest: Digest, chain: Chain) -> Digest {
+        let bytes = self.private.sign(&digest_message(&digest, chain));
+        Digest { proof: Some(Proof { key: self.key, chain, bytes }.into()), ..digest }
+    }
+}
+
+/// First bytes of the messages. A signature of one kind is never valid for the other.
+const OF_BUNDLE: u8 = 1;
+const OF_DIGEST: u8 = 2;
+
+fn bundle_message(origin: &Origin, last: Seq, chain: Chain, content: Chain) -> Vec<u8> {
+    let mut message = vec![OF_BUNDLE];
+    origin.encode(&mut message);
+    message.put_u64(last.0);
+    message.put(&chain.0);
+    message.put(&content.0);
+    message
+}
+
+fn digest_message(digest: &Digest, chain: Chain) -> Vec<u8> {
+    let mut message = vec![OF_DIGEST];
+    digest.encode(&mut message);
+    message.put(&chain.0);
+    message
+}
+
+/// Scheme for tests and simulations in which nobody attacks the algorithm. It is fast, and proves nothing: anyone who
+/// knows the public key could sign.
+#[derive(Debug, Clone, Copy)]
+pub struct Insecure;
+
+struct InsecureKey([u8; 32]);
+
+impl Scheme for Insecure {
+    fn private_key(&self, seed: &[u8; 32]) -> Box<dyn PrivateKey> {
+        Box::new(InsecureKey(*seed))
+    }
+    fn verify(&self, public: &[u8; 32], message: &[u8], signature: &[u8; 64]) -> bool {
+        InsecureKey(*public).sign(message) == *signature
+    }
+}
+
+impl PrivateKey for InsecureKey {
+    fn public(&self) -> [u8; 32] {
+        self.0
+    }
+    fn sign(&self, message: &[u8]) -> [u8; 64] {
+        let mut signature = [0; 64];
+        signature[..32].copy_from_slice(blake3::keyed_hash(&self.0, message).as_bytes());
+        signature
+    }
+}
