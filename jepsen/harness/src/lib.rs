@@ -14,6 +14,7 @@
 //! repeats the faults, but not the races.
 
 pub mod cluster;
+pub mod hostile;
 pub mod nemesis;
 pub mod proxy;
 pub mod report;

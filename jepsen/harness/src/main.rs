@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anabranch_harness::cluster::{Blueprint, find_or_build, mib_for, new_folder};
-use anabranch_harness::report;
 use anabranch_harness::run::{Findings, Settings, run};
+use anabranch_harness::{hostile, report};
 use anyhow::Context;
 use clap::Parser;
 use rand::rngs::SmallRng;
@@ -60,11 +60,23 @@ struct Args {
     /// Keeps the folder of the run, with the history, even if all laws hold.
     #[arg(long)]
     keep: bool,
+    #[command(subcommand)]
+    role: Option<Role>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Role {
+    #[command(hide = true)]
+    Serve(hostile::Serve),
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
-    match begin(&args) {
+    let mut args = Args::parse();
+    let ran = match args.role.take() {
+        Some(Role::Serve(node)) => lie(node),
+        None => begin(&args),
+    };
+    match ran {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {
@@ -72,6 +84,10 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+fn lie(node: hostile::Serve) -> anyhow::Result<bool> {
+    tokio::runtime::Runtime::new()?.block_on(hostile::serve(node)).map(|()| true)
 }
 
 /// Runs the test. Returns true if all laws hold.

@@ -154,6 +154,28 @@ impl Stage<'_> {
                     sleep(lasts).await;
                     (0..NODES).try_for_each(|node| region.restart(node))?;
                 }
+                What::Hostile { .. } => {
+                    for node in 0..NODES {
+                        region.kill(node).await?;
+                        region.restart_hostile(node)?;
+                    }
+                    self.begins(what, "");
+                    sleep(lasts).await;
+                    for node in 0..NODES {
+                        region.kill(node).await?;
+                        region.restart(node)?;
+                    }
+                }
+                What::Attack { victim, .. } => {
+                    let at = self.network.sight.find(region.number(), *victim).await;
+                    self.begins(what, region.name(at.1));
+                    for attack in self.network.attack(at, lasts).await? {
+                        self.fails(format!(
+                            "a hostile client could {attack} at {}",
+                            region.name(at.1)
+                        ));
+                    }
+                }
                 What::Wipe { victim, returns, .. } => {
                     let (_, node) = self.network.sight.find(region.number(), *victim).await;
                     if !self.replace(region, node, fault, *returns).await? {

@@ -102,6 +102,7 @@ fn colour(kind: Kind) -> &'static str {
         Kind::ClockJump | Kind::ClockDrift | Kind::ClockSkew => "#b08900",
         Kind::Membership | Kind::EmptyNode => "#3d8f7c",
         Kind::Overload => "#555",
+        Kind::HostileRegion => "#a0308c",
         Kind::LostRegion
         | Kind::RebuiltRegion
         | Kind::RestoredRegion
@@ -124,6 +125,7 @@ fn legend() -> String {
         (Kind::Delay, "weather, delay"),
         (Kind::ClockJump, "clock"),
         (Kind::Membership, "membership"),
+        (Kind::HostileRegion, "region lies"),
         (Kind::LostRegion, "region lost, rebuilt, restored, parked"),
     ];
     let mut legend =

@@ -23,6 +23,7 @@ mod everywhere;
 pub mod harvest;
 mod home;
 mod hopper;
+pub mod liar;
 mod plan;
 mod prober;
 mod producer;

@@ -91,7 +91,7 @@ pub(super) struct Role {
 #[derive(Debug)]
 pub(super) struct Papers {
     folder: PathBuf,
-    layout: Layout,
+    pub(super) layout: Layout,
     /// Connections of the node in each place: the address that it wants to reach, and the proxy that it must
     /// use.
     routes: BTreeMap<NodeAt, Vec<(SocketAddr, SocketAddr)>>,

@@ -1,5 +1,6 @@
 //! Three regions of three real processes on this machine, and the network between them.
 
+mod attack;
 mod binary;
 mod clocks;
 mod config;

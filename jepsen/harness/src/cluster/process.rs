@@ -32,11 +32,16 @@ impl Process {
 
     /// Starts the process, unless it runs already.
     pub(super) fn restart(&mut self) -> anyhow::Result<()> {
+        self.restart_as(&self.binary.clone())
+    }
+
+    /// Does the same as [`restart`](Self::restart), with another program.
+    pub(super) fn restart_as(&mut self, binary: &Path) -> anyhow::Result<()> {
         self.notice_end();
         if self.child.is_some() {
             return Ok(());
         }
-        let child = command(&self.binary, &self.log)?
+        let child = command(binary, &self.log)?
             .arg("serve")
             .arg("--config")
             .arg(&self.config)
@@ -44,7 +49,7 @@ impl Process {
             .arg(&self.clock)
             .env("RUST_BACKTRACE", "1")
             .spawn()
-            .with_context(|| format!("start {}", self.binary.display()))?;
+            .with_context(|| format!("start {}", binary.display()))?;
         self.child = Some(child);
         Ok(())
     }

@@ -83,6 +83,13 @@ impl Region {
     pub fn restart(&mut self, node: usize) -> anyhow::Result<()> {
         self.nodes[node].process.restart()
     }
+    /// Starts a node that was killed as one that [lies](crate::hostile).
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn restart_hostile(&mut self, node: usize) -> anyhow::Result<()> {
+        self.nodes[node].process.restart_as(&std::env::current_exe()?)
+    }
     /// Pauses a node with SIGSTOP.
     ///
     /// # Errors

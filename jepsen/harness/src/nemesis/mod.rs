@@ -27,11 +27,13 @@ pub enum Kind {
     ClockJump,
     ClockStep,
     ClockSkew,
+    HostileRegion,
+    HostileClient,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Kill,
         Self::Pause,
         Self::PowerOff,
@@ -46,6 +48,8 @@ impl Kind {
         Self::ClockJump,
         Self::ClockStep,
         Self::ClockSkew,
+        Self::HostileRegion,
+        Self::HostileClient,
     ];
 
     /// Returns the name for reports.
@@ -65,6 +69,8 @@ impl Kind {
             Self::ClockJump => "clocks that jumped by an hour",
             Self::ClockStep => "clocks that jumped by up to 2 s",
             Self::ClockSkew => "clocks of a whole region skewed",
+            Self::HostileRegion => "regions that lied to the others",
+            Self::HostileClient => "nodes attacked by a client",
         }
     }
 }
@@ -122,6 +128,18 @@ pub enum What {
     PowerOff {
         /// Region that is killed.
         region: usize,
+    },
+    /// Restarts all nodes of a region as liars, and restarts them again at the end.
+    Hostile {
+        /// Region that lies.
+        region: usize,
+    },
+    /// Lets a client attack the ports of a node until the end.
+    Attack {
+        /// Region of the node.
+        region: usize,
+        /// Node that is attacked.
+        victim: Victim,
     },
     /// Kills a node and deletes its data folder. At the end, a new node with an id that was never used
     /// replaces it.
@@ -213,6 +231,8 @@ impl What {
             Self::Kill { .. } => Kind::Kill,
             Self::Pause { .. } => Kind::Pause,
             Self::PowerOff { .. } => Kind::PowerOff,
+            Self::Hostile { .. } => Kind::HostileRegion,
+            Self::Attack { .. } => Kind::HostileClient,
             Self::Wipe { .. } => Kind::Wipe,
             Self::FullDisk { .. } => Kind::FullDisk,
             Self::NodeCut { loss: Loss::Both, .. } => Kind::NodeCut,
@@ -232,6 +252,8 @@ impl What {
             Self::Kill { region, .. }
             | Self::Pause { region, .. }
             | Self::PowerOff { region }
+            | Self::Hostile { region }
+            | Self::Attack { region, .. }
             | Self::Wipe { region, .. }
             | Self::FullDisk { region, .. }
             | Self::NodeCut { region, .. }
@@ -291,6 +313,10 @@ impl fmt::Display for What {
             Self::Kill { region, victim } => write!(f, "kill {victim} of region {region}"),
             Self::Pause { region, victim } => write!(f, "pause {victim} of region {region}"),
             Self::PowerOff { region } => write!(f, "kill all nodes of region {region}"),
+            Self::Hostile { region } => write!(f, "let region {region} lie to the others"),
+            Self::Attack { region, victim } => {
+                write!(f, "let a client attack {victim} of region {region}")
+            }
             Self::Wipe { region, victim, returns } => {
                 let returns = if *returns { ", and start it again without its data" } else { "" };
                 write!(f, "wipe {victim} of region {region}{returns}")

@@ -1,7 +1,7 @@
 //! Draws the faults of a seed.
 //!
 //! Each region has its own time line, where only one fault happens at a time. So at most one of its nodes is
-//! down, cut off or without its data. With `power`, all nodes of a region may be down at once. The links
+//! down, cut off or without its data. With `power`, and when a region turns hostile, all its nodes may be down at once. The links
 //! between regions have a time line too, and so have the clocks. So the clocks of two regions are never wrong
 //! at the same time.
 //!
@@ -25,7 +25,7 @@ const STEP_MS: std::ops::RangeInclusive<i64> = 200..=2_000;
 const CLOCK_MILLIS: std::ops::Range<u64> = 500..8_000;
 
 /// Faults of the nodes of a region. A kind that appears twice happens twice as often.
-const OF_REGION: [Kind; 9] = [
+const OF_REGION: [Kind; 11] = [
     Kind::Kill,
     Kind::Kill,
     Kind::Pause,
@@ -35,6 +35,8 @@ const OF_REGION: [Kind; 9] = [
     Kind::OneWayNodeCut,
     Kind::NodeDelay,
     Kind::Pause,
+    Kind::HostileRegion,
+    Kind::HostileClient,
 ];
 
 /// Faults of the links between regions.
@@ -152,6 +154,8 @@ fn nodes(
         match kind {
             Kind::Kill => (What::Kill { region, victim }, millis(rng, 200, 5_000)),
             Kind::Pause => (What::Pause { region, victim }, millis(rng, 300, 6_000)),
+            Kind::HostileRegion => (What::Hostile { region }, millis(rng, 3_000, 6_000)),
+            Kind::HostileClient => (What::Attack { region, victim }, millis(rng, 1_000, 3_000)),
             Kind::Wipe => {
                 returns = !returns;
                 (What::Wipe { region, victim, returns }, millis(rng, 200, 3_000))
@@ -307,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_few_minutes_have_every_variant_of_each_fault() {
-        let faults: Vec<Fault> = (0..5).flat_map(|seed| plan(seed, &shape(true))).collect();
+        let faults: Vec<Fault> = (0..10).flat_map(|seed| plan(seed, &shape(true))).collect();
         let any = |kind: &dyn Fn(&What) -> bool| faults.iter().any(|fault| kind(&fault.what));
         assert!(any(&|what| matches!(what, What::Kill { victim: Victim::Leader, .. })));
         assert!(any(&|what| matches!(what, What::Kill { victim: Victim::Node(_), .. })));

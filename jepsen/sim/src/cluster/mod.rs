@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anabranch_log::archive::MemoryArchive;
@@ -18,7 +19,7 @@ use anyhow::Context;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{LEAN_FROM, NodeAt, Shape, region_name};
+pub use shape::{DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;
@@ -255,6 +256,12 @@ impl Cluster {
                 self.weather.set(to.ip, from.ip, conditions);
             }
         }
+    }
+    /// Makes the nodes of a region lie to other regions, or stop that.
+    pub fn set_hostile(&self, region: usize, is_hostile: bool) {
+        self.seats[region]
+            .iter()
+            .for_each(|seat| seat.is_hostile.store(is_hostile, Ordering::Relaxed));
     }
     /// Returns the conditions between the regions.
     pub fn weather(&self) -> &Weather {

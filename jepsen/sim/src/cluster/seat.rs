@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anabranch_core::RegionName;
+use anabranch_core::signing::Insecure;
 use anabranch_server::config::ValidConfig;
+use anabranch_server::env::Ed25519;
 use anabranch_server::node::{Environment, Node};
 use anabranch_server::raft::Node as Member;
 use anabranch_server::regions::{self, Goal};
+use anabranch_workload::liar::Liar;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -25,6 +29,9 @@ const CHANGE_WAIT: Duration = Duration::from_secs(3);
 const REGIONS_WAIT: Duration = Duration::from_secs(6);
 /// Pause before an operator asks again for the wanted status of regions.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// One seed in so many has real signatures. They cost time, and no simulated region attacks the algorithm.
+const REAL_SIGNATURES_EVERY: u64 = 16;
 
 /// Order to the process from outside.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +54,8 @@ pub struct Seat {
     pub clock: SimClock,
     /// Gate that is closed while the node is paused.
     pub gate: Gate,
+    /// True while the node lies to other regions.
+    pub is_hostile: Arc<AtomicBool>,
     /// Goals that an operator at this node has for other regions. Nothing is asked for while it is empty.
     pub regions: watch::Sender<BTreeMap<RegionName, Goal>>,
     /// Goals that this node has last reported as reached.
@@ -104,6 +113,7 @@ impl Seat {
             storage,
             clock,
             gate,
+            is_hostile: Arc::default(),
             regions,
             reached: Mutex::default(),
             seed,
@@ -277,7 +287,19 @@ impl Seat {
         let weather = self.weather.clone();
         let gate = self.gate.clone();
         let packets = format!("packets of {host}, life {life}");
+        let is_hostile = Arc::clone(&self.is_hostile);
         Environment {
+            scheme: if seed.is_multiple_of(REAL_SIGNATURES_EVERY) {
+                Arc::new(Ed25519)
+            } else {
+                Arc::new(Insecure)
+            },
+            tell: Arc::new(move |honest| {
+                let is_hostile = Arc::clone(&is_hostile);
+                Liar::over(honest, seed + u64::from(life), move || {
+                    is_hostile.load(Ordering::Relaxed)
+                })
+            }),
             clock: Arc::new(self.clock.clone()),
             net: Arc::new(SimNet::new(gate.clone())),
             seeds: Arc::new(SimSeeds::new(seed, &host, life)),

@@ -49,6 +49,7 @@ pub enum Kind {
     StandbyRegion,
     LeftRegion,
     RenewedRegion,
+    HostileRegion,
 }
 
 impl Kind {
@@ -87,7 +88,7 @@ impl Kind {
     ];
 
     /// Kinds that only scenes use.
-    const SCENES: [Self; 9] = [
+    const SCENES: [Self; 10] = [
         Self::LeaderPause,
         Self::LeaderCut,
         Self::LostDisk,
@@ -97,6 +98,7 @@ impl Kind {
         Self::StandbyRegion,
         Self::LeftRegion,
         Self::RenewedRegion,
+        Self::HostileRegion,
     ];
 
     /// Returns all kinds.
@@ -156,6 +158,7 @@ impl Kind {
             Self::StandbyRegion => "region put on standby",
             Self::LeftRegion => "region leaves",
             Self::RenewedRegion => "region renewed under its name",
+            Self::HostileRegion => "region lies to the others",
         }
     }
 }
@@ -232,6 +235,8 @@ pub enum What {
     EmptyNode(NodeAt),
     /// Makes clients send ten times as many operations.
     Overload,
+    /// Makes the region forge events and digests of others, and claim what it does not hold.
+    HostileRegion(usize),
     /// Destroys all nodes of the region for good.
     LostRegion(usize),
     /// Deletes the disks of all nodes of the region. The nodes then start again with empty disks.
@@ -281,6 +286,7 @@ impl What {
             Self::Membership(_) => Kind::Membership,
             Self::EmptyNode(_) => Kind::EmptyNode,
             Self::Overload => Kind::Overload,
+            Self::HostileRegion(_) => Kind::HostileRegion,
             Self::LostRegion(_) => Kind::LostRegion,
             Self::RebuiltRegion(_) => Kind::RebuiltRegion,
             Self::RestoredRegion(_) => Kind::RestoredRegion,
@@ -319,6 +325,7 @@ impl What {
             | Self::Weather { .. }
             | Self::Delay(..)
             | Self::Overload
+            | Self::HostileRegion(_)
             | Self::LostRegion(_)
             | Self::RebuiltRegion(_)
             | Self::RestoredRegion(_)
@@ -388,6 +395,7 @@ impl fmt::Display for What {
             Self::LostRegion(region)
             | Self::RebuiltRegion(region)
             | Self::RestoredRegion(region)
+            | Self::HostileRegion(region)
             | Self::Leader { region, .. } => {
                 write!(f, "{kind}: {}", region_name(*region))
             }

@@ -265,6 +265,10 @@ impl Nemesis {
                     true
                 }
             }
+            What::HostileRegion(region) => {
+                cluster.set_hostile(*region, true);
+                true
+            }
             What::Overload => {
                 self.pressing.insert(nth);
                 self.overload.send_replace(true);
@@ -327,6 +331,7 @@ impl Nemesis {
                     wanted.insert(*at);
                 }
             }
+            What::HostileRegion(region) => cluster.set_hostile(*region, false),
             What::Overload => {
                 self.pressing.remove(&nth);
                 self.overload.send_replace(!self.pressing.is_empty());

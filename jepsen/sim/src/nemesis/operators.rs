@@ -103,6 +103,7 @@ fn is_so(cluster: &Cluster, by: usize, region: usize, goal: &Goal) -> bool {
         Goal::Renew(_) => members.was_renewed(&region) && members.has(&region),
         Goal::StandBy | Goal::SwitchOver => members.is_standby(&region),
         Goal::Return | Goal::Join(_) | Goal::Promote => members.is_active(&region),
+        Goal::Sign | Goal::Lift(_) => unreachable!("no fault asks for {goal:?}"),
     };
     let Some(leader) = leader_of(cluster, by) else { return false };
     let said = cluster.seat(leader).with(|node| {

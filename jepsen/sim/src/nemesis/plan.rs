@@ -10,7 +10,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::fault::{Fault, Kind, What};
 use super::scene;
-use crate::cluster::{LEAN_FROM, NodeAt, Shape};
+use crate::cluster::{DELETING_FROM, LEAN_FROM, NodeAt, Shape};
 use crate::world::{Conditions, seeds};
 
 /// Time without faults at the beginning. The cluster forms, and the first appends are made.
@@ -96,6 +96,13 @@ impl Plan {
                     lost,
                 ));
             }
+        }
+        // Lies are told between regions that stay. The other kinds of runs have laws of their own.
+        let stay = !faults.iter().any(|fault| is_for_good(fault.what.kind()));
+        let is_wanted =
+            (from.only.is_empty() && !from.plain) || from.only.contains(&Kind::HostileRegion);
+        if stay && is_wanted && (LEAN_FROM..DELETING_FROM).contains(&seed) {
+            faults.extend(scene::of_a_liar(seeds::rng(seed, "liar"), shape, lasts));
         }
         // The law of access is about regions and nodes that stay.
         faults.retain(|fault| !(shape.is_guarded && is_for_good(fault.what.kind())));
@@ -306,6 +313,7 @@ impl Draw<'_> {
                 let (by, region) = self.two_regions();
                 (What::Operator { kind, region, by }, self.millis(2_000, 12_000))
             }
+            Kind::HostileRegion => (What::HostileRegion(self.region()), self.millis(2_000, 12_000)),
             Kind::LostRegion
             | Kind::RebuiltRegion
             | Kind::RestoredRegion
@@ -358,7 +366,12 @@ impl Draw<'_> {
     }
 }
 
-fn pairs(these: &[NodeAt], those: &[NodeAt], both: bool, inward: bool) -> Vec<(NodeAt, NodeAt)> {
+pub(super) fn pairs(
+    these: &[NodeAt],
+    those: &[NodeAt],
+    both: bool,
+    inward: bool,
+) -> Vec<(NodeAt, NodeAt)> {
     let mut pairs = Vec::new();
     for one in these {
         for other in those {

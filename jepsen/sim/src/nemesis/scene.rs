@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::fault::{Fault, Kind, What};
+use super::plan::pairs;
 use crate::cluster::{NodeAt, Shape};
 
 /// Time before the first scene.
@@ -102,6 +103,27 @@ pub(super) fn of_operators(
         (None, _) => stage.at_any_time(Kind::LeftRegion),
     }
     stage.another_joins();
+    stage.faults
+}
+
+/// Draws a time in which a region lies. Two other regions are cut apart then, so they need it as a relay.
+pub(super) fn of_a_liar(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
+    if lasts < CALM_BEFORE * 4 {
+        return Vec::new();
+    }
+    let mut regions: Vec<usize> = (0..shape.regions()).collect();
+    regions.shuffle(&mut random);
+    let [region, one, other, ..] = regions[..] else { return Vec::new() };
+    let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
+    let at = stage.begin();
+    let lies = stage.millis(8_000, 12_000);
+    stage.put(at, lies, What::HostileRegion(region));
+    let [one, other] = [one, other].map(|region| shape.nodes_of(region).collect::<Vec<_>>());
+    stage.put(
+        at,
+        lies,
+        What::Cut { kind: Kind::RegionCut, pairs: pairs(&one, &other, true, false) },
+    );
     stage.faults
 }
 
