@@ -1,11 +1,15 @@
-//! Measures what TLS, a log-in with permissions and quotas, and encryption at rest cost one node.
+//! Measures what TLS, a log-in with permissions and quotas, and encryption at rest cost one node, and what
+//! signatures cost three regions.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
-use anabranch_client::{Client, Login};
+use anabranch_client::{Client, Login, Regions, event};
+use anabranch_core::signing::Scheme;
+use anabranch_server::env::Ed25519;
 use clap::Args;
+use tokio::time::Instant;
 
 use crate::disasters::{kill, start};
 use crate::spread::Spread;
@@ -63,7 +67,70 @@ pub async fn run(args: &SecurityArgs) -> anyhow::Result<()> {
         });
         println!("| {name} | {} |", cells.join(" | "));
     }
+    println!(
+        "\n| events in an append | three regions, µs an append | signatures, µs | share, % |\n|---|---|---|---|"
+    );
+    for batch in [1, 100, 1_000] {
+        let mut figures = Vec::new();
+        for _ in 0..args.rounds {
+            let (all, signatures) = (append_everywhere(batch, args).await?, sign_and_check()?);
+            figures.push([all, signatures, 100.0 * signatures / all]);
+        }
+        let cells = [0, 1, 2].map(|nth| {
+            Spread::by(&figures, |row| row[nth])
+                .map(|spread| spread.to_string())
+                .unwrap_or_default()
+        });
+        println!("| {batch} | {} |", cells.join(" | "));
+    }
     Ok(())
+}
+
+/// Returns the microseconds for the signatures of one bundle: it is signed for two regions, and both check it.
+fn sign_and_check() -> anyhow::Result<f64> {
+    const BUNDLES: u8 = 200;
+    let key = Ed25519.private_key(&[7; 32]);
+    let began = Instant::now();
+    for message in (0..BUNDLES).flat_map(|nth| [[nth; 64]; 2]) {
+        anyhow::ensure!(
+            Ed25519.verify(&key.public(), &message, &key.sign(&message)),
+            "a signature is wrong"
+        );
+    }
+    Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(BUNDLES))
+}
+
+/// Returns the processor time of three regions of one node for an append, in microseconds. There is one client, so each
+/// append is a bundle of its own. That is the worst case for signatures.
+async fn append_everywhere(batch: usize, args: &SecurityArgs) -> anyhow::Result<f64> {
+    let folder = scratch(args.data.as_deref())?;
+    let mut target = Target::start(3, 1, folder.path())?;
+    let nodes = target.processes()?;
+    let site = &nodes.endpoints()[0];
+    let client = Client::builder()
+        .region(site.region.as_str(), &site.nodes)
+        .timeout(READY_WITHIN)
+        .build()?;
+    let everywhere = async |client: &Client| {
+        client.append("load-all", event("Held")).acknowledge(Regions(3), READY_WITHIN).await
+    };
+    everywhere(&client).await?;
+    let load = Load {
+        batch,
+        clients: 1,
+        payload: 256,
+        within: Duration::from_secs(args.seconds),
+        at_most: u64::MAX,
+    };
+    let before = nodes.cpu()?;
+    let events = writers::write_by(
+        vec![("load-1".to_owned(), Box::new(client.clone()) as Box<dyn Writer>)],
+        load,
+    )
+    .await?
+    .events;
+    everywhere(&client).await?;
+    Ok((nodes.cpu()? - before).as_secs_f64() * 1e6 * batch as f64 / events as f64)
 }
 
 async fn measure(case: Case, args: &SecurityArgs) -> anyhow::Result<[f64; 2]> {
