@@ -96,6 +96,13 @@ groups:
           summary: "{{ $labels.region }}: {{ $labels.to }} lacks events of the last {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/region-silent.md
 
+      - alert: AnabranchForgery
+        expr: sum by (region) (increase(anabranch_forgeries_total[15m])) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: another region has sent a wrong signature"
+          runbook_url: docs/runbooks/signatures.md
+
       - alert: AnabranchLinkDown
         expr: max by (region, to) (anabranch_link{state="down"}) == 1
         for: 5m

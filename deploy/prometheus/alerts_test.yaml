@@ -282,3 +282,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, region: eu, group: billing}
             exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}
+
+  - name: One wrong signature
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_forgeries_total{region="eu", node="1"}', values: 0x5 1x30}
+      - {series: 'anabranch_forgeries_total{region="us", node="1"}', values: 0x36}
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: AnabranchForgery
+        exp_alerts:
+          - exp_labels: {severity: page, region: eu}
+            exp_annotations: {summary: "eu: another region has sent a wrong signature", runbook_url: docs/runbooks/signatures.md}
+      - eval_time: 30m
+        alertname: AnabranchForgery
