@@ -15,13 +15,13 @@ use crate::coverage::Coverage;
 use crate::outcome::Outcome;
 use crate::still;
 
-/// Distance between seeds that are run twice, so that both runs can be compared.
+/// Distance between runs that are made twice, so that both runs can be compared.
 const TWICE_EVERY: usize = 10;
 
 /// Plan for many runs.
 #[derive(Debug, Clone)]
 pub struct Campaign {
-    /// Runs that are made first, each of them twice.
+    /// Runs that are made first.
     pub first: Vec<Job>,
     /// Seeds that are run after that, one after the other.
     pub then: std::ops::Range<u64>,
@@ -66,7 +66,7 @@ pub struct Tally {
 }
 
 struct Queue {
-    waiting: VecDeque<(Job, bool)>,
+    waiting: VecDeque<Job>,
     then: std::ops::Range<u64>,
     made: usize,
 }
@@ -90,7 +90,7 @@ impl Campaign {
             None => self.first.len() as u64 + (self.then.end - self.then.start),
         };
         let progress = self.progress.then(|| Progress::new("simulating", runs));
-        let waiting = self.first.iter().map(|job| (job.clone(), true)).collect();
+        let waiting = self.first.iter().cloned().collect();
         let queue = Queue { waiting, then: self.then.clone(), made: 0 };
         let jobs = self.jobs.max(1);
         let shared = Arc::new(Shared {
@@ -137,13 +137,12 @@ impl Shared {
             return None;
         }
         let mut queue = self.queue.lock();
-        if let Some(next) = queue.waiting.pop_front() {
-            return Some(next);
-        }
-        let seed = queue.then.next()?;
+        let job = queue
+            .waiting
+            .pop_front()
+            .or_else(|| Some(Job { seed: queue.then.next()?, ..like.clone() }))?;
         queue.made += 1;
-        let twice = queue.made % TWICE_EVERY == 1 && !first_only;
-        Some((Job { seed, ..like.clone() }, twice))
+        Some((job, queue.made % TWICE_EVERY == 1 && !first_only))
     }
 
     /// Makes one run in its own process. Also returns the last lines that the process printed, in case there
