@@ -37,6 +37,8 @@ def main() -> None:
             # Region us is in the configuration, but does not run.
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
+            answers.check("signatures", "members have to agree to the next one")
+
             answers.of("anabranch groups create billing --attempts 1; anabranch groups consume billing --limit 1 --run false")
             answers.check("groups", "lag: … events", "parked at … in attempt …")
 

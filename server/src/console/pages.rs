@@ -34,7 +34,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 29] = files! {
+static FILES: [(&str, &str, &str); 30] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -63,6 +63,7 @@ static FILES: [(&str, &str, &str); 29] = files! {
     "/runbooks/open-files.md", TEXT, "../../../docs/runbooks/open-files.md";
     "/runbooks/region-set-back.md", TEXT, "../../../docs/runbooks/region-set-back.md";
     "/runbooks/region-silent.md", TEXT, "../../../docs/runbooks/region-silent.md";
+    "/runbooks/signatures.md", TEXT, "../../../docs/runbooks/signatures.md";
     "/runbooks/slow.md", TEXT, "../../../docs/runbooks/slow.md";
 };
 
