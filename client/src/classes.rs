@@ -223,7 +223,7 @@ impl Classes {
         }
     }
 
-    /// Returns a category, or `None` if it has no home.
+    /// Returns a category, or `None` if it has no home. If it has a default home, returns its pattern.
     ///
     /// # Errors
     /// [`ReadError`] if no node answers in time.

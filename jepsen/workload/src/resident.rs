@@ -2,6 +2,8 @@
 //! know. They also declare the first homes. In the home region, they hand streams over or end the home. After
 //! an end, they declare the next home.
 //!
+//! In one run of eight, they declare patterns in place of categories, so that the streams have default homes.
+//!
 //! A region that is not the home may refuse an append or forward it to the home. Both are correct.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use anabranch_client::Event;
 use anabranch_core::RegionName;
-use anabranch_core::class::{Change, stream_of};
+use anabranch_core::class::{Change, is_pattern, stream_of};
 use anabranch_core::event::category;
 use anabranch_history::note::Refusal;
 use anabranch_history::op::Outcome;
@@ -140,7 +142,7 @@ impl Resident {
     /// is the home.
     async fn declare(&mut self, at: usize) {
         let home = region(self.scribe.home.name());
-        let category = self.to_declare[at].category.to_owned();
+        let category = self.declared_as(self.to_declare[at].category);
         let said = Said::change(&Change::Declared { category: category.clone(), home, epoch: 1 });
         let (_, told) = self.scribe.append(Wish::new().tell(stream_of(&category), said)).await;
         match &told.outcome {
@@ -149,6 +151,15 @@ impl Resident {
                 self.to_declare.remove(at);
             }
             _ => {}
+        }
+    }
+
+    /// Returns the name under which a category gets its home in this run.
+    fn declared_as(&self, category: &str) -> String {
+        if self.scribe.home.plan.seed % 8 == 5 {
+            format!("{category}*")
+        } else {
+            category.to_owned()
         }
     }
 
@@ -175,7 +186,8 @@ impl Resident {
 
     /// Changes the class of the category or the home of a stream, if this region is allowed to.
     async fn change(&mut self, category: &str, stream: &str) {
-        let read = self.scribe.client.read_stream(stream_of(category));
+        let name = self.declared_as(category);
+        let read = self.scribe.client.read_stream(stream_of(&name));
         let what = || format!("a read of the homes of {category}");
         let home = &self.scribe.home;
         let Some(events) = reads::collect(home, self.scribe.number, what, read).await else {
@@ -184,9 +196,13 @@ impl Resident {
         let here = region(self.scribe.home.name());
         let next = self.scribe.home.elsewhere(&mut self.scribe.rng);
         let next = region(&self.scribe.home.sites.regions()[next]);
-        let wanted = Wanted::draw(&mut self.scribe.rng);
+        let wanted = match Wanted::draw(&mut self.scribe.rng) {
+            Wanted::HandOver if is_pattern(&name) => Wanted::HandOverAll,
+            wanted => wanted,
+        };
+        let stream = if is_pattern(&name) { &name } else { stream };
         let Some(change) = Homes::of(&events).change(wanted, &here, next, stream) else { return };
-        let wish = Wish::new().tell(stream_of(category), Said::change(&change));
+        let wish = Wish::new().tell(stream_of(&name), Said::change(&change));
         let (_, told) = self.scribe.append(wish).await;
         let of_all = matches!(change, Change::Declared { .. } | Change::Ended { .. });
         if of_all && matches!(told.outcome, Outcome::Acknowledged(_)) {

@@ -642,14 +642,16 @@ impl Region {
         let regions = self.writers().filter(|region| !began_after(region));
         regions.filter(|region| !self.is_own_or_says(region, holds)).cloned().collect()
     }
-    /// Returns true if this region is the first home of a category, and does not know yet that all
+    /// Returns true if this region has become a home without a hand-over, and does not know yet that all
     /// regions have confirmed it.
     pub fn awaits_confirmation(&self) -> bool {
         let Some(own) = self.origin() else { return false };
-        self.homes.categories().any(|(_, declared)| {
-            let first = declared.home.epoch == declared.since && declared.home.region == own.region;
-            first && !self.unconfirmed(declared).is_empty()
-        })
+        let first = self.homes.categories().map(|(_, declared)| declared).filter(|declared| {
+            declared.home.epoch == declared.since && declared.home.region == own.region
+        });
+        first
+            .chain(self.homes.fallen_to(&own.region))
+            .any(|declared| !self.unconfirmed(declared).is_empty())
     }
     /// Returns the amounts that each region may take from bounded counters.
     pub fn rights(&self) -> &Rights {

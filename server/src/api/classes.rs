@@ -170,7 +170,7 @@ impl Service for Api {
         let heard = shard.heard();
         let response = shard.state().region(|region| {
             let homes = region.homes();
-            let declared = homes.of_category(&category);
+            let ruling = homes.ruling(&category);
             let mut moved = homes
                 .moved_of(&category, &message.after)
                 .filter(|(stream, _)| pass.sees(&Streams::Stream((*stream).to_owned())));
@@ -185,7 +185,7 @@ impl Service for Api {
                 Some(*member) != own && !has_said(&heard, member, |frontier| frontier.covers(&seen))
             });
             v1::GetClassResponse {
-                class: declared.map(|declared| homed(region, &heard, &category, declared)),
+                class: ruling.map(|(name, declared)| homed(region, &heard, name, declared)),
                 next: last.map(|last| last.stream.clone()).unwrap_or_default(),
                 behind: behind.map(ToString::to_string).collect(),
                 streams,

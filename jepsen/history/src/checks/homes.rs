@@ -85,7 +85,8 @@ fn changes<'a>(case: &Case<'a>) -> BTreeMap<String, Vec<(&'a Seen, Change)>> {
     for seen in case.logs.iter().flat_map(|log| log.events()) {
         let change = seen.says.as_ref().and_then(|said| said.as_change(&seen.stream));
         if let Some(change) = change {
-            let of = changes.entry(change.category().to_owned()).or_default();
+            // The patterns of a workload stand for one category each.
+            let of = changes.entry(change.category().trim_end_matches('*').to_owned()).or_default();
             of.insert(place(seen), (seen, change));
         }
     }

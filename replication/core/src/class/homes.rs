@@ -1,8 +1,8 @@
 //! Homes of streams and categories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Change;
+use super::{Change, is_pattern};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::category;
 use crate::id::{Dot, Origin, RegionName, Seq};
@@ -41,12 +41,16 @@ pub struct Homes {
     categories: BTreeMap<Box<str>, Declared>,
     /// Streams that were handed over by themselves.
     streams: BTreeMap<Box<str>, Home>,
+    /// Names in `categories` that are patterns.
+    patterns: BTreeSet<Box<str>>,
 }
 
 /// Source of homes: the applied state, or the state that commands on their way will lead to.
 pub(crate) trait Lookup {
     fn declared(&self, category: &str) -> Option<&Declared>;
     fn moved(&self, stream: &str) -> Option<&Home>;
+    /// Returns the patterns for which [`declared`](Self::declared) knows something, in any order.
+    fn patterns(&self) -> impl Iterator<Item = &str>;
     /// Returns the streams of a category for which [`moved`](Self::moved) knows a home, by name.
     fn moved_in<'a>(&'a self, category: &'a str) -> BTreeMap<&'a str, &'a Home>;
 
@@ -63,10 +67,25 @@ pub(crate) trait Lookup {
         let moved = self.moved(stream).filter(|home| home.epoch > declared.since);
         moved.unwrap_or(&declared.home)
     }
+    /// Returns the declarations that a category falls under, ended or not, each with its name.
+    fn above<'a>(&'a self, category: &str) -> impl Iterator<Item = (&'a str, &'a Declared)> {
+        let covers = move |pattern: &&str| {
+            !category.starts_with('$') && category.starts_with(&pattern[..pattern.len() - 1])
+        };
+        self.patterns().filter(covers).filter_map(|name| Some((name, self.declared(name)?)))
+    }
+    /// Returns the longest pattern that gives a category a home.
+    fn default_of<'a>(&'a self, category: &str) -> Option<(&'a str, &'a Declared)> {
+        self.above(category)
+            .filter(|(_, declared)| !declared.ended)
+            .max_by_key(|(name, _)| name.len())
+    }
     /// Returns the home of a stream, if it has one.
     fn home(&self, stream: &str) -> Option<&Home> {
-        let declared = self.homed(category(stream))?;
-        Some(self.home_in(declared, stream))
+        match self.homed(category(stream)) {
+            Some(declared) => Some(self.home_in(declared, stream)),
+            None => self.default_of(category(stream)).map(|(_, declared)| &declared.home),
+        }
     }
     /// Returns the highest epoch in a homed category, and the first stream by name that has another
     /// home than the category.
@@ -165,6 +184,9 @@ impl Lookup for Homes {
     fn moved_in<'a>(&'a self, category: &'a str) -> BTreeMap<&'a str, &'a Home> {
         self.moved_of(category, "").collect()
     }
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        self.patterns.iter().map(|name| &**name)
+    }
 }
 
 impl Homes {
@@ -179,6 +201,23 @@ impl Homes {
     /// Returns a category's declaration, if the category is homed.
     pub fn of_category(&self, category: &str) -> Option<&Declared> {
         self.homed(category)
+    }
+    /// Returns the declaration that decides for a category: its own, or else that of a pattern. The name says which.
+    pub fn ruling<'a>(&'a self, category: &'a str) -> Option<(&'a str, &'a Declared)> {
+        self.homed(category)
+            .map(|declared| (category, declared))
+            .or_else(|| self.default_of(category))
+    }
+    /// Returns the ends of homes whose streams have fallen to a pattern of this region.
+    pub(crate) fn fallen_to<'a>(
+        &'a self,
+        region: &'a RegionName,
+    ) -> impl Iterator<Item = &'a Declared> {
+        let is_ours =
+            move |name| self.default_of(name).is_some_and(|(_, by)| by.home.region == *region);
+        let ended =
+            self.categories.iter().filter(move |(name, declared)| declared.ended && is_ours(name));
+        ended.map(|(_, declared)| declared)
     }
     /// Returns the epoch that the next home of a category gets, or its end. It is higher than all
     /// epochs of its streams.
@@ -246,6 +285,9 @@ impl Homes {
                 if declared.ended {
                     self.streams.retain(|stream, _| category(stream) != &*of);
                 }
+                if is_pattern(&of) {
+                    self.patterns.insert(of.clone());
+                }
                 self.categories.insert(of, declared);
             }
             Entry::Stream(stream, home) => drop(self.streams.insert(stream, home)),
@@ -281,7 +323,7 @@ impl Homes {
             let by = Dot { origin, seq: Seq(reader.varint("seq of a declaration")?) };
             let stamp = Stamp(reader.u64("stamp of a declaration")?);
             let declared = Declared { home, since, ended, by, stamp };
-            homes.categories.insert(category.as_str().into(), declared);
+            homes.put(Entry::Category(category.as_str().into(), declared));
         }
         for _ in 0..reader.count("streams handed over", 7)? {
             let stream = reader.text("stream")?;

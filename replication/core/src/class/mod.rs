@@ -31,6 +31,16 @@
 //! - If the home is sealed, its heir writes the release in its place. The heir first waits until it
 //!   holds every event of the old home that will ever come.
 //!
+//! # Default homes
+//!
+//! A name that ends in `*` is a *pattern*. It stands for all categories that begin like it and have no home of
+//! their own; of several patterns, the longest applies. A pattern is declared, handed over and ended like a
+//! category. Two more rules keep one writer while streams pass between a pattern and something narrower:
+//!
+//! - The home of the pattern writes the narrower declaration. So it has stopped before the next home begins.
+//! - After the narrower home has ended, the home of the pattern accepts expectations only once all regions hold
+//!   that end.
+//!
 //! All of this follows from the set of events that a region holds. So it is the same in every
 //! region.
 
@@ -61,6 +71,11 @@ const PREFIX: &str = "$class-";
 /// Returns the stream that holds a category's changes of class.
 pub fn stream_of(category: &str) -> String {
     format!("{PREFIX}{category}")
+}
+
+/// Returns true if the name stands for all categories that begin like it.
+pub fn is_pattern(name: &str) -> bool {
+    name.ends_with('*')
 }
 
 /// Returns true if a stream holds changes of class.

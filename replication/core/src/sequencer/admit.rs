@@ -126,6 +126,13 @@ fn waits_for(silent: &[RegionName], what: String, home: &RegionName) -> Option<R
     (!silent.is_empty()).then_some(Refusal::Class(refused))
 }
 
+/// Refuses while some regions are not known to hold the declaration of a home, or its end.
+fn not_held_by_all(region: &Region, category: &str, declared: &Declared) -> Option<Refusal> {
+    let waits_for = region.unconfirmed(declared);
+    (!waits_for.is_empty())
+        .then(|| Refusal::HomeUnconfirmed { category: category.to_owned(), waits_for })
+}
+
 /// Homes after all commands on their way.
 struct Predicted<'a> {
     overlay: &'a Overlay,
@@ -146,6 +153,10 @@ impl Lookup for Predicted<'_> {
         let changed = self.overlay.moved.iter().filter(|(stream, _)| category(stream) == of);
         moved.extend(changed.map(|(stream, (home, _))| (&**stream, home)));
         moved
+    }
+    fn patterns(&self) -> impl Iterator<Item = &str> {
+        let changed = self.overlay.declared.keys().filter(|name| class::is_pattern(name));
+        self.region.homes().patterns().chain(changed.map(|name| &**name))
     }
 }
 
@@ -264,6 +275,11 @@ impl Sequencer {
                 if next != Some(found) {
                     return Some(Refusal::Class(ClassRefused::Epoch { what, epoch, found }));
                 }
+                if let Some((_, wider)) = homes.default_of(&what)
+                    && wider.home.region != self.own.region
+                {
+                    return Some(Refusal::NotHome { stream: what, home: wider.home.clone() });
+                }
                 // Every region has to confirm the home.
                 waits_for(&self.silent, what, home)
             }
@@ -299,7 +315,18 @@ impl Sequencer {
                 });
                 let home = &declared.home;
                 let is_ours = home.region == self.own.region;
-                Self::not_next(is_ours, category, home, home.epoch.max(newest), *epoch).or(apart)
+                // The home of a pattern would wait for every region. A home that was never confirmed can always end.
+                let wider = homes
+                    .above(change.category())
+                    .find(|(name, wider)| *name != change.category() && !wider.ended);
+                let wider =
+                    wider.filter(|_| self.unconfirmed(region, &category, home, declared).is_none());
+                let silent = wider.and_then(|(_, wider)| {
+                    waits_for(&self.silent, category.clone(), &wider.home.region)
+                });
+                Self::not_next(is_ours, category, home, home.epoch.max(newest), *epoch)
+                    .or(apart)
+                    .or(silent)
             }
         }
     }
@@ -358,9 +385,15 @@ impl Sequencer {
         }
         let strict = submission.expectations.iter().filter(|on| on.expected != Expected::Any);
         strict.into_iter().find_map(|on| {
-            let declared = homes.homed(category(&on.stream))?;
-            let home = homes.home_in(declared, &on.stream);
-            self.unconfirmed(region, category(&on.stream), home, declared)
+            let of = category(&on.stream);
+            if let Some(declared) = homes.homed(of) {
+                return self.unconfirmed(region, of, homes.home_in(declared, &on.stream), declared);
+            }
+            let (pattern, declared) = homes.default_of(of)?;
+            let narrower = homes.above(of).filter(|(name, _)| name.len() > pattern.len());
+            let mut ended = narrower.chain(homes.declared(of).map(|declared| (of, declared)));
+            self.unconfirmed(region, pattern, &declared.home, declared)
+                .or_else(|| ended.find_map(|(name, end)| not_held_by_all(region, name, end)))
         })
     }
 
@@ -375,9 +408,7 @@ impl Sequencer {
         if home.epoch > declared.since || planted::is(Bug::HomeBeforeAllKnow) {
             return None;
         }
-        let waits_for = region.unconfirmed(declared);
-        let category = category.to_owned();
-        (!waits_for.is_empty()).then_some(Refusal::HomeUnconfirmed { category, waits_for })
+        not_held_by_all(region, category, declared)
     }
 
     /// Refuses if the submission takes more than this region's rights.

@@ -433,3 +433,48 @@ fn each_prepare_gets_one_decision_in_its_own_region() {
         );
     }
 }
+
+#[test]
+fn a_pattern_gives_a_home_to_the_categories_without_one() {
+    let declare = |category: &str, home| {
+        Change::Declared { category: category.into(), home: name(home), epoch: 1 }.event()
+    };
+    let mut eu = Lone::new();
+    eu.append(declare("account", "eu"));
+    eu.append(declare("*", "eu"));
+    eu.append(declare("sho*", "us"));
+    let home =
+        |region: &Region, stream| region.homes().of(stream).map(|home| home.region.to_string());
+    let restarted = Region::decode_checkpoint(eu.region.encode_checkpoint()).unwrap();
+    for (stream, expected) in
+        [("1f0c-77", Some("eu")), ("shop-1", Some("us")), ("sh-op", Some("eu")), ("$group-a", None)]
+    {
+        assert_eq!(home(&restarted, stream).as_deref(), expected, "{stream}");
+    }
+    let narrower = eu.verdict(vec![declare("shop", "eu")]);
+    assert!(
+        matches!(narrower, Verdict::Refused(Refusal::NotHome { .. })),
+        "us must stop first: {narrower:?}"
+    );
+
+    let is_unconfirmed =
+        |verdict| matches!(verdict, Verdict::Refused(Refusal::HomeUnconfirmed { .. }));
+    assert!(is_unconfirmed(eu.strict("cart-1", Expected::NoStream)));
+    eu.confirm(&["us", "asia"], 3);
+    eu.sequencer.set_silent(vec![name("asia")]);
+    assert!(matches!(
+        eu.verdict(vec![ended(2)]),
+        Verdict::Refused(Refusal::Class(ClassRefused::Silent { .. }))
+    ));
+    eu.sequencer.set_silent(Vec::new());
+    eu.append(ended(2));
+    assert!(
+        is_unconfirmed(eu.strict("account-1", Expected::NoStream)),
+        "a rival home may still append"
+    );
+    assert!(eu.region.awaits_confirmation());
+    assert!(is_sequenced(&eu.strict("cart-1", Expected::NoStream)));
+    eu.confirm(&["us", "asia"], 4);
+    assert!(is_sequenced(&eu.strict("account-1", Expected::NoStream)));
+    assert!(!eu.region.awaits_confirmation());
+}

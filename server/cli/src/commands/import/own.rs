@@ -183,7 +183,13 @@ impl Own {
         home: &str,
         remarks: &Remarks,
     ) -> Result<(), HomeError> {
-        match classes.get(category).await.map_err(HomeError::Refused)? {
+        // The answer may be about a pattern that covers the category.
+        match classes
+            .get(category)
+            .await
+            .map_err(HomeError::Refused)?
+            .filter(|known| known.category == category)
+        {
             Some(known) if known.home.region != home => {
                 remarks.note(&format!("{category} keeps its home {}", known.home.region));
                 return Ok(());
