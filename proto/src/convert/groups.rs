@@ -41,7 +41,7 @@ impl TryFrom<v1::refusal::Group> for GroupRefused {
 
 impl From<Settings> for v1::GroupSettings {
     fn from(
-        Settings { category, types, stream_prefixes, is_regional, timeout, attempts }: Settings,
+        Settings { category, types, stream_prefixes, is_regional, timeout, attempts, .. }: Settings,
     ) -> Self {
         Self {
             category,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::{Group, HELD_MAX, Outcome, Receipt};
 use crate::context::Context;
+use crate::event::EventId;
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::region::Region;
@@ -175,7 +176,10 @@ impl Dispatch {
     /// `read` has all events that were looked at.
     pub fn offer(&mut self, group: &Group, mut found: Vec<Found>, read: Context) {
         found.retain(|event| self.decides(&event.dot) && !group.has_passed(&event.dot));
-        for event in found {
+        for mut event in found {
+            if !group.settings.keeps_order() {
+                event.lane = xxhash_rust::xxh3::xxh3_64(&EventId::of_dot(&event.dot).0);
+            }
             let from = self.found.seq(&event.dot.origin).next();
             if !planted::is(Bug::SettlesAllBefore) {
                 self.found.advance(&event.dot.origin, event.dot.seq);
@@ -326,7 +330,10 @@ impl Dispatch {
         let ended: Vec<_> =
             self.out.extract_if(.., |_, lease| group.check(&lease.receipt).is_err()).collect();
         for (lane, Lease { receipt, .. }) in ended {
-            if group.attempt(&receipt.dot).is_some() && !planted::is(Bug::RetryWithoutPause) {
+            if group.attempt(&receipt.dot).is_some()
+                && group.settings.keeps_order()
+                && !planted::is(Bug::RetryWithoutPause)
+            {
                 let doubled = (receipt.attempt - 1).min(PAUSE_DOUBLED_MAX);
                 self.paused.insert((now + PAUSE_FIRST * 2_u32.pow(doubled), lane));
             } else {

@@ -58,13 +58,23 @@ pub struct Settings {
     pub timeout: Duration,
     /// Number of failed attempts after which an event is parked.
     pub attempts: u32,
+    /// Facts of another protocol, if the group is one of its subscriptions; else empty. Such a group keeps no order
+    /// within a stream, and retries without a pause: those clients settle many events of a stream at once.
+    pub foreign: String,
 }
 
 impl Settings {
     /// Returns the size of the filter, to compare with [`FILTER_BYTES`]. An empty entry counts too.
     pub fn filter_bytes(&self) -> usize {
         let entries = self.types.iter().chain(&self.stream_prefixes);
-        self.category.len() + entries.map(|name| name.len().max(1)).sum::<usize>()
+        self.category.len()
+            + self.foreign.len()
+            + entries.map(|name| name.len().max(1)).sum::<usize>()
+    }
+
+    /// Returns true if an event waits until the one before it in its stream is settled.
+    pub fn keeps_order(&self) -> bool {
+        self.foreign.is_empty()
     }
 
     /// Returns true if the group may get events of a stream. Members can make receipts up, so a dot in a record proves nothing.

@@ -10,6 +10,9 @@ use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 
+/// Flag of settings that end with the facts of another protocol.
+const IS_FOREIGN: u8 = 2;
+
 impl Groups {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.starts.len() as u64);
@@ -94,22 +97,32 @@ impl Settings {
             out.put_varint(list.len() as u64);
             list.iter().for_each(|text| out.put_slice_with_len(text.as_bytes()));
         }
-        out.put_byte(self.is_regional.into());
+        out.put_byte(
+            u8::from(self.is_regional) | if self.foreign.is_empty() { 0 } else { IS_FOREIGN },
+        );
         out.put_u32(self.timeout.as_millis().try_into().unwrap_or(u32::MAX));
         out.put_u32(self.attempts);
+        if !self.foreign.is_empty() {
+            out.put_slice_with_len(self.foreign.as_bytes());
+        }
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let list = |reader: &mut Reader| -> Result<Vec<String>, DecodeError> {
             (0..reader.count("filter", 1)?).map(|_| get_text(reader)).collect()
         };
+        let category = get_text(reader)?;
+        let types = list(reader)?;
+        let stream_prefixes = list(reader)?;
+        let flags = reader.byte("scope")?;
         Ok(Self {
-            category: get_text(reader)?,
-            types: list(reader)?,
-            stream_prefixes: list(reader)?,
-            is_regional: reader.byte("scope")? > 0,
+            category,
+            types,
+            stream_prefixes,
+            is_regional: flags & !IS_FOREIGN > 0,
             timeout: Duration::from_millis(reader.u32("time-out")?.into()),
             attempts: reader.u32("attempts")?,
+            foreign: if flags & IS_FOREIGN == 0 { String::new() } else { get_text(reader)? },
         })
     }
 }

@@ -25,6 +25,7 @@ fn started(number: u32, is_regional: bool) -> Record {
         types: vec!["Placed".to_owned()],
         stream_prefixes: Vec::new(),
         is_regional,
+        foreign: String::new(),
         timeout: Duration::from_secs(3),
         attempts: ATTEMPTS,
     };
@@ -420,6 +421,35 @@ fn a_long_run_of_other_events_is_passed_but_not_an_event_before_it() {
     assert_eq!(dispatch.sweep(Duration::from_secs(2), &group), []);
 }
 
+fn foreign() -> Record {
+    let mut record = started(1, false);
+    if let Record::Started { settings, .. } = &mut record {
+        settings.foreign = "{}".to_owned();
+    }
+    record
+}
+
+#[test]
+fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
+    let world = World::new(0, false);
+    for (record, at_once) in [(started(1, false), 1), (foreign(), 2)] {
+        let dot = |seq| Dot { origin: origin("eu"), seq: Seq(seq) };
+        let mut groups = Groups::default();
+        groups.take(GROUP, record, &dot(1), at(1));
+        let group = groups.named(GROUP).unwrap();
+        let mut dispatch = Dispatch::new(group, &world.sites[0].region);
+        let request = Request { member: 1, number: 1, held: Vec::new(), credits: 9 };
+        let now = Duration::from_secs(1);
+        dispatch.hear(now, group, &request);
+        dispatch.offer(
+            group,
+            [2, 3].map(|seq| Found::new(dot(seq), "order-1", 1)).into(),
+            cut(&[("eu", 3)]),
+        );
+        assert_eq!(dispatch.take(now, group, &request).len(), at_once);
+    }
+}
+
 #[test]
 fn recorded_records_keep_their_bytes() {
     let dot = Dot { origin: origin("eu"), seq: Seq(9) };
@@ -437,6 +467,7 @@ fn recorded_records_keep_their_bytes() {
     assert_eq!(Groups::decode(&mut reader).as_ref(), Ok(&groups));
     for (file, record) in [
         ("group-started", started(1, true)),
+        ("group-started-foreign", foreign()),
         ("group-deleted", Record::Deleted { number: 2 }),
         ("group-handed-over", groups.named(GROUP).unwrap().hand_over(&name("us"), true)),
         ("group-replayed", Record::Changed { start, change: Change::Replay([dot].into()) }),
