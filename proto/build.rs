@@ -15,6 +15,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "anabranch/internal/v1/carried.proto",
         "anabranch/internal/v1/backup.proto",
         "keda/externalscaler.proto",
+        "kurrentdb/messages.proto",
+        "kurrentdb/features.proto",
+        "kurrentdb/gossip.proto",
+        "kurrentdb/projections.proto",
+        "kurrentdb/records.proto",
+        "kurrentdb/streams.proto",
+        "kurrentdb/subscriptions.proto",
     ];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
@@ -25,6 +32,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         descriptors.file.iter().filter(|f| f.package() == "anabranch.v1").cloned().collect();
     let public = prost_types::FileDescriptorSet { file: public };
     std::fs::write(out.join("anabranch.v1.bin"), prost::Message::encode_to_vec(&public))?;
+    let is_foreign = |name: &str| name.starts_with("kurrentdb/") || name.starts_with("google/");
+    let file = descriptors.file.iter().filter(|f| is_foreign(f.name())).cloned().collect();
+    let foreign = prost_types::FileDescriptorSet { file };
+    std::fs::write(out.join("kurrentdb.bin"), prost::Message::encode_to_vec(&foreign))?;
     tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
     Ok(())
 }

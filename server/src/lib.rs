@@ -9,6 +9,7 @@ pub mod gateway;
 pub mod hex;
 pub mod identity;
 pub mod keys;
+pub mod kurrentdb;
 pub mod node;
 pub mod raft;
 pub mod regions;
@@ -23,7 +24,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     /// The rooms of the server, from the ground up, each with the rooms that it may import.
-    const ROOMS: [(&str, &[&str]); 10] = [
+    const ROOMS: [(&str, &[&str]); 11] = [
         ("env", &[]),
         ("admission", &["env"]),
         ("traces", &["env"]),
@@ -48,6 +49,7 @@ mod tests {
                 "keys",
             ],
         ),
+        ("kurrentdb", &["env", "admission", "views", "shard", "gateway", "api"]),
     ];
 
     /// Returns the files of a folder whose code is not for tests.

@@ -23,7 +23,7 @@ use anabranch_gossip::{
 use anabranch_log::LogOptions;
 use anabranch_log::archive::ArchiveOptions;
 use anabranch_log::derived::{FileCheckpoints, Opened};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
@@ -47,6 +47,7 @@ use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::Keys;
 use crate::keys::at_rest::AtRest;
+use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
 use crate::regions;
 use crate::shard::{Shard, ShardConfig, ShardParts};
@@ -158,6 +159,10 @@ impl Node {
             Some(address) => Some(listen(net, "console", address).await?),
             None => None,
         };
+        let global = match config.listen.global {
+            Some(address) => Some((listen(net, "global", address).await?, address.port())),
+            None => None,
+        };
         let folder = open_folder(&config, &environment).await?;
         let plain = environment.storage.disk(&config.data_dir);
         let at_rest =
@@ -233,7 +238,7 @@ impl Node {
                 console::Parts { readings, services, gateway: gateway.clone(), tls: tls.clone() },
             )
         });
-        let api = serve_api(api_listener, api, &failed);
+        let api = serve_api(api_listener, global, api, &failed);
         let inner = Inner {
             config,
             folder,
@@ -586,16 +591,27 @@ fn serve_raft(
     Serving { stop, task: Mutex::new(Some(task)) }
 }
 
+/// Serves the API with KurrentDB's protocol beside it, and both again at the global address if there is one.
 fn serve_api(
     listener: Box<dyn Listener>,
+    global: Option<(Box<dyn Listener>, u16)>,
     api: Api,
     failed: &watch::Sender<Option<String>>,
 ) -> Serving {
     let stop = CancellationToken::new();
     let failed = failed.clone();
-    let stopped = stop.clone().cancelled_owned();
+    let global = global.map(|(listener, port)| (listener, Port::Global(port)));
+    let serve = |(listener, port)| {
+        api::serve(
+            listener,
+            api.clone(),
+            KurrentDb::beside(&api, port),
+            stop.clone().cancelled_owned(),
+        )
+    };
+    let serving = try_join_all([(listener, Port::Api)].into_iter().chain(global).map(serve));
     let task = tokio::spawn(async move {
-        if let Err(error) = api::serve(listener, api, stopped).await {
+        if let Err(error) = serving.await {
             fail(&failed, format!("the API failed: {error}"));
         }
     });

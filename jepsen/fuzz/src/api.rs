@@ -30,7 +30,8 @@ const REQUESTS_OF_EACH_METHOD: usize = 200;
 const NUMBERS: [u64; 10] = [0, 1, 1, 1, 2, 3, 100, u32::MAX as u64, u64::MAX / 2, u64::MAX];
 
 pub fn calls(random: &mut SmallRng) -> Result<Target> {
-    let pool = DescriptorPool::decode(DESCRIPTORS)?;
+    let mut pool = DescriptorPool::decode(DESCRIPTORS)?;
+    pool.decode_file_descriptor_set(anabranch_proto::kurrentdb::DESCRIPTORS)?;
     let methods: Vec<_> =
         pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
     let mut blobs = [

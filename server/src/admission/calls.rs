@@ -7,6 +7,9 @@ use anabranch_core::Durations;
 /// Start of the path of every counted method. Service and method follow.
 const PATH: &str = "/anabranch.v1.";
 
+/// Path of the reads of KurrentDB's clients. They count as ours, and so do their appends.
+const KURRENTDB_READ: &str = "/event_store.client.streams.Streams/Read";
+
 /// All methods with their services, the most frequent ones first.
 const METHODS: [(&str, &str); 43] = [
     ("Events", "Append"),
@@ -64,7 +67,8 @@ impl Method {
 
     /// Returns the method with this path; `None` for services that are not ours, such as health checks.
     pub fn at(path: &str) -> Option<Self> {
-        let (service, name) = path.strip_prefix(PATH)?.split_once('/')?;
+        let ours = path.strip_prefix(PATH).or((path == KURRENTDB_READ).then_some("Events/Read"));
+        let (service, name) = ours?.split_once('/')?;
         METHODS.iter().position(|known| *known == (service, name)).map(Self)
     }
 

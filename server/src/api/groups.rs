@@ -156,7 +156,7 @@ impl Groups for Api {
 }
 
 impl Api {
-    pub(super) fn call_of<T>(&self, request: &Request<T>) -> Call {
+    pub(crate) fn call_of<T>(&self, request: &Request<T>) -> Call {
         Call::new(self.pass(request.extensions()), within(request.metadata()))
     }
 
@@ -213,6 +213,7 @@ impl Api {
             is_regional: wire.regional,
             timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
             attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
+            foreign: String::new(),
         };
         at_most("filter", "bytes", groups::FILTER_BYTES, settings.filter_bytes())
             .map_err(Failed::from)?;
@@ -291,7 +292,7 @@ fn sees(pass: &Pass, group: &Group) -> bool {
 }
 
 /// Returns true if a record with this id is written already. The second one differs, because it was made later.
-pub(super) fn is_repeat(error: &AppendError) -> bool {
+pub(crate) fn is_repeat(error: &AppendError) -> bool {
     match error {
         // The refusal has this form after it has come from another node.
         AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",

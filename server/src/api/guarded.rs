@@ -115,7 +115,7 @@ impl Api {
     /// Sends answers until the caller's permissions change. The client then calls again from its cursor, and is checked anew.
     ///
     /// The pass is renewed after an answer is made. So no answer has an event from after a change that it was not checked for.
-    pub(super) fn while_allowed<T>(
+    pub(crate) fn while_allowed<T>(
         &self,
         mut pass: Arc<Pass>,
         quotas: Vec<Taken>,

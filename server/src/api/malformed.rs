@@ -34,7 +34,8 @@ pub(super) fn in_words_of_ours(status: Status, bytes_max: usize) -> Status {
 
 fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
     match status.code() {
-        Code::Internal => {
+        // KurrentDB's clients get this code for bad settings, with the name of an exception.
+        Code::Internal if status.metadata().is_empty() => {
             let problem = format!("cannot be read: {}", status.message());
             Some(invalid(FIELD, &problem, 0, 0))
         }

@@ -91,7 +91,7 @@ impl Drop for Call {
 }
 
 /// Returns the outcome that a status stands for. The reason in it says more than its code.
-pub(super) fn outcome_of(status: &Status) -> Outcome {
+pub(crate) fn outcome_of(status: &Status) -> Outcome {
     match (refusal_of(status).and_then(|refusal| refusal.reason), status.code()) {
         (Some(Reason::Unknown(_) | Reason::RegionsShort(_)), _) => Outcome::Unknown,
         (Some(Reason::Forgetful(_)), _) => Outcome::Unavailable,

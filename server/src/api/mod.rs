@@ -12,6 +12,7 @@ mod aggregates;
 mod append;
 mod append_many;
 mod backup;
+mod beside;
 mod classes;
 mod cluster;
 mod concurrency;
@@ -43,8 +44,12 @@ mod tests;
 mod transactions;
 mod upcast;
 
+pub use beside::Beside;
 pub use elsewhere::{Elsewhere, answer_call};
+pub(crate) use groups::is_repeat;
 pub use guarded::Guarded;
+pub(crate) use measured::outcome_of;
+pub(crate) use refusal::of_read;
 pub use serve::{ServeError, serve};
 
 use std::sync::Arc;

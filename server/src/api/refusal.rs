@@ -69,7 +69,7 @@ pub(super) fn unknown(message: impl Into<String>, waited: Duration) -> Status {
 }
 
 /// Returns the status that ends a read.
-pub(super) fn of_read(error: ReadError) -> Status {
+pub(crate) fn of_read(error: ReadError) -> Status {
     let message = error.to_string();
     match error {
         ReadError::Invalid { field, problem } => convert::invalid(field, problem, 0, 0),

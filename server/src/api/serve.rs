@@ -24,6 +24,7 @@ use tonic_health::server::{HealthReporter, health_reporter};
 use tower::Layer;
 use tower::layer::layer_fn;
 
+use super::beside::{Beside, Reworded};
 use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
@@ -67,13 +68,14 @@ pub enum ServeError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
-/// Serves `api` on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
+/// Serves `api` and the services `beside` it on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
 ///
 /// # Errors
 /// [`ServeError`]. A connection that breaks does not end the others.
 pub async fn serve(
     listener: Box<dyn Listener>,
     api: Api,
+    beside: Beside,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let settings = api.gateway.settings();
@@ -117,12 +119,15 @@ pub async fn serve(
     let elsewhere = layer_fn(move |inner| Elsewhere { inner, api: of_regions.clone() });
     let door = api.gateway.clone();
     let guarded = layer_fn(move |inner| Guarded { inner, gateway: door.clone() });
+    let Beside { routes, reword } = beside;
     let router = server
+        .layer(layer_fn(move |inner| Reworded { inner, reword }))
         .layer(measured)
         .layer(guarded)
         .layer(metered)
         .layer(in_our_words(bytes_max))
         .layer(elsewhere)
+        .add_routes(routes)
         .add_service(of_members.layer(events))
         .add_service(of_members.layer(aggregates))
         .add_service(of_members.layer(conflicts))

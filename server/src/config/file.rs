@@ -110,6 +110,9 @@ pub struct Listen {
     /// Address for browsers, Prometheus and probes (HTTP). Without it, they are not served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub console: Option<String>,
+    /// Second address for clients, at which those of KurrentDB read `$all` in the global order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global: Option<String>,
 }
 
 /// Certificates, in PEM files.
@@ -272,7 +275,7 @@ impl Config {
         master_key_command: Vec::new(),
         disk_key_file: None,
         disk_key_command: Vec::new(),
-        listen: Listen { api: None, raft: None, gossip: None, console: None },
+        listen: Listen { api: None, raft: None, gossip: None, console: None, global: None },
         tls: Tls {
             ca: PathBuf::new(),
             cert: PathBuf::new(),

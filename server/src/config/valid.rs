@@ -62,6 +62,8 @@ pub struct Listening {
     pub gossip: SocketAddr,
     /// Address for browsers, Prometheus and probes (HTTP), if they are served.
     pub console: Option<SocketAddr>,
+    /// Address at which KurrentDB's clients read `$all` in the global order, if there is one.
+    pub global: Option<SocketAddr>,
 }
 
 /// With a smaller limit, ordinary time services would stop the node from time to time.
@@ -315,15 +317,24 @@ fn listening(config: &Config, own: &Member) -> Result<Listening, ConfigError> {
         return Err(ConfigError::invalid("listen.raft", raft, allowed));
     }
     let gossip = address("gossip", &listen.gossip, &own.gossip)?;
-    let console = listen.console.as_ref().map(|_| address("console", &listen.console, ""));
-    let console = console.transpose()?;
-    for (other, taken) in [("api", api), ("raft", raft)] {
-        if console == Some(taken) {
-            let allowed = format!("must differ from listen.{other}");
-            return Err(ConfigError::invalid("listen.console", taken, allowed));
+    let mut taken = vec![("api", api), ("raft", raft)];
+    let mut optional = |field, given: &Option<String>| {
+        let Some(at) = given.as_ref().map(|_| address(field, given, "")).transpose()? else {
+            return Ok(None);
+        };
+        if let Some((other, _)) = taken.iter().find(|(_, known)| *known == at) {
+            return Err(ConfigError::invalid(
+                &format!("listen.{field}"),
+                at,
+                format!("must differ from listen.{other}"),
+            ));
         }
-    }
-    Ok(Listening { api, raft, gossip, console })
+        taken.push((field, at));
+        Ok(Some(at))
+    };
+    let console = optional("console", &listen.console)?;
+    let global = optional("global", &listen.global)?;
+    Ok(Listening { api, raft, gossip, console, global })
 }
 
 fn tls_files(config: &Config) -> Result<Tls, ConfigError> {

@@ -32,6 +32,7 @@ mod failure;
 pub(crate) mod forward;
 mod groups;
 mod hand_over;
+mod neighbours;
 mod rights;
 mod schemas;
 mod settings;
@@ -47,6 +48,7 @@ pub use append::{Append, Appended, Call};
 pub use carry::AnswerCall;
 pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
+pub use neighbours::{Leader, Neighbour};
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
 pub use transactions::{Decision, Prepare};
@@ -188,6 +190,10 @@ impl Gateway {
     /// Clock by which the age of things is told.
     pub(crate) fn clock(&self) -> &dyn Clock {
         &*self.inner.clock
+    }
+    /// Returns the source of random numbers.
+    pub(crate) fn seeds(&self) -> &dyn Seeds {
+        &*self.inner.seeds
     }
     /// The node's gossip, if it runs.
     pub(crate) fn gossip(&self) -> Option<Gossip> {

@@ -185,7 +185,7 @@ impl Sweeper {
 ///
 /// The log has the events nearly in the order of their stamps. So only those around the oldest one that stays are read
 /// and sorted. That window grows until all events before it are older, and all after it are newer.
-fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
+pub fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
     let store = view.store();
     let (snapshot, events, deleted) = view.region(|region| {
         let snapshot =
@@ -196,7 +196,7 @@ fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>
             region.retention().deleted().of_stream(stream),
         )
     });
-    let excess = events - most;
+    let Some(excess) = events.checked_sub(most) else { return Ok(None) };
     if planted::is(Bug::NewestByArrival) {
         return before_revision(view, stream, excess).map(Some);
     }

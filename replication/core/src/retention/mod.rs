@@ -38,8 +38,17 @@ pub const DELETED: &str = "$stream-deleted";
 pub const TOMBSTONED: &str = "$stream-tombstoned";
 /// Beginning of the names of the streams with [`Record`]s. The category follows.
 pub const PREFIX: &str = "$retention-";
+/// Beginning of the name of the stream in which KurrentDB's clients keep the settings of a stream.
+pub const SETTINGS_PREFIX: &str = "$$";
+/// Type of its events.
+pub const SETTINGS_TYPE: &str = "$metadata";
 /// Largest number of rules.
 pub const RULES_MAX: usize = 10_000;
+
+/// Returns the stream whose settings `stream` holds, if it holds any.
+pub fn settings_of(stream: &str) -> Option<&str> {
+    stream.strip_prefix(SETTINGS_PREFIX).filter(|of| !of.is_empty() && !of.starts_with('$'))
+}
 
 /// Returns true if events of this type delete the earlier ones of their stream.
 pub fn is_marker(kind: &str) -> bool {
@@ -74,6 +83,11 @@ impl Retention {
             .iter()
             .map(|(scope, (.., rule))| (scope, *rule))
             .filter(|(_, rule)| rule.has_limit())
+    }
+
+    /// Returns the rule that was set for exactly this scope.
+    pub fn rule(&self, scope: &Scope) -> Rule {
+        self.rules.get(scope).map(|(.., rule)| *rule).unwrap_or_default()
     }
 
     /// Takes in a marker or a record. One that is not valid changes nothing, in every region.

@@ -155,7 +155,9 @@ impl Cluster {
         };
         let served = Api::new(Gateway::new(parts));
         self.apis.push(served.clone());
-        self.tasks.spawn(async move { serve(api, served, std::future::pending()).await.unwrap() });
+        self.tasks.spawn(async move {
+            serve(api, served, Default::default(), std::future::pending()).await.unwrap()
+        });
         self.shards.push(shard);
         self.gossip.push(publish);
     }

@@ -7,7 +7,7 @@ use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Event, Refusal, groups};
+use anabranch_core::{Event, Refusal, groups, retention};
 use tokio::time::Instant;
 
 use super::Pass;
@@ -28,6 +28,7 @@ impl Gateway {
         call.pass.check_appends(&request.events)?;
         // A wrong expectation tells the revision of its stream.
         let may_change = |stream| {
+            let stream = retention::settings_of(stream).unwrap_or(stream);
             [Verb::Append, Verb::Delete].into_iter().any(|verb| call.pass.may_on(verb, stream))
         };
         for on in expectations.iter().filter(|on| !may_change(&on.stream)) {

@@ -9,6 +9,7 @@
 //! order. The walk begins at or before the first event that is not covered ([`place`]), and passes over
 //! events that it meets a second time.
 
+mod abroad;
 mod deleted;
 mod error;
 mod filter;
@@ -33,6 +34,7 @@ pub(crate) use global::Order;
 pub(crate) use place::{Snapshot, cut_at, cut_before, first_uncovered};
 pub(crate) use reader::oldest;
 
+pub use abroad::cut_abroad;
 pub use deleted::is_deleted;
 pub use error::ReadError;
 pub use filter::Filter;

@@ -59,6 +59,11 @@ impl Need {
                 rules: scopes.into_iter().map(|scope| Verb::Delete.on(scope.into())).collect(),
                 audit,
             }
+        } else if let Some(of) =
+            retention::settings_of(stream).filter(|_| kind == retention::SETTINGS_TYPE)
+        {
+            // The record of retention that goes with it is audited.
+            Self { rules: vec![Verb::Delete.on(Streams::Stream(of.to_owned()))], audit: None }
         } else if stream.starts_with(subject::STREAM_PREFIX) {
             // A subject can have events in any stream.
             audited(vec![Verb::Delete.on(Streams::ALL)])

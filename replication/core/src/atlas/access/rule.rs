@@ -12,7 +12,7 @@ use crate::declared::Declare;
 use crate::event::category;
 use crate::limits::Limits;
 use crate::refusal::Invalid;
-use crate::{class, conflict};
+use crate::{class, conflict, retention};
 
 /// Categories of the streams that hold declarations. The declared category follows after a `-`.
 pub(super) const DECLARATIONS: [&str; 4] =
@@ -202,6 +202,7 @@ impl Rule {
 
     fn allows(&self, verb: Verb, stream: &str) -> bool {
         let is_read = verb == Verb::Read;
+        let stream = retention::settings_of(stream).filter(|_| is_read).unwrap_or(stream);
         match stream.split_once('-').filter(|(kind, _)| is_read && DECLARATIONS.contains(kind)) {
             _ if self.verb == Verb::Administer => !is_read || stream != STREAM,
             Some((_, of)) => self.streams.meets(&Streams::Category(of.to_owned())),

@@ -1,0 +1,249 @@
+//! Events of KurrentDB as ours, and back.
+//!
+//! Their metadata is bytes, and ours is pairs of text. So the bytes travel under one key, and come back unchanged.
+
+use std::collections::BTreeMap;
+
+use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::retention::TOMBSTONED;
+use anabranch_core::sequencer::{Expectation, Expected};
+use anabranch_core::{Event, EventId};
+use anabranch_proto::convert::TRACEPARENT;
+use anabranch_proto::kurrentdb::{self as wire, uuid::Halves};
+use anabranch_proto::v1;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use tonic::Status;
+
+use super::error::missing;
+
+/// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
+const TYPE: &str = "type";
+const CONTENT_TYPE: &str = "content-type";
+const CREATED: &str = "created";
+/// Keys of our metadata for theirs, if it is text and if it is not.
+const METADATA: &str = "kurrentdb-metadata";
+const METADATA_BASE64: &str = "kurrentdb-metadata-base64";
+/// Key of the position that an imported event had in KurrentDB.
+pub const IMPORTED_FROM: &str = "kurrentdb-position";
+
+pub(super) const JSON: &str = "application/json";
+pub(super) const BINARY: &str = "application/octet-stream";
+/// Type of an event that points to another one. Its data is `REVISION@STREAM`.
+pub const LINK: &str = "$>";
+/// Type of the last event of a stream that is closed for good.
+pub const STREAM_DELETED: &str = "$streamDeleted";
+/// KurrentDB counts time in steps of 100 ns.
+pub(super) const TICKS_PER_MS: u64 = 10_000;
+
+/// Reads the name of a stream.
+pub fn name_of(stream: Option<wire::StreamName>) -> Result<String, Status> {
+    let name =
+        stream.filter(|stream| !stream.name.is_empty()).ok_or_else(|| missing("stream"))?.name;
+    String::from_utf8(name.into())
+        .map_err(|_| Status::invalid_argument("the name of the stream is not valid UTF-8"))
+}
+
+/// Writes the name of a stream.
+pub fn named(stream: impl Into<String>) -> Option<wire::StreamName> {
+    Some(wire::StreamName { name: stream.into().into() })
+}
+
+/// Reads a UUID in either form.
+pub(super) fn id_of(uuid: &wire::Uuid) -> Result<EventId, Status> {
+    match (&uuid.text, uuid.halves) {
+        (Some(text), _) => parse_id(text),
+        (None, Some(Halves { high, low })) => Ok(EventId(
+            (u128::from(high.cast_unsigned()) << 64 | u128::from(low.cast_unsigned()))
+                .to_be_bytes(),
+        )),
+        (None, None) => Err(missing("id")),
+    }
+}
+
+pub(super) fn parse_id(text: &str) -> Result<EventId, Status> {
+    let digits = text.replace('-', "");
+    let is_uuid = text.len() <= 36
+        && digits.len() == 32
+        && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let number = u128::from_str_radix(&digits, 16).ok().filter(|_| is_uuid);
+    number
+        .map(|number| EventId(number.to_be_bytes()))
+        .ok_or_else(|| Status::invalid_argument(format!("the id {text:.40} is not a UUID")))
+}
+
+/// Form in which a client wants UUIDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Uuids {
+    Halves,
+    Text,
+}
+
+impl Uuids {
+    pub(super) fn asked(form: Option<wire::UuidForm>) -> Self {
+        if form.is_some_and(|form| form.text.is_some()) { Self::Text } else { Self::Halves }
+    }
+
+    pub(super) fn write(self, id: EventId) -> Option<wire::Uuid> {
+        let number = u128::from_be_bytes(id.0);
+        let halves = Halves { high: (number >> 64) as i64, low: number as i64 };
+        Some(match self {
+            Self::Halves => wire::Uuid { halves: Some(halves), text: None },
+            Self::Text => wire::Uuid { halves: None, text: Some(id.to_string()) },
+        })
+    }
+}
+
+pub(super) fn expectation_of(wire: Option<wire::Expectation>) -> Result<Expectation, Status> {
+    let wire = wire.ok_or_else(|| missing("options"))?;
+    let expected = match wire {
+        wire::Expectation { revision: Some(revision), .. } => Expected::Revision(revision),
+        wire::Expectation { no_stream: Some(_), .. } => Expected::NoStream,
+        wire::Expectation { exists: Some(_), .. } => Expected::Exists,
+        wire::Expectation { any: Some(_), .. } => Expected::Any,
+        _ => return Err(missing("expected revision")),
+    };
+    Ok(Expectation { stream: name_of(wire.stream)?, expected })
+}
+
+/// Returns our metadata for theirs.
+pub(super) fn metadata_of(content_type: String, bytes: &[u8]) -> BTreeMap<String, String> {
+    let kept = match std::str::from_utf8(bytes) {
+        Ok("") => None,
+        Ok(text) => Some((METADATA.to_owned(), text.to_owned())),
+        Err(_) => Some((METADATA_BASE64.to_owned(), STANDARD.encode(bytes))),
+    };
+    kept.into_iter().chain([(CONTENT_TYPE.to_owned(), content_type)]).collect()
+}
+
+/// Reads an event that a client appends.
+pub(super) fn new_event(stream: &str, mut new: wire::NewEvent) -> Result<Event, Status> {
+    let content_type = new.system.remove(CONTENT_TYPE).unwrap_or_else(|| BINARY.to_owned());
+    Ok(Event {
+        stream: stream.to_owned(),
+        id: Some(id_of(&new.id.unwrap_or_default())?),
+        kind: new.system.remove(TYPE).ok_or_else(|| missing("type of an event"))?,
+        metadata: metadata_of(content_type, &new.metadata),
+        payload: new.data,
+    })
+}
+
+/// Reads an event of a KurrentDB that is imported. It keeps its id and its time.
+pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
+    let wire::RecordedEvent { id, stream, system, metadata, data, .. } = recorded;
+    let ticks = system.get(CREATED).and_then(|ticks| parse_time(ticks));
+    let mut event = new_event(&name_of(stream)?, wire::NewEvent { id, system, metadata, data })?;
+    event
+        .metadata
+        .extend(ticks.map(|ticks| (TIME_KEY.to_owned(), (ticks / TICKS_PER_MS).to_string())));
+    Ok(event)
+}
+
+/// Returns the type that KurrentDB's clients see. They know the store's own events by a `$` in front.
+pub(super) fn type_of(event: &v1::RecordedEvent) -> std::borrow::Cow<'_, str> {
+    if event.r#type == TOMBSTONED {
+        STREAM_DELETED.into()
+    } else if event.stream.starts_with('$') && !event.r#type.starts_with('$') {
+        format!("${}", event.r#type).into()
+    } else {
+        (&event.r#type).into()
+    }
+}
+
+/// Returns the `$correlationId` in the metadata of an event.
+pub(super) fn correlation_of(event: &v1::RecordedEvent) -> Option<String> {
+    let metadata: serde_json::Value = serde_json::from_str(event.metadata.get(METADATA)?).ok()?;
+    Some(metadata.get("$correlationId")?.to_string())
+}
+
+pub(super) fn id_in(event: &v1::RecordedEvent) -> EventId {
+    EventId(event.id[..].try_into().expect("the node gives every event an id"))
+}
+
+pub(super) fn system(kind: String, content_type: String, unix_ms: u64) -> BTreeMap<String, String> {
+    let created = unix_ms.saturating_mul(TICKS_PER_MS).to_string();
+    [
+        (TYPE.to_owned(), kind),
+        (CONTENT_TYPE.to_owned(), content_type),
+        (CREATED.to_owned(), created),
+    ]
+    .into()
+}
+
+/// Writes an event at `position`. The pairs of an event from our own API become a JSON object.
+pub(super) fn recorded(
+    mut event: v1::RecordedEvent,
+    position: u64,
+    uuids: Uuids,
+) -> wire::RecordedEvent {
+    let id = uuids.write(id_in(&event));
+    let kind = type_of(&event).into_owned();
+    let pairs = &mut event.metadata;
+    let unix_ms =
+        pairs.remove(TIME_KEY).and_then(|time| parse_time(&time)).unwrap_or(event.unix_ms);
+    let content_type = pairs.remove(CONTENT_TYPE).unwrap_or_else(|| {
+        let is_json = serde_json::from_slice::<serde::de::IgnoredAny>(&event.payload).is_ok();
+        if is_json { JSON } else { BINARY }.to_owned()
+    });
+    pairs.remove(IMPORTED_FROM);
+    pairs.remove(TRACEPARENT);
+    let binary = pairs.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
+    let metadata = match binary.or_else(|| pairs.remove(METADATA).map(String::into_bytes)) {
+        Some(bytes) => bytes.into(),
+        None if pairs.is_empty() => Bytes::new(),
+        None => serde_json::to_vec(pairs).expect("pairs of text have a JSON form").into(),
+    };
+    wire::RecordedEvent {
+        id,
+        stream: named(event.stream),
+        revision: event.revision,
+        prepare: position,
+        commit: position,
+        system: system(kind, content_type, unix_ms),
+        metadata,
+        data: event.payload,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(metadata: BTreeMap<String, String>, payload: &'static str) -> wire::RecordedEvent {
+        let event = v1::RecordedEvent {
+            id: vec![7; 16].into(),
+            metadata,
+            payload: payload.into(),
+            ..Default::default()
+        };
+        recorded(event, 1, Uuids::Text)
+    }
+
+    #[test]
+    fn metadata_comes_back_byte_for_byte() {
+        for bytes in [&b""[..], b"{ \"b\": 1, \"a\": 2 }", b"\xff\x00", b"\x00"] {
+            let back = shown(metadata_of(BINARY.to_owned(), bytes), "{}");
+            assert_eq!((&back.metadata[..], &*back.system[CONTENT_TYPE]), (bytes, BINARY));
+        }
+    }
+
+    #[test]
+    fn an_event_of_our_own_api_has_json_metadata_and_a_guessed_content_type() {
+        let back = shown([("by".to_owned(), "ada".to_owned())].into(), "{}");
+        assert_eq!(
+            (&back.metadata[..], &*back.system[CONTENT_TYPE]),
+            (&br#"{"by":"ada"}"#[..], JSON)
+        );
+        assert_eq!(shown(BTreeMap::new(), "{").system[CONTENT_TYPE], BINARY);
+    }
+
+    #[test]
+    fn both_forms_of_a_uuid_mean_the_same_id() {
+        let id = parse_id("f0e1d2c3-b4a5-4697-8879-6a5b4c3d2e1f").unwrap();
+        for form in [Uuids::Text, Uuids::Halves] {
+            assert_eq!(id_of(&form.write(id).unwrap()).unwrap(), id);
+        }
+        assert!(parse_id("+0e1d2c3-b4a5-4697-8879-6a5b4c3d2e1f").is_err());
+    }
+}
