@@ -20,9 +20,9 @@ use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
 
-use super::Exit;
 use super::connect::Connect;
 use super::print::clean;
+use super::{Exit, kurrentdb};
 use own::{Fate, Own};
 use replay::{Checked, Step};
 use send::{Batch, Sender};
@@ -30,7 +30,7 @@ use send::{Batch, Sender};
 /// Longest wait for one step of an import.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Append the events of a history file
+/// Append the events of a history file, or of a running KurrentDB
 ///
 /// The file holds newline-delimited JSON, plain or compressed with zstd:
 ///
@@ -51,7 +51,14 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// File to import
-    file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
+    /// Copy from the KurrentDB with this connection string; see docs/kurrentdb.md
+    #[arg(long, value_name = "esdb://…", conflicts_with_all = ["file", "region", "map_region", "from_line"])]
+    from: Option<kurrentdb::Address>,
+    /// Go on copying new events from KurrentDB, until Ctrl-C
+    #[arg(long, requires = "from")]
+    follow: bool,
     /// Import only events that happened in this region
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
@@ -150,10 +157,23 @@ impl Remarks {
 
 /// Imports the file and prints how many events are new.
 pub async fn run(args: Args) -> Result<Exit> {
+    let path = match (&args.file, &args.from) {
+        (_, Some(from)) => {
+            return kurrentdb::import(
+                from,
+                &args.connect,
+                args.batch as usize,
+                args.follow,
+                args.json,
+            )
+            .await;
+        }
+        (file, None) => file.as_ref().expect("clap asks for one of the two"),
+    };
     let mut own = Own::new(&args.map_region)?;
-    let fingerprint = fingerprint(&args.file)?;
+    let fingerprint = fingerprint(path)?;
     let client = args.connect.client().await?;
-    let file = Checked::read(&args.file, |entry| own.note(entry))?;
+    let file = Checked::read(path, |entry| own.note(entry))?;
     let mut sender = Sender::new(client.clone(), producer_id(&fingerprint, &args));
     let imported = import(&args, &client, &file, &own, &mut sender).await;
     sender.tally.print(args.json);

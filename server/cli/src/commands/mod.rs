@@ -17,6 +17,7 @@ mod health;
 mod import;
 mod kept;
 mod keys;
+mod kurrentdb;
 mod load;
 mod login;
 mod members;

@@ -18,7 +18,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use super::connect::{Connect, answered};
 use super::print::clean;
-use super::{Exit, WrongUsage};
+use super::{Exit, WrongUsage, kurrentdb};
 use report::Report;
 
 /// Pause between two comparisons while regions catch up with each other.
@@ -37,6 +37,9 @@ pub struct Args {
     /// Longest time to wait until all regions hold the same events, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     wait: u64,
+    /// Compare this region with the KurrentDB that it was imported from, instead of with other regions
+    #[arg(long, value_name = "esdb://…")]
+    from: Option<kurrentdb::Address>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -76,6 +79,9 @@ impl Asked {
 
 /// Compares the regions. Waits for a full comparison as long as `args.wait` allows.
 pub async fn run(args: Args) -> Result<Exit> {
+    if let Some(from) = &args.from {
+        return kurrentdb::verify(from, &args.connect.client().await?, args.json).await;
+    }
     let asked = asked(&args.connect).await?;
     let deadline = Instant::now() + Duration::from_secs(args.wait);
     let report = loop {

@@ -14,6 +14,7 @@ mod export;
 mod forgetting;
 mod groups;
 mod health;
+mod kurrentdb;
 mod lifecycle;
 mod link;
 mod load;

@@ -9,6 +9,7 @@ use anabranch_client::{
 use anabranch_core::retention::is_marker;
 use anabranch_core::subject;
 use anabranch_proto::convert::required;
+use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::say;
@@ -62,7 +63,8 @@ pub async fn run(args: Args) -> Result<Exit> {
         if event.dot.origin != lost.first.origin {
             continue;
         }
-        let is_of_the_store = event.stream.starts_with('$') || event.kind.starts_with('$');
+        let is_of_the_store =
+            event.stream.starts_with('$') || (event.kind.starts_with('$') && *event.kind != *LINK);
         let outcome = if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
         } else if is_forgotten(&member, &event).await? {

@@ -1,6 +1,7 @@
 //! Users, permissions, quotas and the audit log, at real nodes.
 
 mod certificates;
+mod kurrentdb;
 mod methods;
 mod quotas;
 mod tricks;
