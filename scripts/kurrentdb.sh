@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# Installs KurrentDB's clients for Python, Node and Rust into a temporary folder, and runs them against three regions
+# (docs/kurrentdb.md). The nodes use the ports 21200 to 21219.
+#
+# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+checks=$PWD/client/kurrentdb
+ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+export ANABRANCH
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cp -r "$checks/rust" "$checks/orders.mjs" "$work"
+cd "$work"
+
+python3 -m venv --without-pip venv
+PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
+    kurrentdbclient==1.3.5 eventsourcing-kurrentdb==1.2.2 'eventsourcing[crypto]==9.5.6'
+
+echo '{}' >package.json
+npm install --silent --no-fund --no-audit @kurrent/kurrentdb-client@1.3.1
+
+# The published crate has its tests. They take a client, so our own main function can run them.
+unset RUSTC_WORKSPACE_WRAPPER CARGO_TARGET_DIR
+crate=$(cargo metadata --quiet --locked --format-version 1 --filter-platform host-tuple --manifest-path rust/Cargo.toml |
+    python3 -c 'import json, sys; print(*(one["manifest_path"] for one in json.load(sys.stdin)["packages"] if one["name"] == "kurrentdb"))')
+cp "${crate%/*}"/tests/{common.rs,api/streams.rs,api/persistent_subscriptions.rs} rust/src/
+cargo build --quiet --locked --manifest-path rust/Cargo.toml
+
+PYTHONDONTWRITEBYTECODE=1 GRPC_VERBOSITY=NONE venv/bin/python -u "$checks/check.py" rust/target/debug/kurrentdb-suite
