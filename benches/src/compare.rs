@@ -16,6 +16,7 @@ mod etcd;
 pub(crate) mod groups;
 mod grpc;
 mod history;
+mod kurrentdb;
 mod lag;
 mod loss;
 mod nats;
@@ -45,7 +46,7 @@ const BASELINE: Duration = Duration::from_millis(250);
 /// Choice of stores and cases.
 #[derive(Debug, Clone, Args)]
 pub struct CompareArgs {
-    /// Stores beside Anabranch, by parts of their names: umadb, nats, redis, postgresql, etcd [default: all]
+    /// Stores beside Anabranch, by parts of their names: kurrentdb, umadb, nats, redis, postgresql, etcd [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Append cases as BATCHxCLIENTSxPAYLOAD, and `history`, `lag`, `loss`, `catch-up` [default: those of
@@ -138,6 +139,7 @@ fn command(args: &CompareArgs) -> String {
 fn all(folder: &Path) -> Vec<Box<dyn Peer>> {
     vec![
         Box::new(anabranch::Anabranch { nodes: 1 }),
+        Box::new(kurrentdb::KurrentDbProtocol),
         Box::new(umadb::UmaDb::below(folder)),
         Box::new(postgres::Postgres::usual()),
         Box::new(redis::Redis::below(folder)),
