@@ -21,6 +21,8 @@ use tonic::transport::Endpoint;
 
 /// Longest time that anything may stop. An election takes most of it.
 const BOUND: Duration = Duration::from_millis(1_500);
+/// Longest time that appends may stop if the leader's port refuses connections.
+const BOUND_IF_REFUSED: Duration = Duration::from_millis(500);
 /// Longest time that a caller waits for an answer. It is longer than any caller should need.
 const PATIENCE: Duration = Duration::from_secs(5);
 const CALM: Duration = Duration::from_secs(5);
@@ -108,6 +110,15 @@ impl Trial {
 
     /// Checks that nothing in `what` stopped for longer than [`BOUND`] since `since`.
     fn went_on(&self, since: Duration, what: impl IntoIterator<Item = String>) {
+        self.went_on_within(BOUND, since, what);
+    }
+
+    fn went_on_within(
+        &self,
+        bound: Duration,
+        since: Duration,
+        what: impl IntoIterator<Item = String>,
+    ) {
         let beats = self.beats.lock();
         let now = self.cluster.elapsed();
         for name in what {
@@ -116,8 +127,8 @@ impl Trial {
             let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
             println!("{name}: {longest:?}");
             assert!(
-                longest <= BOUND,
-                "{name} stopped for {longest:?}, but at most {BOUND:?} are allowed"
+                longest <= bound,
+                "{name} stopped for {longest:?}, but at most {bound:?} are allowed"
             );
         }
     }
@@ -170,6 +181,31 @@ fn a_dead_leader_is_replaced_just_as_fast_while_a_region_is_down() {
     trial.run(PATIENCE);
     trial.went_on(killed, trial.callers_but(leader));
     trial.went_on(killed, [events_in(1)]);
+}
+
+/// In the simulation, a killed node is silent, and a cut refuses connections.
+#[test]
+fn a_leader_is_replaced_at_once_if_it_refuses_a_quorum_but_not_if_it_refuses_one_node() {
+    let mut trial = Trial::start();
+    trial.cluster.power_off(NodeAt(2, 0));
+    let leader = trial.leader();
+    let mut followers = trial.cluster.region_nodes(0);
+    followers.retain(|at| *at != leader);
+    let cut = trial.cluster.elapsed();
+    trial.cluster.cut(followers[0], leader);
+    trial.cluster.cut(leader, followers[0]);
+    trial.run(BOUND);
+    assert_eq!(trial.leader(), leader);
+    trial.went_on_within(BOUND_IF_REFUSED / 4, cut, trial.callers_but(followers[0]));
+
+    trial.cluster.heal(followers[0], leader);
+    trial.cluster.heal(leader, followers[0]);
+    trial.run(CALM);
+    let killed = trial.cluster.elapsed();
+    trial.cluster.kill(leader);
+    followers.iter().for_each(|at| trial.cluster.cut(*at, leader));
+    trial.run(BOUND);
+    trial.went_on_within(BOUND_IF_REFUSED, killed, [caller(followers[1])]);
 }
 
 #[test]

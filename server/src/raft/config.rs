@@ -35,9 +35,9 @@ pub struct Timings {
     /// Shortest time that a follower waits for a heartbeat before it asks for votes.
     pub election_min: Duration,
     /// Upper limit of that time. It is also the leader's lease, which followers let pass before they begin to
-    /// wait, and the time that replication waits for an answer before it reconnects. So a dead leader is
+    /// wait, and the time that replication waits for an answer before it reconnects. So a silent leader is
     /// replaced after `election_max + election_min` at the earliest, 0.9 s, and after `2 * election_max`, 1.2
-    /// s, in most cases.
+    /// s, in most cases. A leader whose port refuses connections is replaced after one missed heartbeat.
     pub election_max: Duration,
 }
 

@@ -12,7 +12,7 @@ use anabranch_core::ShardId;
 use anabranch_gossip::LiveTls;
 use anabranch_log::{Log, Room};
 use anabranch_proto::internal::Frame;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal as OpenraftFatal, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
@@ -37,8 +37,9 @@ use super::status::{GroupStatus, Leadership, Metrics, follow, voters_of};
 use super::storage::Storage;
 use super::terms::{self, Leap};
 use super::types::{
-    AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteRequest, index_of,
+    AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest, index_of,
 };
+use super::vacancy::{Heard, Lookout};
 use crate::env::Net;
 use crate::keys::{KeyError, Keys};
 
@@ -63,8 +64,7 @@ struct Inner {
     fatal: Fatal,
     tasks: TaskTracker,
     seed: AtomicU64,
-    /// Time of the last message from a leader, or of the start of the group.
-    heard: Mutex<Instant>,
+    heard: Heard,
     /// Longest time without a leader before a follower counts as cut off.
     patience: Duration,
     /// True if the region's log has forgotten nothing. This node tells the others while it is the leader.
@@ -143,7 +143,7 @@ impl RaftGroup {
             keys: keys.clone(),
             identity: Arc::clone(&config.identity),
             shard: config.shard,
-            dialer: Dialer::new(net, tls, patience),
+            dialer: Dialer::new(Arc::clone(&net), tls, patience),
             patience,
             voters: voters.subscribe(),
             accounts: accounts.clone(),
@@ -153,7 +153,7 @@ impl RaftGroup {
             members_without: Arc::clone(&members_without),
         };
         let node = config.identity.node().0;
-        let raft = Raft::new(node, settings, factory, storage, machine);
+        let raft = Raft::new(node, settings, factory.clone(), storage, machine);
         let raft = Runtime::scope(config.seed, raft).await.map_err(|error| {
             let reason = fatal.reason().unwrap_or_else(|| error.to_string());
             StartError::Raft { reason }
@@ -166,11 +166,19 @@ impl RaftGroup {
         let tasks = TaskTracker::new();
         let following = follow(metrics, publish, voters, fatal.clone());
         let forgiving = healing::forgive(raft.clone(), accounts, reported);
-        tasks.spawn(
-            futures_util::future::select(Box::pin(following), Box::pin(forgiving)).map(drop),
-        );
-        tasks.close();
         let GroupConfig { identity, shard, seed, timings } = config;
+        let heard = Heard::new();
+        let lookout = Lookout {
+            raft: raft.clone(),
+            log: log.clone(),
+            net,
+            peers: factory,
+            heard: heard.clone(),
+            timings,
+        };
+        let helping = future::join(forgiving, lookout.run());
+        tasks.spawn(future::select(Box::pin(following), Box::pin(helping)).map(drop));
+        tasks.close();
         let inner = Inner {
             keys,
             raft,
@@ -181,7 +189,7 @@ impl RaftGroup {
             fatal,
             tasks,
             seed: AtomicU64::new(seed),
-            heard: Mutex::new(Instant::now()),
+            heard,
             patience: timings.election_max * ELECTIONS_UNTIL_ALONE,
             whole,
             told_whole: Mutex::new(None),
@@ -211,7 +219,7 @@ impl RaftGroup {
         let patience = self.inner.patience;
         let leadership = self.inner.leadership.borrow().clone();
         if !leadership.mine {
-            return leadership.leader.is_some() && self.inner.heard.lock().elapsed() <= patience;
+            return leadership.leader.is_some() && self.inner.heard.at().elapsed() <= patience;
         }
         let status = self.status();
         status.voters.len() == 1 || status.quorum_silent.is_none_or(|silent| silent <= patience)
@@ -340,7 +348,17 @@ impl RaftGroup {
 
     /// Notes a message that only leaders send.
     pub(super) fn heard_a_leader(&self) {
-        *self.inner.heard.lock() = Instant::now();
+        self.inner.heard.note();
+    }
+
+    /// Answers a pre-vote. The lease of a leader that is gone does not count ([`vacancy`](super::vacancy)).
+    pub(super) async fn pre_vote(
+        &self,
+        asked: VoteRequest,
+    ) -> Result<VoteReply, RaftError<TypeConfig>> {
+        let mut reply = self.inner.raft.pre_vote(asked.clone()).await?;
+        reply.vote_granted |= self.inner.heard.agrees(&asked, &reply);
+        Ok(reply)
     }
 
     /// Refuses an append if this node has lost entries or votes that it had acknowledged. Also stops the shard if

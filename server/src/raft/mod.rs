@@ -6,6 +6,7 @@
 //! - storage.rs connects openraft's log to ours, and machine.rs applies committed entries.
 //! - network.rs and pipeline.rs send messages to the other nodes, and service.rs receives them.
 //! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
+//! - vacancy.rs replaces a leader whose process has ended.
 //! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
 //!
 //! Two decisions shape all of this. The log is never purged, so there are no Raft snapshots: a node that is
@@ -34,6 +35,7 @@ mod status;
 mod storage;
 mod terms;
 mod types;
+mod vacancy;
 mod wire;
 
 pub use config::{GroupConfig, InvalidTimings, Timings};

@@ -39,6 +39,7 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Creates a [`Peer`] for each other node.
+#[derive(Clone)]
 pub(super) struct Factory {
     pub(super) keys: Option<Arc<Keys>>,
     pub(super) identity: Arc<Identity>,

@@ -268,7 +268,7 @@ impl RaftRpc for RaftService {
 
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let (frame, group, asked) = self.take_vote(request)?;
-        let reply = group.raft().pre_vote(asked).await.map_err(|error| stopped(&error))?;
+        let reply = group.pre_vote(asked).await.map_err(|error| stopped(&error))?;
         Ok(self.reply_to_candidate(&group, &frame, &reply))
     }
 
