@@ -417,7 +417,7 @@ impl Region {
         let own = self.identity.as_ref().is_some_and(|id| id.origin == *bundle.origin());
         for request in requests {
             let first = self.position;
-            let mut last_revisions = LastRevisions::new();
+            let mut last_revisions = LastRevisions::new(request.events.len());
             let mut ids = Ids::default();
             for event in &request.events {
                 let (revision, stream) =
@@ -623,6 +623,10 @@ impl Region {
     /// Returns the head of a stream, if the stream has events.
     pub fn stream(&self, stream: &str) -> Option<Head> {
         self.streams.head(stream)
+    }
+    /// Returns the revision that the next event of each stream gets. That is faster than asking for each.
+    pub(crate) fn next_revisions(&self, streams: &[&str]) -> Vec<u64> {
+        self.streams.next_revisions(streams)
     }
     /// Returns the number of streams.
     pub fn stream_count(&self) -> u64 {

@@ -15,6 +15,7 @@ mod groups;
 mod overlay;
 mod prepared;
 mod retention;
+mod revisions;
 mod vote;
 
 use std::collections::BTreeMap;
@@ -322,8 +323,8 @@ impl Sequencer {
     }
 
     fn next_revision(&self, region: &Region, stream: &str) -> u64 {
-        match self.overlay.revisions.get(stream) {
-            Some((next, _)) => *next,
+        match self.overlay.revisions.next(stream) {
+            Some(next) => next,
             None => region.stream(stream).map_or(0, |head| head.next_revision),
         }
     }
@@ -339,8 +340,7 @@ impl Sequencer {
         let position = self.position + draft.revisions.len() as u64;
         let first = draft.first.plus(draft.revisions.len() as u64);
         let streams = request.events.iter().map(|event| event.stream.as_str());
-        let last_revisions =
-            self.claim(region, streams, draft.ticket, &mut draft.way, &mut draft.revisions);
+        let last_revisions = self.claim(region, streams, &mut draft.way, &mut draft.revisions);
         self.note_own(region, request, draft);
         Receipt {
             origin: self.own.clone(),
@@ -359,24 +359,18 @@ impl Sequencer {
         &mut self,
         region: &Region,
         streams: impl Iterator<Item = &'a str>,
-        ticket: Ticket,
         way: &mut OnItsWay,
         revisions: &mut Vec<u64>,
     ) -> Box<[u64]> {
-        let mut last_revisions = LastRevisions::new();
-        let mut streams = streams.peekable();
-        while let Some(stream) = streams.next() {
-            let mut events = 1;
-            while streams.next_if_eq(&stream).is_some() {
-                events += 1;
-            }
-            let first = self.next_revision(region, stream);
-            let next = first + events;
-            if let Some(stream) = self.overlay.foresee(stream, next, ticket) {
-                way.streams.push(stream);
-            }
-            revisions.extend(first..next);
-            last_revisions.note(stream, next - 1);
+        let streams: Vec<_> = streams.collect();
+        let runs = streams.chunk_by(|a, b| a == b).map(|run| (run[0], run.len() as u64));
+        let (streams, events): (Vec<_>, Vec<_>) = runs.unzip();
+        let applied = region.next_revisions(&streams);
+        let mut last_revisions = LastRevisions::new(streams.len());
+        for ((stream, events), applied) in streams.into_iter().zip(events).zip(applied) {
+            let claimed = self.overlay.revisions.claim(stream, applied, events, way);
+            last_revisions.note(stream, claimed.end - 1);
+            revisions.extend(claimed);
         }
         last_revisions.into_boxed()
     }
@@ -413,9 +407,8 @@ impl Sequencer {
         digests: Vec<Digest>,
     ) -> Ticketed {
         assert!(!self.awaits_votes(), "votes on their way may change who gives which events");
-        let ticket = self.next_ticket;
         let position = self.position;
-        let mut way = OnItsWay::new(ticket);
+        let mut way = OnItsWay::new(self.next_ticket);
         let placed = bundles
             .into_iter()
             .map(|bundle| {
@@ -429,7 +422,7 @@ impl Sequencer {
                         self.overlay.note(region, &dot, bundle.stamp(), what, &mut way);
                     }
                     let streams = request.events.iter().map(|event| event.stream);
-                    let last = self.claim(region, streams, ticket, &mut way, &mut revisions);
+                    let last = self.claim(region, streams, &mut way, &mut revisions);
                     let receipt = Receipt {
                         origin: bundle.origin().clone(),
                         first: bundle.first().plus(first),

@@ -16,6 +16,9 @@ use crate::codec::{DecodeError, Put, Reader};
 pub use listing::{Listed, ListedPage, Listing};
 pub(super) use rows::Rows;
 
+/// Number of streams that are looked up together.
+const FETCHED_TOGETHER: usize = 32;
+
 /// End of a stream in this region's order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Head {
@@ -64,6 +67,33 @@ impl Streams {
         self.find(stream, self.hash(stream)).map(|nth| *self.rows.head(nth))
     }
 
+    /// Returns the revision that the next event of each stream gets.
+    pub(super) fn next_revisions(&self, streams: &[&str]) -> Vec<u64> {
+        let next = |nth| self.rows.head(nth).next_revision;
+        let mut revisions = Vec::with_capacity(streams.len());
+        for streams in streams.chunks(FETCHED_TOGETHER) {
+            let hashed = streams.iter().zip(self.fetch(streams));
+            revisions.extend(hashed.map(|(stream, hash)| self.find(stream, hash).map_or(0, next)));
+        }
+        revisions
+    }
+
+    /// Returns the hashes of up to [`FETCHED_TOGETHER`] names, and brings their rows into the processor's cache.
+    ///
+    /// In a large table, a look-up waits for memory three times, and each wait needs the result of the one
+    /// before. The loops here are so short that the processor waits for several streams at once.
+    fn fetch(&self, streams: &[&str]) -> [u32; FETCHED_TOGETHER] {
+        let mut hashes = [0; FETCHED_TOGETHER];
+        hashes.iter_mut().zip(streams).for_each(|(hash, stream)| *hash = self.hash(stream));
+        let mut likely = [None; FETCHED_TOGETHER];
+        for (nth, hash) in likely.iter_mut().zip(&hashes[..streams.len()]) {
+            *nth = self.numbers.find(spread(*hash), |_| true).copied();
+        }
+        let read = likely.iter().flatten().fold(0, |read, nth| read ^ self.rows.hash(*nth));
+        std::hint::black_box(read);
+        hashes
+    }
+
     /// Returns the place of a stream, if it has events.
     pub(super) fn place(&self, stream: &str) -> Option<Place> {
         self.find(stream, self.hash(stream)).map(Place)
@@ -75,24 +105,35 @@ impl Streams {
         &mut self,
         events: impl Iterator<Item = (&'a str, u64)>,
     ) -> Result<Vec<Place>, Refused> {
-        let mut claimed: Vec<Place> = Vec::with_capacity(events.size_hint().0);
-        let mut before = None;
-        for (stream, found) in events {
-            let place = match before {
-                Some((name, place)) if name == stream => place,
-                _ => self.find_or_begin(stream),
-            };
-            before = Some((stream, place));
-            let expected = self.rows.head(place.0).next_revision;
-            if found != expected {
-                self.end_if_empty(place);
-                claimed.into_iter().rev().for_each(|place| self.give_back(place));
-                return Err(Refused::Numbers { what: "revision", found, expected });
+        let events: Vec<_> = events.collect();
+        let runs: Vec<_> = events.chunk_by(|a, b| a.0 == b.0).collect();
+        let streams: Vec<_> = runs.iter().map(|run| run[0].0).collect();
+        let mut claimed: Vec<Place> = Vec::with_capacity(events.len());
+        for (runs, streams) in runs.chunks(FETCHED_TOGETHER).zip(streams.chunks(FETCHED_TOGETHER)) {
+            for (run, hash) in runs.iter().zip(self.fetch(streams)) {
+                match self.claim_run(run, hash) {
+                    Ok(place) => claimed.extend(std::iter::repeat_n(place, run.len())),
+                    Err(refused) => {
+                        claimed.into_iter().rev().for_each(|place| self.give_back(place));
+                        return Err(refused);
+                    }
+                }
             }
-            self.rows.head_mut(place.0).next_revision += 1;
-            claimed.push(place);
         }
         Ok(claimed)
+    }
+
+    /// Claims all revisions of some events of one stream, or none.
+    fn claim_run(&mut self, run: &[(&str, u64)], hash: u32) -> Result<Place, Refused> {
+        let place = self.find_or_begin(run[0].0, hash);
+        let mut revisions =
+            run.iter().map(|(_, found)| *found).zip(self.rows.head(place.0).next_revision..);
+        if let Some((found, expected)) = revisions.find(|(found, expected)| found != expected) {
+            self.end_if_empty(place);
+            return Err(Refused::Numbers { what: "revision", found, expected });
+        }
+        self.rows.head_mut(place.0).next_revision += run.len() as u64;
+        Ok(place)
     }
 
     /// Undoes one claim. The last claim must be undone first.
@@ -140,12 +181,11 @@ impl Streams {
     }
 
     pub(super) fn restore(&mut self, stream: &str, head: Head) {
-        let place = self.find_or_begin(stream);
+        let place = self.find_or_begin(stream, self.hash(stream));
         *self.rows.head_mut(place.0) = head;
     }
 
-    fn find_or_begin(&mut self, stream: &str) -> Place {
-        let hash = self.hash(stream);
+    fn find_or_begin(&mut self, stream: &str, hash: u32) -> Place {
         if let Some(nth) = self.find(stream, hash) {
             return Place(nth);
         }
@@ -182,18 +222,28 @@ impl Eq for Streams {}
 /// streams. `S` identifies a stream.
 pub(crate) struct LastRevisions<S> {
     streams: Vec<(S, u64)>,
+    /// Places in `streams`. Empty while there is only one stream, as in most requests.
     nth: HashMap<S, usize>,
+    streams_max: usize,
 }
 
 impl<S: Copy + Eq + Hash> LastRevisions<S> {
-    pub(crate) fn new() -> Self {
-        Self { streams: Vec::new(), nth: HashMap::new() }
+    /// Creates the list for a request with at most so many streams.
+    pub(crate) fn new(streams_max: usize) -> Self {
+        Self { streams: Vec::new(), nth: HashMap::new(), streams_max }
     }
 
     pub(crate) fn note(&mut self, stream: S, revision: u64) {
         if let Some(last) = self.streams.last_mut().filter(|(last, _)| *last == stream) {
             last.1 = revision;
             return;
+        }
+        let Some((first, _)) = self.streams.first() else {
+            return self.streams.push((stream, revision));
+        };
+        if self.nth.is_empty() {
+            self.nth.reserve(self.streams_max);
+            self.nth.insert(*first, 0);
         }
         let next = self.streams.len();
         let nth = *self.nth.entry(stream).or_insert(next);

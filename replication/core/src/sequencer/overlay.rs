@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 
+use super::revisions::Revisions;
 use super::{Ticket, Verdict};
 use crate::class::{Declared, Home};
 use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
@@ -21,7 +22,7 @@ pub(super) type Name = (u64, EventId);
 /// the region has already applied some of the commands.
 #[derive(Default)]
 pub(super) struct Overlay {
-    pub(super) revisions: HashMap<Arc<str>, (u64, Ticket)>,
+    pub(super) revisions: Revisions,
     pub(super) sequences: HashMap<ProducerTag, (Ticket, Arc<Receipt>)>,
     pub(super) epochs: HashMap<ProducerId, (u32, Ticket)>,
     pub(super) ids: HashMap<Name, (Ticket, Arc<Receipt>)>,
@@ -38,7 +39,8 @@ pub(super) struct Overlay {
 /// Changes that one command makes.
 pub(super) struct OnItsWay {
     pub(super) ticket: Ticket,
-    pub(super) streams: Vec<Arc<str>>,
+    /// Streams that it appends to, by their hashes in [`Revisions`].
+    pub(super) streams: Vec<u64>,
     pub(super) tags: Vec<ProducerTag>,
     pub(super) ids: Vec<Name>,
     /// Categories whose home it changes, streams that it hands over, and counters whose rights it
@@ -74,20 +76,6 @@ impl OnItsWay {
 }
 
 impl Overlay {
-    /// Records the next revision that a stream has after a command. Returns the stream if this
-    /// command had not changed it before.
-    pub(super) fn foresee(&mut self, stream: &str, next: u64, ticket: Ticket) -> Option<Arc<str>> {
-        let changed = match self.revisions.get_mut(stream) {
-            Some(known) => std::mem::replace(known, (next, ticket)).1 != ticket,
-            None => {
-                let stream: Arc<str> = stream.into();
-                self.revisions.insert(Arc::clone(&stream), (next, ticket));
-                return Some(stream);
-            }
-        };
-        changed.then(|| stream.into())
-    }
-
     /// Returns the key of an event id. The same id in another stream is another event, so the key
     /// contains the stream.
     pub(super) fn name(&self, stream: &str, id: EventId) -> Name {
@@ -151,7 +139,7 @@ impl Overlay {
     /// Removes the changes of a command that was applied, except those that a later command on its
     /// way has changed again.
     pub(super) fn land(&mut self, way: &OnItsWay) {
-        land(&mut self.revisions, &way.streams, way.ticket);
+        self.revisions.land(way);
         for tag in &way.tags {
             self.sequences.remove(tag);
             if self.epochs.get(&tag.id).is_some_and(|(_, ticket)| *ticket == way.ticket) {

@@ -86,10 +86,8 @@ fn what_a_command_changed_is_forgotten_once_it_has_landed() {
     let mut foreseen = |landed: &Ticketed| {
         accept(&mut region, &landed.command);
         sequencer.applied(landed.ticket);
-        let mut streams: Vec<String> =
-            sequencer.overlay.revisions.keys().map(|stream| stream.to_string()).collect();
-        streams.sort();
-        streams
+        let is_foreseen = |stream: &&str| sequencer.overlay.revisions.next(stream).is_some();
+        ["a", "b", "c"].into_iter().filter(is_foreseen).collect::<Vec<_>>()
     };
     // A change that a later command makes again stays predicted until that command is applied.
     assert_eq!(foreseen(&first), ["a", "c"]);

@@ -31,6 +31,19 @@ fn a_claim_that_fails_part_way_is_undone() {
 }
 
 #[test]
+fn a_claim_of_more_streams_than_are_fetched_together_is_one_claim() {
+    let names: Vec<_> = (0..2 * FETCHED_TOGETHER + 3).map(|nth| format!("s-{nth}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let each = |revision| names.iter().map(move |name| (*name, revision));
+    let mut streams = Streams::default();
+    assert!(streams.claim(each(0).chain(each(1)).chain([("s-0", 1)])).is_err());
+    assert_eq!((streams.len(), streams.next_revisions(&names)), (0, vec![0; names.len()]));
+    streams.claim(each(0).chain(each(1)).chain(each(2).skip(40))).unwrap();
+    let next: Vec<_> = (0..names.len()).map(|nth| if nth < 40 { 2 } else { 3 }).collect();
+    assert_eq!(streams.next_revisions(&names), next);
+}
+
+#[test]
 fn streams_are_found_among_very_many() {
     let name = |nth: u32| format!("account-{nth}");
     let mut streams = Streams::default();
