@@ -1,6 +1,6 @@
 //! Appending: check, admit, then sequence here or pass on.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -448,9 +448,13 @@ fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
 
 /// Returns the names of the streams written to, in the order in which the events first name them.
 fn streams_of(events: &[Event]) -> Vec<String> {
-    let mut known = BTreeSet::new();
-    let first = events.iter().filter(|event| known.insert(&*event.stream));
-    first.map(|event| event.stream.clone()).collect()
+    let mut streams: Vec<_> = events.iter().map(|event| &event.stream).collect();
+    streams.dedup();
+    if streams.len() > 1 {
+        let mut known = HashSet::with_capacity(streams.len());
+        streams.retain(|stream| known.insert(*stream));
+    }
+    streams.into_iter().cloned().collect()
 }
 
 fn described(appended: shard::Appended, streams: Vec<String>, leader: String) -> Appended {

@@ -157,6 +157,12 @@ fn check_streams(
     limits: &Limits,
     shards: u16,
 ) -> Result<ShardId, Invalid> {
+    // Sorting a thousand names is costly, and here no name can matter.
+    if shards == 1
+        && submission.request.events.len() + submission.expectations.len() <= limits.append_streams
+    {
+        return Ok(ShardId(0));
+    }
     // Most events of an append are of the stream of the one before.
     let written = submission.request.events.chunk_by(|a, b| a.stream == b.stream);
     let written = written.map(|events| &*events[0].stream);

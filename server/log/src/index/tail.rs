@@ -69,7 +69,10 @@ impl Tail {
     /// Drops the rows of entries before `end`. `start` is the frontier at `end`.
     pub(crate) fn drop_before(&mut self, end: u64, start: Frontier) {
         self.rows.drop_before(end, start);
-        self.streams = HashMap::new();
+        // The next segment will need about as much room, and growing hashes every stream again.
+        let streams = self.streams.len();
+        self.streams.clear();
+        self.streams.shrink_to(streams);
         self.index_events(0);
     }
 
