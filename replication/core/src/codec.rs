@@ -256,18 +256,17 @@ impl<'a> SliceReader<'a> {
     }
     /// Takes `needed` bytes.
     pub fn take(&mut self, what: &'static str, needed: usize) -> Result<&'a [u8], DecodeError> {
-        let left = self.bytes.len();
-        let short = DecodeError::Short { what, needed, left };
-        let (taken, rest) = self.bytes.split_at_checked(needed).ok_or(short)?;
+        let Some((taken, rest)) = self.bytes.split_at_checked(needed) else {
+            return Err(DecodeError::Short { what, needed, left: self.bytes.len() });
+        };
         self.bytes = rest;
         Ok(taken)
     }
     /// Takes an array of `N` bytes.
     pub fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
-        let needed = N;
-        let left = self.bytes.len();
-        let short = DecodeError::Short { what, needed, left };
-        let (array, rest) = self.bytes.split_first_chunk().ok_or(short)?;
+        let Some((array, rest)) = self.bytes.split_first_chunk() else {
+            return Err(DecodeError::Short { what, needed: N, left: self.bytes.len() });
+        };
         self.bytes = rest;
         Ok(*array)
     }
@@ -280,10 +279,17 @@ impl<'a> SliceReader<'a> {
         self.array(what).map(u32::from_le_bytes)
     }
     /// Does the same as [`Reader::varint`].
+    #[inline]
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+        // Most numbers of an event have one byte.
+        if let [small @ ..0x80, rest @ ..] = self.bytes {
+            self.bytes = rest;
+            return Ok(u64::from(*small));
+        }
         varint(what, || self.byte(what))
     }
     /// Does the same as [`Reader::count`].
+    #[inline]
     pub fn count(&mut self, what: &'static str, each: usize) -> Result<usize, DecodeError> {
         let value = self.varint(what)?;
         let count = usize::try_from(value).map_err(|_| DecodeError::Invalid { what, value })?;
@@ -292,6 +298,7 @@ impl<'a> SliceReader<'a> {
         if left < needed { Err(DecodeError::Short { what, needed, left }) } else { Ok(count) }
     }
     /// Takes a varint length and as many bytes.
+    #[inline]
     pub fn slice(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let len = self.count(what, 1)?;
         self.take(what, len)
@@ -299,6 +306,20 @@ impl<'a> SliceReader<'a> {
     /// Takes a varint length and as many bytes of UTF-8 text.
     pub fn text(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.slice(what)?).map_err(|_| DecodeError::Text { what })
+    }
+    /// Does the same as [`text`](Self::text), but returns `likely` if it is equal. Comparing is faster than
+    /// checking UTF-8.
+    #[inline]
+    pub fn text_like(
+        &mut self,
+        likely: Option<&'a str>,
+        what: &'static str,
+    ) -> Result<&'a str, DecodeError> {
+        let bytes = self.slice(what)?;
+        if let Some(likely) = likely.filter(|likely| likely.as_bytes() == bytes) {
+            return Ok(likely);
+        }
+        std::str::from_utf8(bytes).map_err(|_| DecodeError::Text { what })
     }
 }
 

@@ -230,8 +230,12 @@ pub struct EventRef<'a> {
 }
 
 impl<'a> EventRef<'a> {
-    /// Reads the next event of a bundle's body.
-    fn decode(reader: &mut SliceReader<'a>, seq: Seq) -> Result<Self, DecodeError> {
+    /// Reads the next event of a bundle's body. It often has the stream and the type of the event `before`.
+    fn decode(
+        reader: &mut SliceReader<'a>,
+        seq: Seq,
+        before: Option<&Self>,
+    ) -> Result<Self, DecodeError> {
         let encoded = reader.slice("event")?;
         let mut fields = SliceReader::new(encoded);
         let id = match fields.byte("event flags")? & !IS_STUB {
@@ -239,15 +243,15 @@ impl<'a> EventRef<'a> {
             HAS_ID => Some(EventId(fields.array("event id")?)),
             value => return Err(DecodeError::Invalid { what: "event flags", value: value.into() }),
         };
-        let stream = fields.text("stream name")?;
-        let kind = fields.text("event type")?;
-        let before = fields.rest();
+        let stream = fields.text_like(before.map(|event| event.stream), "stream name")?;
+        let kind = fields.text_like(before.map(|event| event.kind), "event type")?;
+        let rest = fields.rest();
         for _ in 0..fields.count("metadata", 2)? {
             fields.text("metadata key")?;
             fields.text("metadata value")?;
         }
         let payload = fields.rest();
-        let metadata = &before[..before.len() - payload.len()];
+        let metadata = &rest[..rest.len() - payload.len()];
         Ok(Self { seq, id, stream, kind, metadata, payload, encoded })
     }
 
@@ -333,7 +337,7 @@ impl<'a> RequestRef<'a> {
         }
         let mut events = Vec::with_capacity(count.min(EVENTS_AT_ONCE));
         for nth in 0..count as u64 {
-            events.push(EventRef::decode(reader, first.plus(nth))?);
+            events.push(EventRef::decode(reader, first.plus(nth), events.last())?);
         }
         Ok(Self { producer, events, content })
     }
@@ -423,7 +427,7 @@ fn pairs<'a>(metadata: &'a [u8]) -> impl Iterator<Item = (&'a str, &'a str)> + u
 
 /// Returns the category of a stream: the part of its name before the first `-`, or the whole name.
 pub fn category(stream: &str) -> &str {
-    stream.split('-').next().unwrap_or(stream)
+    stream.bytes().position(|byte| byte == b'-').map_or(stream, |end| &stream[..end])
 }
 
 /// Returns the shard that holds `stream`, in a region with `shards` shards. It is the same in every

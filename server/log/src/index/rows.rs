@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use anabranch_core::{Command, Origin, Seq, Stamp, event};
+use anabranch_core::{Command, EventRef, Origin, Seq, Stamp, event};
 
 use super::frontier::{Frontier, Head, raised_to};
 use super::place::{BundlePlace, EntryPlace, Wanted};
@@ -105,14 +105,16 @@ impl Rows {
                 }
             }
             let requests = bundle.look();
-            let events = requests.iter().flat_map(|request| &request.events);
-            for (event, revision) in events.zip(&placed.revisions) {
-                self.events.push(EventRow {
-                    stream: filter_key(Wanted::Stream(event.stream), hash),
-                    revision: *revision,
-                    category: filter_key(Wanted::Category(event::category(event.stream)), hash),
-                    kind: filter_key(Wanted::Kind(event.kind), hash),
-                });
+            let alike =
+                |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
+            let mut revisions = placed.revisions.iter().copied();
+            for events in requests.iter().flat_map(|request| request.events.chunk_by(alike)) {
+                let stream = filter_key(Wanted::Stream(events[0].stream), hash);
+                let category =
+                    filter_key(Wanted::Category(event::category(events[0].stream)), hash);
+                let kind = filter_key(Wanted::Kind(events[0].kind), hash);
+                let row = |revision| EventRow { stream, revision, category, kind };
+                self.events.extend(revisions.by_ref().take(events.len()).map(row));
             }
         }
     }

@@ -264,27 +264,32 @@ impl<V: View> Follower<V> {
         is_new: bool,
     ) -> BTreeMap<&'a str, (u64, Run)> {
         let mut streams: BTreeMap<&str, (u64, Run)> = BTreeMap::new();
-        for (event, nth) in requests.iter().flat_map(|request| &request.events).zip(0..) {
+        let dot = |event: &EventRef<'_>| Dot { origin: bundle.origin().clone(), seq: event.seq };
+        let nth = |event: &EventRef<'_>| event.seq.0 - bundle.first().0;
+        let alike = |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
+        for events in requests.iter().flat_map(|request| request.events.chunk_by(alike)) {
+            let first = &events[0];
             // Votes of regions and records of retention are often concurrent. A user could not resolve such a conflict.
-            if event.stream == members::STREAM
-                || event.stream.starts_with(anabranch_core::retention::PREFIX)
+            if first.stream == members::STREAM
+                || first.stream.starts_with(anabranch_core::retention::PREFIX)
             {
                 continue;
             }
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            if is_new && category(event.stream) == Declaration::CATEGORY {
-                self.declare(&dot, bundle, event);
+            if is_new && category(first.stream) == Declaration::CATEGORY {
+                events.iter().for_each(|event| self.declare(&dot(event), bundle, event));
             }
-            if event.kind == RESOLVED {
-                if is_new {
-                    self.resolve(dot, bundle, event, start + nth);
+            if first.kind == RESOLVED {
+                for event in events.iter().filter(|_| is_new) {
+                    self.resolve(dot(event), bundle, event, start + nth(event));
                 }
                 continue;
             }
-            let one = Run::of(&dot, bundle.stamp());
-            match streams.get_mut(event.stream) {
-                Some((_, run)) => run.extend(&one),
-                None => drop(streams.insert(event.stream, (nth, one))),
+            let last = events[events.len() - 1].seq;
+            let all =
+                Run { last, events: events.len() as u64, ..Run::of(&dot(first), bundle.stamp()) };
+            match streams.get_mut(first.stream) {
+                Some((_, run)) => run.extend(&all),
+                None => drop(streams.insert(first.stream, (nth(first), all))),
             }
         }
         streams
