@@ -60,15 +60,15 @@ bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
 
-# Runs the criterion benches of core and log, and writes the load generator's matrix into benches/RESULTS.md.
+# Runs the criterion benches of core and log, and writes the load generator's matrix into benches/suite.md.
 bench:
     cargo bench -p anabranch-bench
-    cargo run --release -p anabranch-bench -- suite --out benches/RESULTS.md
+    cargo run --release -p anabranch-bench -- suite --out benches/suite.md
 
-# Compares other stores with Anabranch, by turns, in benches/RESULTS.md. Takes about 25 minutes.
+# Compares other stores with Anabranch, by turns, in benches/compare.md. Takes about 25 minutes.
 compare:
     benches/peers.sh
-    cargo run --release -p anabranch-bench -- compare --out benches/RESULTS.md
+    cargo run --release -p anabranch-bench -- compare --out benches/compare.md
 
 # Installs the Python and TypeScript packages, and tests them against nodes of their own.
 clients:

@@ -50,7 +50,7 @@ pub struct CompareArgs {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Append cases as BATCHxCLIENTSxPAYLOAD, and `history`, `lag`, `loss`, `catch-up` [default: those of
-    /// RESULTS.md]
+    /// compare.md]
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
     /// Number of turns of each store in each case

@@ -44,7 +44,7 @@ enum What {
     Subscribers(subscribers::SubscribersArgs),
     /// Offers ten times the sustainable rate, and measures what another caller notices.
     Overload(overload::OverloadArgs),
-    /// Runs all cases of RESULTS.md and writes them as a table.
+    /// Runs all cases of suite.md and writes them as a table.
     Suite(suite::SuiteArgs),
     /// Measures other stores and Anabranch in turn, in one run (`benches/peers.sh` downloads the others).
     Compare(compare::CompareArgs),

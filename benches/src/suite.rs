@@ -1,4 +1,4 @@
-//! Runs all cases of RESULTS.md one after the other, and writes a markdown table.
+//! Runs all cases of suite.md one after the other, and writes a markdown table.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

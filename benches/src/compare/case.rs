@@ -31,7 +31,7 @@ pub struct Shape {
     pub payload: usize,
 }
 
-/// Returns the cases of RESULTS.md.
+/// Returns the cases of compare.md.
 pub fn usual() -> Vec<Case> {
     let append = |(batch, clients, payload)| Case::Append(Shape { batch, clients, payload });
     let shapes = [

@@ -1,7 +1,7 @@
 //! NATS JetStream with `sync_interval: always` and file storage, with one node (R1) or three (R3).
 //!
 //! The subject consists of the names of the stream and of the type. A batch of one event is a publish that
-//! waits for its acknowledgement. For larger batches, the measurements in RESULTS.md decided what serves NATS
+//! waits for its acknowledgement. For larger batches, the measurements in compare.md decided what serves NATS
 //! best. With one node, a batch is an atomic batch publish (server 2.12 and later), in parts of at most a
 //! thousand messages, the server's limit. With three nodes, all messages are published first, and then all
 //! acknowledgements are awaited. That is less than the other stores promise, because only a part of the batch
