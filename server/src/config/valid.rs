@@ -324,7 +324,7 @@ fn listening(config: &Config, own: &Member) -> Result<Listening, ConfigError> {
         };
         if let Some((other, _)) = taken.iter().find(|(_, known)| *known == at) {
             return Err(ConfigError::invalid(
-                &format!("listen.{field}"),
+                format!("listen.{field}"),
                 at,
                 format!("must differ from listen.{other}"),
             ));

@@ -87,18 +87,17 @@ impl Filter {
                 "the filter has {bytes} bytes, at most {FILTER_BYTES} are allowed"
             )));
         }
-        let build = || {
-            RegexBuilder::new(&wanted.regex)
-                .backtrack_limit(BACKTRACKS_MAX)
-                .delegate_size_limit(COMPILED_BYTES_MAX)
-                .build()
-        };
-        let regex =
-            (wanted.prefixes.is_empty() && !wanted.regex.is_empty()).then(build).transpose();
+        if !wanted.prefixes.is_empty() || wanted.regex.is_empty() {
+            return Ok(Self { wanted, regex: None });
+        }
+        let regex = RegexBuilder::new(&wanted.regex)
+            .backtrack_limit(BACKTRACKS_MAX)
+            .delegate_size_limit(COMPILED_BYTES_MAX)
+            .build();
         let regex = regex.map_err(|error| {
             Status::invalid_argument(format!("the pattern of the filter cannot be used: {error}"))
         })?;
-        Ok(Self { wanted, regex })
+        Ok(Self { wanted, regex: Some(regex) })
     }
 
     pub(super) fn has_pattern(&self) -> bool {

@@ -4,7 +4,7 @@
 //! keeps nothing that must survive. Three ideas carry it:
 //!
 //! - An append is answered once this node holds it, also if another region wrote it. These clients have no session
-//!   token, and expect to read what they wrote ([`write`]).
+//!   token, and expect to read what they wrote ([`mod@write`]).
 //! - A position names the log that it counts in. Another region finds the same place in its own log ([`position`]).
 //! - Settings and deletions are records of retention, in one append with the event that clients see ([`settings`]).
 

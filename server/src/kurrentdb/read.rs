@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
-use anabranch_core::retention::{Scope, TOMBSTONED, settings_of};
+use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder};
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
@@ -256,10 +257,11 @@ impl KurrentDb {
 
     async fn overdue(&self, stream: &str) -> Result<Overdue, Status> {
         let rule = self.state().region(|region| {
-            let is_in_force = !region.has_aggregates(anabranch_core::event::category(stream));
-            is_in_force
-                .then(|| region.retention().rule(&Scope::Stream(stream.to_owned())))
-                .unwrap_or_default()
+            if region.has_aggregates(category(stream)) {
+                Rule::default()
+            } else {
+                region.retention().rule(&Scope::Stream(stream.to_owned()))
+            }
         });
         let until_ms = rule
             .max_age_ms

@@ -109,10 +109,9 @@ impl Source {
             start: position.is_none().then_some(Empty {}),
             ..Default::default()
         };
-        Ok(self
-            .read(Options { all: Some(all), count: Some(i64::MAX as u64), ..Options::default() })
+        self.read(Options { all: Some(all), count: Some(i64::MAX as u64), ..Options::default() })
             .await
-            .map_err(failed)?)
+            .map_err(failed)
     }
 
     /// Returns the last event of a stream, or the last one up to a revision. A stream that is closed for good has none.
