@@ -142,7 +142,7 @@ impl PersistentSubscriptions for KurrentDb {
         &self,
         mut request: Request<wire::ListRequest>,
     ) -> Result<Response<wire::Infos>, Status> {
-        let pass = self.enter_at_leader(&mut request).await?.pass;
+        let pass = self.enter_at_leader(&mut request).await.map_err(not_for_lists)?.pass;
         let only = request
             .into_inner()
             .options
@@ -384,6 +384,14 @@ impl KurrentDb {
             .then_some(Response::new(Empty {}))
             .ok_or_else(|| Status::unavailable("the subscription has just changed; call again"))
     }
+}
+
+/// Gives the refusal of a follower another code. For the Python client, NOT_FOUND would mean an empty list.
+fn not_for_lists(status: Status) -> Status {
+    if status.code() != Code::NotFound {
+        return status;
+    }
+    Status::with_metadata(Code::Unavailable, "Server Is Not Ready", status.metadata().clone())
 }
 
 fn source_of(stream: Option<wire::StreamName>) -> Result<String, Status> {
