@@ -25,6 +25,9 @@ use crate::env::Clock;
 const QUEUE_BYTES: usize = 16 * 1024 * 1024;
 /// Time for which a full queue may hold up its session while it waits for other origins.
 const OTHERS_WITHIN: Duration = Duration::from_millis(500);
+/// Number of bundles after which other tasks get a turn. Each costs a check of its signature, and a backlog has thousands:
+/// without a pause, the leader would miss its heartbeats.
+const OFFERED_AT_ONCE: usize = 32;
 
 /// Importer of the current leadership, if this node leads.
 pub(super) struct Inlet {
@@ -464,10 +467,13 @@ impl Sink for InletSink {
                 let reason = format!("their keys are not here: {error} (docs/forgetting.md)");
                 return Err(OfferError::Held { origin: bundles[0].origin().clone(), reason });
             }
-            for bundle in bundles {
+            for (bundle, count) in bundles.into_iter().zip(1_usize..) {
                 self.room(bundle.origin()).await?;
                 self.offer_one(&via, bundle)?;
                 self.inlet.offered.notify_one();
+                if count.is_multiple_of(OFFERED_AT_ONCE) {
+                    tokio::task::yield_now().await;
+                }
             }
             Ok(())
         })
