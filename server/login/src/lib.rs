@@ -10,6 +10,7 @@ mod cache;
 mod fetch;
 mod keys;
 pub mod password;
+pub mod scram;
 #[cfg(test)]
 mod tests;
 mod token;

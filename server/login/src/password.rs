@@ -29,8 +29,11 @@ pub fn hash(password: &str, salt: [u8; 16]) -> String {
     hash.expect("the cost and the length of the salt are valid").to_string()
 }
 
-/// Returns true if `hash` passes [`check`], and was made from `password`.
+/// Returns true if `hash` was made from `password`. It must pass [`check`], or be a hash for [SCRAM](crate::scram).
 pub fn verify(password: &str, hash: &str) -> bool {
+    if let Some(hash) = crate::scram::Hash::parse(hash) {
+        return hash.is_of(password);
+    }
     parse(hash)
         .is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
 }
