@@ -161,7 +161,8 @@ impl Event {
         1 + id + names + varint_len(self.metadata.len() as u64) + metadata.sum::<usize>()
     }
 
-    fn encoded_len(&self) -> usize {
+    /// Returns the number of bytes that the event takes in a bundle.
+    pub fn encoded_len(&self) -> usize {
         let len = self.head_len() + self.payload.len();
         varint_len(len as u64) + len
     }

@@ -230,9 +230,28 @@ bugs! {
     ClaimUnchecked = "claim-unchecked",
     /// A region that others have accepted believes that it is known by another log, and stops writing (law of recovery).
     OtherLifeBelieved = "other-life-believed",
+    /// A member that was removed from its Kafka group can still commit (law: no commit goes back).
+    KafkaOldGenerationCommits = "kafka-old-generation-commits",
+    /// A new generation of a Kafka group is not stored (law: one owner a partition and generation).
+    KafkaGenerationNotStored = "kafka-generation-not-stored",
+    /// The records of an aborted transaction go out with the next commit (law: nothing read that was aborted).
+    KafkaAbortedIsCopied = "kafka-aborted-is-copied",
+    /// A commit that is resumed copies its records again (law: each record once).
+    KafkaCommitCopiedTwice = "kafka-commit-copied-twice",
+    /// The offsets of a category topic count in regional order (law: one offset in every region).
+    KafkaOffsetsByRegion = "kafka-offsets-by-region",
 }
 
 impl Bug {
+    /// Bugs about Kafka's protocol. Only the simulation's runs with its clients can find them.
+    pub const OF_KAFKA: &[Self] = &[
+        Self::KafkaOldGenerationCommits,
+        Self::KafkaGenerationNotStored,
+        Self::KafkaAbortedIsCopied,
+        Self::KafkaCommitCopiedTwice,
+        Self::KafkaOffsetsByRegion,
+    ];
+
     /// Bugs about access. Only the simulation's runs with users can find them.
     pub const OF_ACCESS: &[Self] = &[
         Self::AccessByArrival,

@@ -688,6 +688,11 @@ impl Region {
     pub fn known(&self, key: &RequestKey<'_>) -> Known {
         self.requests.known(key, &self.streams)
     }
+    /// Returns true if the log holds a request with this sequence, or a later epoch of its producer. Returns `None` if the
+    /// producer may be forgotten.
+    pub fn has_written(&self, tag: crate::event::ProducerTag) -> Option<bool> {
+        self.requests.has_written(tag)
+    }
     /// Returns true if this very request is remembered as written.
     pub fn remembers(&self, request: &Request) -> bool {
         let ids: Vec<_> = request.ids().collect();

@@ -308,6 +308,15 @@ impl Requests {
         self.known_by_ids(key, streams)
     }
 
+    pub(super) fn has_written(&self, tag: ProducerTag) -> Option<bool> {
+        let Some(producer) = self.producers.get(&tag.id) else {
+            return (self.shares[share_of(&tag.id.0)].forgotten == Stamp::ZERO).then_some(false);
+        };
+        let is_known =
+            || tag.sequence <= producer.floor || self.find(&Name::Sequence(tag)).is_some();
+        Some(tag.epoch < producer.epoch || (tag.epoch == producer.epoch && is_known()))
+    }
+
     fn known_by_sequence(&self, tag: ProducerTag, key: &RequestKey<'_>) -> Known {
         let share = &self.shares[share_of(&tag.id.0)];
         let unknown = share.new_or_forgotten(key.first_sent);

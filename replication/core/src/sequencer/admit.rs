@@ -10,6 +10,7 @@ use crate::declared::Versions;
 use crate::event::{Event, category};
 use crate::groups::{self, Record};
 use crate::id::{Dot, RegionName};
+use crate::kafka;
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::Region;
@@ -247,7 +248,7 @@ impl Sequencer {
     /// Returns true if the event only hands a home over, passes rights on, or is about a group. A region on standby still
     /// does that.
     fn gives_away(&self, event: &Event) -> bool {
-        if groups::name_in(&event.stream).is_some() {
+        if groups::name_in(&event.stream).is_some() || kafka::is_ledger(&event.stream) {
             return true;
         }
         if class::is_of_classes(&event.stream) {

@@ -1,0 +1,182 @@
+//! Decisions behind Kafka's protocol: names of topics, who is in a [`group`], and the course of a [`transaction`].
+//!
+//! The state of a group or a transactional id is a *ledger*: events in a stream that only one region writes.
+//!
+//! Source: docs/adr/0033-kafka.md.
+
+pub mod group;
+#[cfg(test)]
+mod tests;
+pub mod transaction;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::event::{Event, Request};
+use crate::refusal::Invalid;
+use crate::sequencer::{Expectation, Expected, Submission};
+
+/// Largest number of partitions of a log topic.
+pub const PARTITIONS_MAX: u32 = 256;
+/// Bytes of the name of a topic.
+const TOPIC_BYTES: usize = 249;
+/// Bytes of the name of a group, and of a transactional id.
+const ID_BYTES: usize = 255;
+
+/// Beginning of the streams `NAME/REGION` with the ledgers of groups.
+pub const GROUP_PREFIX: &str = "$kafka.group-";
+/// Beginning of the streams `ID/REGION` with the ledgers of transactional ids.
+pub const TRANSACTION_PREFIX: &str = "$kafka.transaction-";
+
+/// Error code of Kafka's protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[repr(i16)]
+#[allow(missing_docs, reason = "Kafka's manual describes the codes, under these names")]
+pub enum Code {
+    OffsetOutOfRange = 1,
+    CorruptMessage = 2,
+    UnknownTopicOrPartition = 3,
+    LeaderNotAvailable = 5,
+    NotLeaderOrFollower = 6,
+    RequestTimedOut = 7,
+    MessageTooLarge = 10,
+    OffsetMetadataTooLarge = 12,
+    CoordinatorLoadInProgress = 14,
+    CoordinatorNotAvailable = 15,
+    InvalidTopic = 17,
+    NotEnoughReplicas = 19,
+    IllegalGeneration = 22,
+    InconsistentGroupProtocol = 23,
+    InvalidGroupId = 24,
+    UnknownMemberId = 25,
+    InvalidSessionTimeout = 26,
+    RebalanceInProgress = 27,
+    InvalidCommitOffsetSize = 28,
+    TopicAuthorizationFailed = 29,
+    GroupAuthorizationFailed = 30,
+    ClusterAuthorizationFailed = 31,
+    UnsupportedSaslMechanism = 33,
+    UnsupportedVersion = 35,
+    TopicAlreadyExists = 36,
+    InvalidPartitions = 37,
+    InvalidConfig = 40,
+    InvalidRequest = 42,
+    OutOfOrderSequenceNumber = 45,
+    InvalidProducerEpoch = 47,
+    InvalidTxnState = 48,
+    InvalidProducerIdMapping = 49,
+    ConcurrentTransactions = 51,
+    TransactionalIdAuthorizationFailed = 53,
+    KafkaStorageError = 56,
+    SaslAuthenticationFailed = 58,
+    UnknownProducerId = 59,
+    NonEmptyGroup = 68,
+    GroupIdNotFound = 69,
+    MemberIdRequired = 79,
+    GroupMaxSizeReached = 81,
+    InvalidRecord = 87,
+    UnstableOffsetCommit = 88,
+}
+
+/// Returns the category of a topic. A category ends at the first `-`, so `~` stands for it.
+///
+/// # Errors
+/// Kafka does not allow this name.
+pub fn category_of(topic: &str) -> Result<String, Invalid> {
+    if is_name(topic, b'-') {
+        return Ok(topic.replace('-', "~"));
+    }
+    let problem = format!("must have 1 to {TOPIC_BYTES} letters, digits, '-', '_' or '.'");
+    Err(Invalid::new("topic", problem, TOPIC_BYTES as u64, topic.len() as u64))
+}
+
+/// Returns true if Kafka's clients can name the category.
+pub fn has_topic(category: &str) -> bool {
+    is_name(category, b'~')
+}
+
+/// Returns the topic of a category.
+pub fn topic_of(category: &str) -> String {
+    category.replace('~', "-")
+}
+
+fn is_name(name: &str, dash: u8) -> bool {
+    (1..=TOPIC_BYTES).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || [b'.', b'_', dash].contains(&byte))
+}
+
+/// Returns true if the text can be the name of a group, or a transactional id.
+pub fn is_id(id: &str) -> bool {
+    (1..=ID_BYTES).contains(&id.len()) && !id.contains(char::is_control)
+}
+
+/// Returns the stream of a partition of a log topic.
+pub fn partition_stream(category: &str, partition: u32) -> String {
+    format!("{category}-{partition}")
+}
+
+/// Returns the stream that makes a homed category a log topic. It has one event for each partition.
+pub fn topic_stream(category: &str) -> String {
+    format!("{category}-partitions")
+}
+
+/// Returns the append that gives a log topic `wanted` partitions, if it has `known` ones.
+///
+/// # Errors
+/// That is not more than it has, or too many.
+pub fn add_partitions(category: &str, known: u32, wanted: u32) -> Result<Submission, Invalid> {
+    if wanted <= known || wanted > PARTITIONS_MAX {
+        let problem =
+            format!("is {wanted}, but must be above {known}, and at most {PARTITIONS_MAX}");
+        return Err(Invalid::new("partitions", problem, PARTITIONS_MAX.into(), wanted.into()));
+    }
+    let stream = topic_stream(category);
+    let expected =
+        known.checked_sub(1).map_or(Expected::NoStream, |last| Expected::Revision(last.into()));
+    // Events from before the home can have other revisions in each region.
+    let empty = |partition| Expectation {
+        stream: partition_stream(category, partition),
+        expected: Expected::NoStream,
+    };
+    let events =
+        (known..wanted).map(|_| event(stream.clone(), "PartitionAdded", Bytes::new())).collect();
+    let expectations =
+        (known..wanted).map(empty).chain([Expectation { stream, expected }]).collect();
+    Ok(Submission { request: Request { producer: None, events }, expectations, first_sent: None })
+}
+
+/// Returns true if the stream is a ledger.
+pub fn is_ledger(stream: &str) -> bool {
+    stream.starts_with(GROUP_PREFIX) || stream.starts_with(TRANSACTION_PREFIX)
+}
+
+/// Returns an event without id and metadata.
+pub fn event(stream: String, kind: &str, payload: Bytes) -> Event {
+    Event { stream, id: None, kind: kind.to_owned(), metadata: BTreeMap::new(), payload }
+}
+
+/// Home that an operator wants a group to have. The newest one by stamp counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// Name of the region.
+    pub region: String,
+    /// True if that region takes over without the old home.
+    pub force: bool,
+}
+
+impl Move {
+    /// Returns the stream with the moves of a group.
+    pub fn stream(group: &str) -> String {
+        format!("$kafka.home-{group}")
+    }
+
+    /// Returns the event that asks for this move.
+    pub fn event(&self, group: &str) -> Event {
+        let payload = serde_json::to_vec(self).expect("a text and a flag are valid JSON");
+        event(Self::stream(group), "GroupMoved", payload.into())
+    }
+}

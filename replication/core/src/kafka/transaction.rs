@@ -1,0 +1,325 @@
+//! The coordinator of one transactional id.
+//!
+//! ```text
+//!   Idle, Committed, Aborted ──Add──► Open ──End──► Committing ──all copied──► Committed
+//!                                      └──End, Init, time-out──► Aborted
+//! ```
+//!
+//! The batches of an open transaction are *staged*: stored in a stream that no client reads. A commit is first recorded, and
+//! then carried out by copying them to their partitions. An abort has nothing to undo.
+//!
+//! The caller must store the state after each request, before it passes the answer on. It must finish a commit before it
+//! makes another request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::Code;
+use crate::planted::{self, Bug};
+
+/// Producer in one epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Producer {
+    /// Its id.
+    pub id: i64,
+    /// Its epoch.
+    pub epoch: i16,
+}
+
+/// Numbers of the records of a batch, as its producer counts them in one partition. They wrap around after `i32::MAX`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequences {
+    /// Number of the first record.
+    pub first: i32,
+    /// Number of the first record of the next batch.
+    pub next: i32,
+}
+
+impl Sequences {
+    /// Numbers `records` records from `first` on.
+    pub fn of(first: i32, records: i32) -> Self {
+        Self { first, next: first.wrapping_add(records) & i32::MAX }
+    }
+
+    /// Returns true if the batch begins before the record with the number `other`.
+    pub fn is_before(self, other: i32) -> bool {
+        (1..i32::MAX / 2).contains(&(other.wrapping_sub(self.first) & i32::MAX))
+    }
+}
+
+/// Request to the coordinator of a transactional id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Begins an epoch, which aborts the open transaction and fences its producer.
+    Init {
+        /// Name of the user.
+        user: String,
+        /// Random number of this request. It becomes the producer's id if there is none.
+        nonce: i64,
+        /// Time after which a transaction no longer holds up a group.
+        timeout_ms: u32,
+        /// Producer that asks, if it had an epoch before.
+        known: Option<Producer>,
+    },
+    /// Opens a transaction unless one is open. It may commit offsets of the named group.
+    Add(Producer, Option<String>),
+    /// Stages one batch for each of these streams.
+    Stage(Producer, Vec<(String, Sequences)>),
+    /// Commits.
+    Commit(Producer),
+    /// Aborts.
+    Abort(Producer),
+    /// Aborts the transaction with this ticket if it has timed out.
+    Expire(String),
+}
+
+/// Answer of the coordinator of a transactional id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// The producer of the new epoch.
+    Producer(Producer),
+    /// The transaction with this ticket is open.
+    Open(String),
+    /// Outcome for each batch: true if it must be stored now, false if it was stored before.
+    Staged(Vec<Result<bool, Code>>),
+    /// The transaction is decided.
+    Over,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Status {
+    #[default]
+    Idle,
+    Open,
+    Committing,
+    Committed,
+    Aborted,
+}
+
+/// State of a transactional id. The JSON of this type is a stored format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Transaction {
+    /// Region in which the id was first used. It names the stream with the staged batches.
+    pub born_in: String,
+    user: String,
+    producer: Option<Producer>,
+    /// Producer that may begin the next epoch although it is fenced: it has timed out, or has missed an answer.
+    former: Option<Producer>,
+    nonce: i64,
+    timeout_ms: u32,
+    /// Number of transactions that were opened.
+    number: u64,
+    status: Status,
+    /// Time of the request that has last begun or ended a transaction or an epoch. Older requests were overtaken on their way.
+    changed_ms: u64,
+    /// Next sequence for each stream, in this epoch.
+    sequences: BTreeMap<String, i32>,
+    groups: BTreeSet<String>,
+    /// Revisions of the staged batches that are not copied yet.
+    staged: Range<u64>,
+    /// Streams that have their part of the first page of these batches.
+    served: BTreeSet<String>,
+}
+
+/// Work that is left of a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Commit {
+    /// Revisions of the batches to copy.
+    pub staged: Range<u64>,
+    /// Streams that have their part of the first page already.
+    pub served: BTreeSet<String>,
+    /// Groups that keep offsets under the ticket.
+    pub groups: BTreeSet<String>,
+    /// Name of the transaction, which no other one has.
+    pub ticket: String,
+}
+
+impl Transaction {
+    /// Takes a request, which a node got from its client at `asked_ms` since 1970.
+    ///
+    /// # Errors
+    /// The code for the client. Nothing has changed.
+    pub fn handle(&mut self, asked_ms: u64, request: Request) -> Result<Answer, Code> {
+        assert_ne!(self.status, Status::Committing, "a commit is finished before the next request");
+        match request {
+            Request::Init { user, nonce, timeout_ms, known } => {
+                self.init(asked_ms, user, nonce, timeout_ms, known).map(Answer::Producer)
+            }
+            Request::Add(by, group) => {
+                self.check(by, asked_ms)?;
+                if self.status != Status::Open {
+                    self.status = Status::Open;
+                    self.number += 1;
+                    self.changed_ms = asked_ms;
+                }
+                self.groups.extend(group);
+                Ok(Answer::Open(self.ticket()))
+            }
+            Request::Stage(by, batches) => {
+                self.check(by, asked_ms)?;
+                if self.status != Status::Open {
+                    return Err(Code::InvalidTxnState);
+                }
+                Ok(Answer::Staged(
+                    batches.into_iter().map(|(stream, batch)| self.stage(stream, batch)).collect(),
+                ))
+            }
+            Request::Commit(by) => {
+                self.end(by, asked_ms, Status::Aborted, |open| open.status = Status::Committing)
+            }
+            Request::Abort(by) => self.end(by, asked_ms, Status::Committed, Self::abort),
+            Request::Expire(_) if self.producer.is_none() => Err(Code::InvalidProducerIdMapping),
+            Request::Expire(ticket) => Ok(self.expire(asked_ms, ticket)),
+        }
+    }
+
+    /// Forgets a time that is still to come. A clock that was wrong has given it, and all requests would look overtaken.
+    pub fn correct_time(&mut self, now_ms: u64) {
+        self.changed_ms = self.changed_ms.min(now_ms);
+    }
+
+    /// Returns the work that is left, if a commit is under way.
+    pub fn commit(&self) -> Option<Commit> {
+        (self.status == Status::Committing).then(|| Commit {
+            staged: self.staged.clone(),
+            served: self.served.clone(),
+            groups: self.groups.clone(),
+            ticket: self.ticket(),
+        })
+    }
+
+    /// Notes that the batches before this revision are in their partitions.
+    pub fn copied(&mut self, end: u64) {
+        assert!(
+            self.staged.contains(&(end - 1)),
+            "{end} is beyond the staged batches {:?}",
+            self.staged
+        );
+        self.staged.start = end;
+        self.served.clear();
+    }
+
+    /// Notes that a stream has its part of the first page.
+    pub fn serve(&mut self, stream: String) {
+        self.served.insert(stream);
+    }
+
+    /// Ends a commit whose batches are all copied, and whose groups have their offsets.
+    pub fn finish(&mut self) {
+        assert!(self.staged.is_empty(), "the batches {:?} are not copied", self.staged);
+        self.groups.clear();
+        self.status = Status::Committed;
+    }
+
+    fn ticket(&self) -> String {
+        format!("{:x}.{}", self.nonce, self.number)
+    }
+
+    fn init(
+        &mut self,
+        asked_ms: u64,
+        user: String,
+        nonce: i64,
+        timeout_ms: u32,
+        known: Option<Producer>,
+    ) -> Result<Producer, Code> {
+        if let Some(producer) = self.producer {
+            if user != self.user {
+                return Err(Code::TransactionalIdAuthorizationFailed);
+            }
+            if nonce == self.nonce {
+                return Ok(producer);
+            }
+            if asked_ms < self.changed_ms {
+                return Err(Code::ConcurrentTransactions);
+            }
+            if known.is_some() && known != self.producer && known != self.former {
+                return Err(Code::InvalidProducerEpoch);
+            }
+        }
+        self.changed_ms = asked_ms;
+        self.user = user;
+        self.nonce = nonce;
+        self.timeout_ms = timeout_ms;
+        let producer = self.fence();
+        self.former = known;
+        self.status = Status::Idle;
+        Ok(producer)
+    }
+
+    /// Aborts what is open, and begins an epoch.
+    fn fence(&mut self) -> Producer {
+        self.abort();
+        self.sequences.clear();
+        let next = self
+            .producer
+            .and_then(|old| Some(Producer { epoch: old.epoch.checked_add(1)?, ..old }));
+        *self.producer.insert(next.unwrap_or(Producer { id: self.nonce, epoch: 0 }))
+    }
+
+    fn abort(&mut self) {
+        if !planted::is(Bug::KafkaAbortedIsCopied) {
+            self.staged.start = self.staged.end;
+        }
+        self.groups.clear();
+        self.status = Status::Aborted;
+    }
+
+    fn check(&self, by: Producer, asked_ms: u64) -> Result<(), Code> {
+        match self.producer {
+            Some(producer) if producer == by && asked_ms < self.changed_ms => {
+                Err(Code::ConcurrentTransactions)
+            }
+            Some(producer) if producer == by => Ok(()),
+            Some(producer) if producer.id == by.id => Err(Code::InvalidProducerEpoch),
+            _ => Err(Code::InvalidProducerIdMapping),
+        }
+    }
+
+    fn stage(&mut self, stream: String, batch: Sequences) -> Result<bool, Code> {
+        let next = self.sequences.get(&stream).copied().unwrap_or_default();
+        if batch.first != next {
+            return if batch.is_before(next) {
+                Ok(false)
+            } else {
+                Err(Code::OutOfOrderSequenceNumber)
+            };
+        }
+        self.sequences.insert(stream, batch.next);
+        self.staged.end += 1;
+        Ok(true)
+    }
+
+    fn end(
+        &mut self,
+        by: Producer,
+        asked_ms: u64,
+        opposite: Status,
+        decide: impl FnOnce(&mut Self),
+    ) -> Result<Answer, Code> {
+        self.check(by, asked_ms)?;
+        if self.status == opposite {
+            return Err(Code::InvalidTxnState);
+        }
+        if self.status == Status::Open {
+            self.changed_ms = asked_ms;
+            decide(self);
+        }
+        Ok(Answer::Over)
+    }
+
+    fn expire(&mut self, now_ms: u64, ticket: String) -> Answer {
+        if self.status != Status::Open || ticket != self.ticket() {
+            return Answer::Over;
+        }
+        if now_ms < self.changed_ms + u64::from(self.timeout_ms) {
+            return Answer::Open(ticket);
+        }
+        self.former = self.producer;
+        self.fence();
+        Answer::Over
+    }
+}
