@@ -125,7 +125,7 @@ impl Target {
         port: u16,
     ) -> anyhow::Result<Self> {
         let map = Map::of_regions(names(regions)?, None)?;
-        let cluster = Cluster::start(&Plan { map, nodes, folder, port }).await?;
+        let cluster = Cluster::start(&Plan { map, nodes, folder, port, has_kafka: false }).await?;
         let endpoints = cluster.endpoints();
         Ok(Self { nodes: Nodes::Here(cluster), endpoints })
     }

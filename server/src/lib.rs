@@ -8,6 +8,7 @@ pub mod env;
 pub mod gateway;
 pub mod hex;
 pub mod identity;
+pub mod kafka;
 pub mod keys;
 pub mod kurrentdb;
 pub mod node;
@@ -24,7 +25,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     /// The rooms of the server, from the ground up, each with the rooms that it may import.
-    const ROOMS: [(&str, &[&str]); 11] = [
+    const ROOMS: [(&str, &[&str]); 12] = [
         ("env", &[]),
         ("admission", &["env"]),
         ("traces", &["env"]),
@@ -50,6 +51,7 @@ mod tests {
             ],
         ),
         ("kurrentdb", &["env", "admission", "views", "shard", "gateway", "api"]),
+        ("kafka", &["env", "keys", "admission", "views", "shard", "gateway", "api"]),
     ];
 
     /// Returns the files of a folder whose code is not for tests.

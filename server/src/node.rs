@@ -45,6 +45,7 @@ use crate::env::{
 };
 use crate::gateway::{self, Gateway};
 use crate::identity::{DataFolder, FolderError, Owner};
+use crate::kafka::{self, Coordinator};
 use crate::keys::Keys;
 use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
@@ -122,6 +123,7 @@ struct Inner {
     api: Serving,
     raft: Serving,
     console: Option<Serving>,
+    kafka: Option<Serving>,
     traces: Traces,
 }
 
@@ -163,6 +165,10 @@ impl Node {
             Some(address) => Some((listen(net, "global", address).await?, address.port())),
             None => None,
         };
+        let kafka = match config.listen.kafka {
+            Some(address) => Some((listen(net, "kafka", address).await?, address.port())),
+            None => None,
+        };
         let folder = open_folder(&config, &environment).await?;
         let plain = environment.storage.disk(&config.data_dir);
         let at_rest =
@@ -181,6 +187,7 @@ impl Node {
         };
         let known = gossip_known.clone();
         let parts = parts(&config, &environment, &identity, &tls, at_rest.as_ref(), known).await?;
+        let states = Arc::clone(&parts.states);
         let shards = open_shards(&config, &folder, parts).await?;
         let gateway = Gateway::new(gateway::Parts {
             identity: Arc::clone(&identity),
@@ -193,6 +200,8 @@ impl Node {
             seeds: Arc::clone(&environment.seeds),
             traces: traces.clone(),
         });
+        let coordinator = Arc::new(Coordinator::default());
+        gateway.coordinate_by(Arc::clone(&coordinator) as _);
         let api = Api::new(gateway.clone());
         let served = |(id, shard): (&ShardId, &Shard)| {
             (
@@ -238,6 +247,18 @@ impl Node {
                 console::Parts { readings, services, gateway: gateway.clone(), tls: tls.clone() },
             )
         });
+        let kafka = kafka.map(|(listener, port)| {
+            let distance = i32::from(port) - i32::from(config.listen.api.port());
+            serve_kafka(
+                listener,
+                kafka::Parts {
+                    api: api.clone(),
+                    states,
+                    cluster: config.cluster.clone(),
+                    distance,
+                },
+            )
+        });
         let api = serve_api(api_listener, global, api, &failed);
         let inner = Inner {
             config,
@@ -251,10 +272,17 @@ impl Node {
             api,
             raft,
             console,
+            kafka,
             traces,
         };
         let node = Self { inner: Arc::new(inner) };
         node.watch_over();
+        tokio::spawn(
+            node.inner
+                .ended
+                .clone()
+                .run_until_cancelled_owned(coordinator.keep_committing(gateway.clone())),
+        );
         tokio::spawn(node.inner.ended.clone().run_until_cancelled_owned(gateway.keep_door()));
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
             tokio::spawn(
@@ -615,6 +643,12 @@ fn serve_api(
             fail(&failed, format!("the API failed: {error}"));
         }
     });
+    Serving { stop, task: Mutex::new(Some(task)) }
+}
+
+fn serve_kafka(listener: Box<dyn Listener>, parts: kafka::Parts) -> Serving {
+    let stop = CancellationToken::new();
+    let task = tokio::spawn(kafka::serve(listener, parts, stop.clone().cancelled_owned()));
     Serving { stop, task: Mutex::new(Some(task)) }
 }
 

@@ -7,8 +7,8 @@
 //!
 //! If a link is down, a third region passes the call on. The leader of a region answers, because only it knows
 //! links, lags and problems. If it cannot be reached, the node that was asked last in that region answers. Only
-//! calls that read and have one answer are passed on. So a call can never change anything in a region that the
-//! caller does not reach itself.
+//! calls that read and have one answer are passed on. So a client can never change anything in a region that it
+//! does not reach itself.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -51,6 +51,8 @@ use crate::gateway::{Gateway, Pass};
 const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 /// Largest request that is passed on. The largest ones carry session tokens and receipts.
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
+/// Call by which nodes reach the [coordinator](crate::gateway::Coordinate) of a region. It is the only one here that writes.
+const COORDINATE: &str = "/anabranch.internal.Coordinator/Ask";
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
 pub(super) const METHODS: [&str; 15] = [
     super::consume::CLAIM,
@@ -97,13 +99,18 @@ where
         let api = self.api.clone();
         async move {
             let path = request.uri().path().to_owned();
+            let bytes_max = if path == COORDINATE {
+                api.gateway.settings().limits.message_bytes()
+            } else {
+                REQUEST_BYTES_MAX
+            };
             let answer = service_fn(move |request: tonic::Request<Bytes>| {
                 let api = api.clone();
                 let path = path.clone();
                 async move { api.answer_for_region(&path, request).await }
             });
             let mut grpc = tonic::server::Grpc::new(Raw)
-                .max_decoding_message_size(REQUEST_BYTES_MAX)
+                .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(usize::MAX);
             Ok(grpc.unary(answer, request).await)
         }
@@ -145,6 +152,9 @@ impl Api {
             may_relay: hops(request.metadata()) == 0,
         };
         let pass = self.pass(request.extensions());
+        if path == COORDINATE && (!pass.is_of_node || pass.permissions().is_some()) {
+            return Err(Status::permission_denied("only nodes may call a coordinator"));
+        }
         let method = path.to_owned();
         let call = Call {
             method,
@@ -171,6 +181,16 @@ impl Api {
     ) -> Result<Bytes, Status> {
         check(&call)?;
         let way = Way { within, may_pass_on: true, may_relay: false };
+        // Guests and sealed regions only read.
+        if call.method == COORDINATE
+            && !self
+                .gateway
+                .shard_of_access()
+                .state()
+                .region(|region| region.regions().contains(from))
+        {
+            return Err(Status::unavailable(format!("region {from} is not a member")));
+        }
         if !call.region.is_empty() {
             let region = RegionName::new(&call.region)
                 .map_err(|error| invalid("region", &error.to_string(), 0, 0))?;
@@ -197,6 +217,14 @@ impl Api {
             }
         }
         let left = way.within.saturating_sub(began.elapsed());
+        if call.method == COORDINATE {
+            let coordinator = self
+                .gateway
+                .coordinator()
+                .ok_or_else(|| Status::unavailable("this node is starting"))?;
+            let answer = timeout(left, coordinator.answer(&self.gateway, call.message)).await;
+            return answer.map_err(|_| Status::deadline_exceeded(format!("no answer in {left:?}")));
+        }
         let mut request = tonic::Request::new(call.message);
         request.extensions_mut().insert(pass);
         request.set_timeout(left);
@@ -222,6 +250,22 @@ impl Api {
             .await?;
         T::decode(answer)
             .map_err(|error| Status::unavailable(format!("the answer of region {region}: {error}")))
+    }
+
+    /// Asks the coordinator of a region, which has the time `within` for its answer. The question may arrive twice.
+    pub(crate) async fn coordinate_in(
+        &self,
+        region: &RegionName,
+        question: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, Status> {
+        let call = Call { method: COORDINATE.to_owned(), message: question, ..Call::default() };
+        let way = Way { within: 2 * within, may_pass_on: true, may_relay: true };
+        if region == self.gateway.identity().region() {
+            self.answer_as_region(self.gateway.own_pass(), call, way).await
+        } else {
+            self.ask(region, call, Way { within: 4 * within, ..way }).await
+        }
     }
 
     /// Asks another region. Only leaders have sessions with all regions.
@@ -329,7 +373,7 @@ pub fn answer_call(
 
 /// Refuses calls that are not passed on.
 fn check(call: &Call) -> Result<(), Status> {
-    if METHODS.contains(&&*call.method) {
+    if METHODS.contains(&&*call.method) || call.method == COORDINATE {
         return Ok(());
     }
     let method = &call.method;

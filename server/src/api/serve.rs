@@ -1,7 +1,6 @@
 //! Serves the interface on a listener.
 
 use std::future::Future;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
@@ -29,8 +28,7 @@ use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
 use super::{Api, Elsewhere, Guarded};
-use crate::admission::Caller;
-use crate::env::{Kept, Listener, Secured, connections};
+use crate::env::Listener;
 use crate::shard::Shard;
 
 /// Largest number of bytes of a request's headers.
@@ -147,17 +145,7 @@ pub async fn serve(
         // A followed read has no end of its own to wait for.
         gateway.stop();
     };
-    let gateway = api.gateway.clone();
-    let admit = move |from: SocketAddr| {
-        let account = gateway.admission().account(Caller::Address(from.ip()));
-        account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
-    };
-    let connections = connections(listener, "api", settings.connections_max, admit);
-    let secured = api
-        .gateway
-        .tls()
-        .map_or(Secured::No, |tls| Secured::Always(tls.certificates.clone(), tls.callers));
-    let connections = secured.apply(connections);
+    let connections = api.gateway.connections(listener, "api");
     let serving = router.serve_with_incoming_shutdown(connections, stop);
     tokio::select! {
         biased;

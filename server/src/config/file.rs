@@ -113,6 +113,9 @@ pub struct Listen {
     /// Second address for clients, at which those of KurrentDB read `$all` in the global order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub global: Option<String>,
+    /// Address for Kafka's clients. Without it, they are not served.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<String>,
 }
 
 /// Certificates, in PEM files.
@@ -275,7 +278,14 @@ impl Config {
         master_key_command: Vec::new(),
         disk_key_file: None,
         disk_key_command: Vec::new(),
-        listen: Listen { api: None, raft: None, gossip: None, console: None, global: None },
+        listen: Listen {
+            api: None,
+            raft: None,
+            gossip: None,
+            console: None,
+            global: None,
+            kafka: None,
+        },
         tls: Tls {
             ca: PathBuf::new(),
             cert: PathBuf::new(),

@@ -64,6 +64,8 @@ pub struct Listening {
     pub console: Option<SocketAddr>,
     /// Address at which KurrentDB's clients read `$all` in the global order, if there is one.
     pub global: Option<SocketAddr>,
+    /// Address for Kafka's clients, if there is one.
+    pub kafka: Option<SocketAddr>,
 }
 
 /// With a smaller limit, ordinary time services would stop the node from time to time.
@@ -334,7 +336,8 @@ fn listening(config: &Config, own: &Member) -> Result<Listening, ConfigError> {
     };
     let console = optional("console", &listen.console)?;
     let global = optional("global", &listen.global)?;
-    Ok(Listening { api, raft, gossip, console, global })
+    let kafka = optional("kafka", &listen.kafka)?;
+    Ok(Listening { api, raft, gossip, console, global, kafka })
 }
 
 fn tls_files(config: &Config) -> Result<Tls, ConfigError> {

@@ -37,6 +37,12 @@ use crate::shard::{Shard, founders_as_answer};
 pub type AnswerCall =
     fn(Gateway, RegionName, internal::Call, Duration) -> BoxFuture<'static, Result<Bytes, Status>>;
 
+/// The part of another protocol that answers at the leader of a region, for the nodes of all regions.
+pub trait Coordinate: Send + Sync {
+    /// Answers a question. Only that protocol knows what the bytes mean.
+    fn answer<'a>(&'a self, gateway: &'a Gateway, question: Bytes) -> BoxFuture<'a, Bytes>;
+}
+
 /// Largest number of regions that an append is carried to: the home, and the next home if the stream has
 /// moved by then. The limit ends a loop between two regions that each take the other for the home.
 pub(crate) const HOPS_MAX: u32 = 2;

@@ -42,10 +42,10 @@ mod transactions;
 pub(crate) mod validate;
 pub(crate) mod wire;
 
-pub use access::{AccessSettings, Credentials, Pass, Taken, Usage};
+pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
 pub(crate) use append::with_margin;
 pub use append::{Append, Appended, Call};
-pub use carry::AnswerCall;
+pub use carry::{AnswerCall, Coordinate};
 pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
 pub use neighbours::{Leader, Neighbour};
@@ -54,17 +54,20 @@ pub use shards::{NoShard, Shards, seen_in};
 pub use transactions::{Decision, Prepare};
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
+use futures_util::stream::BoxStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::Admission;
-use crate::env::{Clock, Net, Seeds};
+use crate::admission::{Admission, Caller};
+use crate::env::{Clock, Connection, Kept, Listener, Net, Secured, Seeds, connections};
 use crate::raft::Identity;
 use crate::shard::Shard;
 use crate::traces::Traces;
@@ -114,6 +117,7 @@ struct Inner {
     admission: Admission,
     carried: Tally,
     dispatches: parking_lot::Mutex<groups::Dispatches>,
+    coordinator: OnceLock<Arc<dyn Coordinate>>,
     schemas: Schemas,
     stopping: CancellationToken,
     /// True once the region goes on without this node.
@@ -149,6 +153,7 @@ impl Gateway {
             door: Default::default(),
             carried: Tally::default(),
             dispatches: Default::default(),
+            coordinator: OnceLock::new(),
             schemas: Schemas::default(),
             stopping: CancellationToken::new(),
             has_left: watch::Sender::new(false),
@@ -206,6 +211,32 @@ impl Gateway {
     /// Appends that were carried to and from other regions.
     pub(crate) fn carried(&self) -> &Tally {
         &self.inner.carried
+    }
+
+    /// Sets the coordinator of this node, unless it has one.
+    pub fn coordinate_by(&self, coordinator: Arc<dyn Coordinate>) {
+        self.inner.coordinator.get_or_init(|| coordinator);
+    }
+    /// Returns the coordinator of this node, once it is set.
+    pub(crate) fn coordinator(&self) -> Option<&dyn Coordinate> {
+        self.inner.coordinator.get().map(|coordinator| &**coordinator)
+    }
+
+    /// Returns the connections of clients to a listener: counted, limited, and secured if the settings say so.
+    pub(crate) fn connections(
+        &self,
+        listener: Box<dyn Listener>,
+        whose: &'static str,
+    ) -> BoxStream<'static, io::Result<Connection>> {
+        let gateway = self.clone();
+        let admit = move |from: SocketAddr| {
+            let account = gateway.admission().account(Caller::Address(from.ip()));
+            account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
+        };
+        let secured = self
+            .tls()
+            .map_or(Secured::No, |tls| Secured::Always(tls.certificates.clone(), tls.callers));
+        secured.apply(connections(listener, whose, self.settings().connections_max, admit))
     }
 
     /// Returns how long to wait for what a caller has seen, if the caller asks for so much.

@@ -62,7 +62,7 @@ impl Gateway {
     }
 
     /// Checks the payloads of events, apart from the store's own.
-    pub(super) async fn check_payloads(
+    pub(crate) async fn check_payloads(
         &self,
         shard: &Shard,
         account: &Account,

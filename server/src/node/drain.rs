@@ -18,7 +18,7 @@ const STREAMS_WAIT: Duration = Duration::from_millis(500);
 impl Node {
     /// Stops the node cleanly. It accepts no new requests, hands over leadership, and finishes running
     /// requests or cuts them off after a second. Then it writes a checkpoint and closes the log. This
-    /// takes at most 4.5 s, plus the time for the checkpoint. May be called more than once. The data folder is
+    /// takes at most 5 s, plus the time for the checkpoint. May be called more than once. The data folder is
     /// free again once the last handle of the node and its shards is dropped.
     ///
     /// If the future is dropped half-way, the rest ends as in a crash, which loses no acknowledged data.
@@ -28,6 +28,10 @@ impl Node {
         node.api.stop.cancel();
         self.hand_over().await;
         node.api.end(REQUESTS_WAIT).await;
+        if let Some(kafka) = &node.kafka {
+            kafka.stop.cancel();
+            kafka.end(STREAMS_WAIT).await;
+        }
         node.gossip.shutdown().await;
         for (id, shard) in &node.shards {
             node.service.unmount(*id);

@@ -4,7 +4,10 @@ use std::num::NonZeroU64;
 
 use anabranch_client::Client;
 use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
+use anabranch_login::scram::Scram;
 use anabranch_server::config::Size;
+use anabranch_server::env::{OsSeeds, Seeds};
+use anabranch_server::gateway::check_password;
 use anyhow::{Result, ensure};
 
 use super::connect::{Connect, explain};
@@ -29,6 +32,9 @@ pub enum Command {
     Password {
         /// Name of the user
         name: String,
+        /// Let Kafka's clients log in by SCRAM with this password. Its hash is then easier to attack, so choose a long, random one
+        #[arg(long, value_name = "HASH", value_parser = ["sha-256", "sha-512"])]
+        scram: Option<String>,
         #[command(flatten)]
         connect: Connect,
     },
@@ -131,7 +137,22 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Revoke(rules) => take_back(&rules.connect, rules.changes(true)?).await?,
         Command::Assign(role) => change(&role.connect, role.changes(false)).await?,
         Command::Unassign(role) => take_back(&role.connect, role.changes(true)).await?,
-        Command::Password { name, connect } => {
+        Command::Password { name, scram: Some(scram), connect } => {
+            let password = new_password(&name)?;
+            check_password(&password)?;
+            let scram = if scram == "sha-256" { Scram::Sha256 } else { Scram::Sha512 };
+            let change = Change {
+                holder: Holder::User(name),
+                setting: Setting::Password(
+                    scram.hash(&password, OsSeeds.next_u128().to_le_bytes()),
+                ),
+                removed: false,
+            };
+            // The call for changes would hash it again.
+            super::kafka::append(&connect.client().await?, change.event().into()).await?;
+            println!("{change}");
+        }
+        Command::Password { name, scram: None, connect } => {
             let setting = Setting::Password(new_password(&name)?);
             change(&connect, vec![Change { holder: Holder::User(name), setting, removed: false }])
                 .await?;

@@ -15,6 +15,7 @@ mod forget;
 mod groups;
 mod health;
 mod import;
+mod kafka;
 mod kept;
 mod keys;
 mod kurrentdb;
@@ -92,6 +93,8 @@ enum Command {
     Conflicts(conflicts::Command),
     #[command(subcommand)]
     Classes(classes::Command),
+    #[command(subcommand)]
+    Kafka(kafka::Command),
     #[command(subcommand)]
     Access(access::Command),
     Audit(audit::Args),
@@ -199,6 +202,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Retention(command) => retention::run(command).await,
         Command::Aggregate(command) => aggregate::run(command).await,
         Command::Conflicts(command) => conflicts::run(command).await,
+        Command::Kafka(command) => kafka::run(command).await,
         Command::Classes(command) => classes::run(command).await,
         Command::Access(command) => access::run(command).await,
         Command::Audit(args) => audit::run(args).await,

@@ -41,6 +41,8 @@ pub struct Plan {
     pub folder: PathBuf,
     /// First port of the cluster.
     pub port: u16,
+    /// True to serve Kafka's clients too.
+    pub has_kafka: bool,
 }
 
 /// gRPC addresses of a region's nodes.
@@ -152,6 +154,13 @@ impl Cluster {
     /// Returns the address of the first node's console, if it has one.
     pub fn console(&self) -> Option<&str> {
         self.sites[0].seats[0].config.listen.console.as_deref()
+    }
+
+    /// Returns the address for Kafka's clients in each region that serves them.
+    pub fn brokers(&self) -> impl Iterator<Item = (&RegionName, &str)> {
+        self.sites
+            .iter()
+            .filter_map(|site| Some((&site.region, site.seats[0].config.listen.kafka.as_deref()?)))
     }
 
     /// Returns the configuration file of the first node.
@@ -286,6 +295,7 @@ enum Kind {
     Raft = 1,
     Gossip = 2,
     Console = 3,
+    Kafka = 4,
 }
 
 impl Ports {
@@ -319,7 +329,10 @@ impl Ports {
         let ports = Self { base, claims: claims.collect::<Result<_, _>>()? };
         for region in 0..plan.map.regions.len() {
             for place in 0..plan.nodes {
-                for kind in [Kind::Api, Kind::Raft, Kind::Console] {
+                for kind in [Kind::Api, Kind::Raft, Kind::Console]
+                    .into_iter()
+                    .chain(plan.has_kafka.then_some(Kind::Kafka))
+                {
                     bind(ports.at(region, kind, place))?;
                 }
                 let gossip = ports.at(region, Kind::Gossip, place);
@@ -380,7 +393,10 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
                 access: Access::off(),
                 ..Config::default()
             };
-            let config = keep(&folder.join(format!("{node}.toml")), &config)?;
+            let mut config = keep(&folder.join(format!("{node}.toml")), &config)?;
+            if plan.has_kafka {
+                config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());
+            }
             let gossip = ports.at(at, Kind::Gossip, place);
             seats.push(Seat { config, gossip, rules: LinkRules::new(), node: None });
         }

@@ -37,6 +37,9 @@ pub struct Args {
     /// Simulate the network delays between real cities
     #[arg(long, value_name = "PROFILE", value_parser = wan::parse_profile)]
     wan: Option<Profile>,
+    /// Serve Kafka's clients too
+    #[arg(long)]
+    kafka: bool,
     /// First port; clients connect to the next one, and each region takes 100
     #[arg(long, global = true, env = "ANABRANCH_DEV_PORT", default_value_t = FIRST_PORT)]
     port: u16,
@@ -56,7 +59,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut map = Map::of_profile(args.wan);
     map.regions.truncate(args.regions);
     let nodes = if args.regions == 1 { 1 } else { NODES };
-    let plan = Plan { map, nodes, folder: folder.path(), port: args.port };
+    let plan = Plan { map, nodes, folder: folder.path(), port: args.port, has_kafka: args.kafka };
     let cluster = tokio::select! {
         biased;
         () = interrupted() => bail!("interrupted"),

@@ -63,6 +63,9 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
     for region in &endpoints {
         text += &format!("  export {}={}\n", variable(region.region.as_str()), region.nodes[0]);
     }
+    for (region, broker) in cluster.brokers() {
+        text += &format!("  export KAFKA_{}={broker}\n", variable(region.as_str()));
+    }
     text += &format!("  export ANABRANCH_ENDPOINT=${}\n", variable(endpoints[0].region.as_str()));
     text += &format!("  export ANABRANCH_CONFIG={}\n", quoted(&cluster.config_file()));
     let port = cluster.own_port().local_addr()?.port();

@@ -101,6 +101,16 @@ impl BundleSlice {
         let events: Vec<_> = events.map(|event| self.bundle().view(event)).collect();
         events.into_iter().zip(self.range.clone()).map(|(event, nth)| self.source.place(nth, event))
     }
+    /// Returns the events at these positions, up to the first position that is not in the slice's bundle.
+    pub fn pick(&self, positions: &[u64]) -> Vec<PlacedEvent> {
+        let requests = self.bundle().look();
+        let events: Vec<_> = requests.iter().flat_map(|request| &request.events).collect();
+        let pick = |position: &u64| {
+            let nth = usize::try_from(position.checked_sub(self.source.position)?).ok()?;
+            Some(self.source.place(nth, self.bundle().view(events.get(nth)?)))
+        };
+        positions.iter().map_while(pick).collect()
+    }
 }
 
 impl PlacedEvent {

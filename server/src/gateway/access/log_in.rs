@@ -10,6 +10,7 @@ use anabranch_core::atlas::access::check_name;
 use anabranch_core::refusal::Invalid;
 use anabranch_gossip::Certified;
 use anabranch_login::password;
+use anabranch_login::scram::{Exchange, Scram};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
@@ -48,6 +49,13 @@ pub enum Credentials {
         user: String,
         /// The password.
         password: String,
+    },
+    /// The end of an exchange that began with [`Gateway::challenge`].
+    Scram {
+        /// Name of the user.
+        user: String,
+        /// Hash whose password the caller has proved to know. `None` if the proof was wrong.
+        proven: Option<String>,
     },
     /// A JWT.
     Token(String),
@@ -96,6 +104,22 @@ fn keep<T>(kept: &Mutex<BTreeMap<[u8; 32], T>>, key: [u8; 32], result: T) {
     kept.insert(key, result);
 }
 
+/// Checks the length of a new password.
+///
+/// # Errors
+/// It is too short or too long.
+pub fn check_password(password: &str) -> Result<(), Invalid> {
+    if (PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+        return Ok(());
+    }
+    Err(Invalid::new(
+        "password",
+        format!("must have {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"),
+        0,
+        0,
+    ))
+}
+
 impl Gateway {
     /// Returns the pass of the caller at `from`. While access control is off, every caller counts as a node.
     ///
@@ -135,6 +159,7 @@ impl Gateway {
             Credentials::Password { user, password } => {
                 self.by_password(user, password, address).await?
             }
+            Credentials::Scram { user, proven } => self.by_proof(user, proven, address).await?,
             Credentials::Token(token) => self.by_token(settings, &token, address).await?,
         };
         check_name("the name of the user", &login.name)
@@ -160,14 +185,7 @@ impl Gateway {
     /// # Errors
     /// The password is too short or too long.
     pub async fn hash_password(&self, password: String) -> Result<String, Invalid> {
-        if !(PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-            return Err(Invalid::new(
-                "password",
-                format!("must have {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes"),
-                0,
-                0,
-            ));
-        }
+        check_password(&password)?;
         let salt = self.inner.seeds.next_u128().to_le_bytes();
         let _hashing = self.door().secrets.hashing.acquire().await;
         Ok(blocking(move || password::hash(&password, salt)).await)
@@ -179,22 +197,54 @@ impl Gateway {
         password: String,
         from: IpAddr,
     ) -> Result<Login, Refusal> {
-        let hash = self
-            .shard_of_access()
-            .state()
-            .region(|region| region.access().password(&name).map(str::to_owned));
+        let hash = self.hash_of(&name);
         // A name that does not exist takes as long as one that does.
         if self.matches(&name, password, hash.as_deref().unwrap_or(password::NOBODY), from).await?
             && hash.is_some()
         {
             return Ok(Login { name, password: hash, ..Login::default() });
         }
+        Err(self.wrong_password(&name, from))
+    }
+
+    /// Begins a log-in by SCRAM with the client's first message. Returns `None` if that is malformed.
+    pub fn challenge(&self, scram: Scram, message: &str) -> Option<Exchange> {
+        Exchange::begin(scram, message, self.seeds().next_u128(), |name| {
+            // All nodes of the region show the same salt for an unknown name, and a stranger cannot compute it.
+            let life = self.shard_of_access().state().region(|region| region.born());
+            let decoy = blake3::hash(format!("{life:?} {name}").as_bytes());
+            (self.hash_of(name), *decoy.as_bytes().first_chunk().expect("a hash has 32 bytes"))
+        })
+    }
+
+    async fn by_proof(
+        &self,
+        name: String,
+        proven: Option<String>,
+        from: IpAddr,
+    ) -> Result<Login, Refusal> {
+        let account = self.admission().account(Caller::Address(from));
+        let _turn = account.log_in().await;
+        if proven.is_some() {
+            return Ok(Login { name, password: proven, ..Login::default() });
+        }
+        sleep(WRONG_PAUSE).await;
+        Err(self.wrong_password(&name, from))
+    }
+
+    fn hash_of(&self, name: &str) -> Option<String> {
+        self.shard_of_access()
+            .state()
+            .region(|region| region.access().password(name).map(str::to_owned))
+    }
+
+    fn wrong_password(&self, name: &str, from: IpAddr) -> Refusal {
         // An unknown name is not recorded. It may be a password that was typed into the wrong field.
-        Err(self.unless_behind(self.refuse(
-            hash.and(Some(&name)),
+        self.unless_behind(self.refuse(
+            self.hash_of(name).and(Some(name)),
             from,
             "the user or the password is wrong",
-        )))
+        ))
     }
 
     async fn matches(

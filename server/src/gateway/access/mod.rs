@@ -17,7 +17,7 @@ mod log_in;
 mod pass;
 mod quota;
 
-pub use log_in::Credentials;
+pub use log_in::{Credentials, check_password};
 pub use pass::Pass;
 pub use quota::{Taken, Usage};
 

@@ -35,7 +35,7 @@ pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
 }
 
 /// Returns a revision before which all events of a stream are deleted. It is at most `end`.
-pub(super) fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
+pub(crate) fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
     let cut = view.region(|region| region.retention().deleted().of_stream(stream));
     if cut.is_empty() || view.region(|region| region.has_aggregates(category(stream))) {
         return 0;
@@ -58,7 +58,7 @@ pub(crate) fn revisions_in(view: &impl View, stream: &str, cut: &Context, end: u
 }
 
 /// Returns a position before which all events of a category are deleted.
-pub(super) fn first_kept_in(view: &impl View, category: &str) -> u64 {
+pub(crate) fn first_kept_in(view: &impl View, category: &str) -> u64 {
     let (cut, end) = view
         .region(|region| (region.retention().deleted().of_category(category), region.position()));
     count_in(view, &cut, end, |position| Some(view.store().index().entry_of(position).ok()??.entry))

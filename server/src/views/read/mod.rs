@@ -29,7 +29,7 @@ mod tests;
 mod view;
 mod walk;
 
-pub(crate) use deleted::revisions_in;
+pub(crate) use deleted::{first_kept, first_kept_in, revisions_in};
 pub(crate) use global::Order;
 pub(crate) use place::{Snapshot, cut_at, cut_before, first_uncovered};
 pub(crate) use reader::oldest;

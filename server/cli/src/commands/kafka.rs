@@ -1,0 +1,132 @@
+//! `anabranch kafka`.
+
+use std::time::Duration;
+
+use anabranch_client::{Client, event};
+use anabranch_core::Event;
+use anabranch_core::kafka::{Move, PARTITIONS_MAX, add_partitions, category_of, is_id};
+use anabranch_core::sequencer::Submission;
+use anyhow::{Context, Result, ensure};
+
+use super::connect::{Connect, explain};
+use super::print::clean;
+use super::{Exit, WrongUsage};
+
+/// Longest wait until all regions have confirmed the home of a topic.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Manage topics and groups of Kafka's clients
+///
+/// docs/kafka.md has an introduction. Kafka's own tools list and describe topics and groups.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Create a log topic, which producers can write. The region that you call becomes its home
+    Create {
+        /// Name of the topic
+        topic: String,
+        /// Number of partitions
+        #[arg(long, value_name = "N", default_value_t = 1)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
+        partitions: u32,
+        #[command(flatten)]
+        connect: Connect,
+    },
+    /// Give a consumer group another home: the region that decides which member gets which partition
+    Move {
+        /// Name of the group
+        group: String,
+        /// Region that becomes the home
+        region: String,
+        /// Do not ask the old home. Records whose commits have not arrived are handled again
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        connect: Connect,
+    },
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    match command {
+        Command::Create { topic, partitions, connect } => {
+            let category = category_of(&topic).map_err(|wrong| WrongUsage(wrong.to_string()))?;
+            let home = create(&connect.client().await?, &category, partitions)
+                .await
+                .with_context(|| format!("create the topic {topic}"))?;
+            println!("{topic} is created, with {partitions} partitions and the home {home}");
+        }
+        Command::Move { group, region, force, connect } => {
+            if !is_id(&group) {
+                return Err(WrongUsage(
+                    "the name of a group must have 1 to 255 bytes, and no control character"
+                        .to_owned(),
+                )
+                .into());
+            }
+            let client = connect.client().await?;
+            let members: Vec<_> = client
+                .status()
+                .await
+                .map_err(explain)?
+                .regions
+                .into_iter()
+                .map(|one| one.region)
+                .collect();
+            ensure!(
+                members.contains(&region),
+                "{} is not a member; the members are {}",
+                clean(&region),
+                members.join(", ")
+            );
+            append(&client, Move { region: region.clone(), force }.event(&group).into()).await?;
+            println!("{} moves to {region} with its next request", clean(&group));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Creates a topic, and returns its home.
+async fn create(client: &Client, category: &str, partitions: u32) -> Result<String> {
+    let first =
+        client.streams().categories().prefix(category).limit(1).page("").await.map_err(explain)?;
+    ensure!(first.streams.iter().all(|listed| listed.name != category), "it exists");
+    let classes = client.classes();
+    let home = match classes
+        .get(category)
+        .await
+        .map_err(explain)?
+        .filter(|homed| homed.category == category)
+    {
+        Some(homed) => homed.home.region,
+        None => {
+            classes
+                .declare(category, client.status().await.map_err(explain)?.region)
+                .await?
+                .home
+                .region
+        }
+    };
+    let missing = classes.await_all(category, CONFIRMED_WITHIN).await.map_err(explain)?;
+    ensure!(
+        missing.is_empty(),
+        "{} must first confirm its home; try again later",
+        missing.join(", ")
+    );
+    append(client, add_partitions(category, 0, partitions)?).await?;
+    Ok(home.to_string())
+}
+
+/// Appends events of one stream that have no metadata.
+pub(super) async fn append(
+    client: &Client,
+    Submission { request, expectations, .. }: Submission,
+) -> Result<()> {
+    let new = |one: &Event| event(one.kind.clone()).payload(one.payload.clone());
+    let append = client
+        .append(&request.events[0].stream, request.events.iter().map(new).collect::<Vec<_>>());
+    expectations
+        .into_iter()
+        .fold(append, |append, on| append.expect_of(on.stream, on.expected))
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,332 @@
+//! The primitive types of Kafka's messages.
+//!
+//! From some version on, a message is *flexible*: lengths are varints, and each structure ends with tagged fields. Readers and
+//! writers know which kind they handle, so the code of a message is the same for both.
+//!
+//! Source: <https://kafka.apache.org/protocol>, KIP-482.
+
+use anabranch_core::codec::Put;
+use anabranch_core::kafka::Code;
+use bytes::{Buf, Bytes};
+
+/// Largest number of elements in all arrays of a request. Each takes far more memory than bytes.
+const ELEMENTS_MAX: usize = 32 * 1024;
+
+/// Reason why a connection cannot continue.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Broken {
+    #[error("the request is malformed: {0}")]
+    Malformed(&'static str),
+    #[error("version {version} of API {key} is not served")]
+    NotServed { key: i16, version: i16 },
+    #[error("the request has {bytes} bytes, at most {limit} are allowed")]
+    TooLarge { bytes: usize, limit: usize },
+    #[error("a record that asks for no answer was not written")]
+    NotWritten,
+    #[error(transparent)]
+    Refused(#[from] anabranch_core::Refusal),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+impl From<bytes::TryGetError> for Broken {
+    fn from(_: bytes::TryGetError) -> Self {
+        Self::Malformed("it ends early")
+    }
+}
+
+pub(super) type Read<T> = Result<T, Broken>;
+
+/// Entries for partitions, by topic, in the order of a message.
+pub(super) type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
+
+/// Error for a client, with words for those versions that have room for them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Fault(pub(super) Code, pub(super) String);
+
+impl Fault {
+    pub(super) fn new(code: Code, why: impl ToString) -> Self {
+        Self(code, why.to_string())
+    }
+}
+
+impl From<Code> for Fault {
+    fn from(code: Code) -> Self {
+        Self(code, format!("{code:?}"))
+    }
+}
+
+/// The rest of a request.
+pub(super) struct In {
+    pub(super) version: i16,
+    pub(super) is_flexible: bool,
+    bytes: Bytes,
+    elements: usize,
+}
+
+impl In {
+    pub(super) fn new(bytes: Bytes) -> Self {
+        Self { version: 0, is_flexible: false, bytes, elements: 0 }
+    }
+
+    pub(super) fn i8(&mut self) -> Read<i8> {
+        Ok(self.bytes.try_get_i8()?)
+    }
+    pub(super) fn i16(&mut self) -> Read<i16> {
+        Ok(self.bytes.try_get_i16()?)
+    }
+    pub(super) fn i32(&mut self) -> Read<i32> {
+        Ok(self.bytes.try_get_i32()?)
+    }
+    pub(super) fn i64(&mut self) -> Read<i64> {
+        Ok(self.bytes.try_get_i64()?)
+    }
+    pub(super) fn bool(&mut self) -> Read<bool> {
+        Ok(self.i8()? != 0)
+    }
+
+    /// Reads a field that exists from a version on.
+    pub(super) fn since<T>(
+        &mut self,
+        version: i16,
+        read: impl FnOnce(&mut Self) -> Read<T>,
+    ) -> Read<Option<T>> {
+        (self.version >= version).then(|| read(self)).transpose()
+    }
+
+    pub(super) fn optional_text(&mut self) -> Read<Option<String>> {
+        let length =
+            if self.is_flexible { self.length()? } else { usize::try_from(self.i16()?).ok() };
+        let Some(length) = length else { return Ok(None) };
+        if length > i16::MAX as usize {
+            return Err(Broken::Malformed("a string is too long"));
+        }
+        let text = String::from_utf8(take(&mut self.bytes, length)?.into());
+        text.map(Some).map_err(|_| Broken::Malformed("a string is not valid UTF-8"))
+    }
+    pub(super) fn text(&mut self) -> Read<String> {
+        Ok(self.optional_text()?.unwrap_or_default())
+    }
+    pub(super) fn bytes(&mut self) -> Read<Bytes> {
+        let length = self.length()?.unwrap_or_default();
+        take(&mut self.bytes, length)
+    }
+
+    /// Reads an array of numbers or strings, which may be null.
+    pub(super) fn optional_list<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Read<T>,
+    ) -> Read<Option<Vec<T>>> {
+        let Some(length) = self.length()? else { return Ok(None) };
+        self.elements = self.elements.saturating_add(length);
+        if self.elements > ELEMENTS_MAX {
+            return Err(Broken::Malformed("its arrays have more than 32,768 elements"));
+        }
+        (0..length).map(|_| read(self)).collect::<Read<_>>().map(Some)
+    }
+    pub(super) fn list<T>(&mut self, read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+        Ok(self.optional_list(read)?.unwrap_or_default())
+    }
+    /// Reads an array of structures.
+    pub(super) fn structs<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Read<T>,
+    ) -> Read<Vec<T>> {
+        self.list(|from| {
+            let one = read(from)?;
+            from.tags().map(|()| one)
+        })
+    }
+    /// Reads topics with their partitions. `read` gets what follows the number of a partition.
+    pub(super) fn by_topic<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Read<T>,
+    ) -> Read<ByTopic<T>> {
+        self.structs(|from| {
+            Ok((from.text()?, from.structs(|from| Ok((from.i32()?, read(from)?)))?))
+        })
+    }
+
+    /// Passes over the tagged fields at the end of a structure.
+    pub(super) fn tags(&mut self) -> Read<()> {
+        let count = if self.is_flexible { varint(&mut self.bytes)? } else { 0 };
+        for _ in 0..count {
+            varint(&mut self.bytes)?;
+            let length = varint(&mut self.bytes)?;
+            take(&mut self.bytes, length as usize)?;
+        }
+        Ok(())
+    }
+
+    fn length(&mut self) -> Read<Option<usize>> {
+        Ok(if self.is_flexible {
+            (varint(&mut self.bytes)? as usize).checked_sub(1)
+        } else {
+            usize::try_from(self.i32()?).ok()
+        })
+    }
+}
+
+pub(super) fn take(bytes: &mut Bytes, length: usize) -> Read<Bytes> {
+    if length <= bytes.len() {
+        Ok(bytes.split_to(length))
+    } else {
+        Err(Broken::Malformed("it ends early"))
+    }
+}
+
+pub(super) fn varint(bytes: &mut Bytes) -> Read<u64> {
+    let mut value = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = bytes.try_get_u8()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    Err(Broken::Malformed("a varint is too long"))
+}
+
+/// An answer, as far as it is written.
+pub(super) struct Out {
+    pub(super) version: i16,
+    is_flexible: bool,
+    bytes: Vec<u8>,
+}
+
+impl Out {
+    /// Begins the answer to a request, with room for the length.
+    pub(super) fn to(request: &In, correlation: i32) -> Self {
+        let mut out = Self {
+            version: request.version,
+            is_flexible: request.is_flexible,
+            bytes: Vec::with_capacity(128),
+        };
+        out.i32(0).i32(correlation);
+        out
+    }
+
+    /// Returns the answer with its length.
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        self.tags();
+        let length = self.bytes.len() as i32 - 4;
+        self.bytes[..4].copy_from_slice(&length.to_be_bytes());
+        self.bytes
+    }
+
+    /// Returns the number of bytes so far.
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+        self.bytes.put(bytes);
+        self
+    }
+    pub(super) fn i8(&mut self, value: i8) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+    pub(super) fn i16(&mut self, value: i16) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+    pub(super) fn i32(&mut self, value: i32) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+    pub(super) fn i64(&mut self, value: i64) -> &mut Self {
+        self.raw(&value.to_be_bytes())
+    }
+    pub(super) fn bool(&mut self, value: bool) -> &mut Self {
+        self.i8(value.into())
+    }
+
+    /// Writes a field that exists from a version on.
+    pub(super) fn since(
+        &mut self,
+        version: i16,
+        write: impl FnOnce(&mut Self) -> &mut Self,
+    ) -> &mut Self {
+        if self.version >= version { write(self) } else { self }
+    }
+    /// Writes that the client need not pause, from a version on.
+    pub(super) fn throttle(&mut self, version: i16) -> &mut Self {
+        self.since(version, |out| out.i32(0))
+    }
+    pub(super) fn code(&mut self, code: Option<Code>) -> &mut Self {
+        self.i16(code.map_or(0, |code| code as i16))
+    }
+    /// Writes a code, and from a version on its words.
+    pub(super) fn fault(&mut self, version: i16, fault: Option<&Fault>) -> &mut Self {
+        self.code(fault.map(|fault| fault.0))
+            .since(version, |out| out.optional_text(fault.map(|fault| &*fault.1)))
+    }
+
+    pub(super) fn optional_text(&mut self, text: Option<&str>) -> &mut Self {
+        let text = text.map(|text| &text[..text.floor_char_boundary(i16::MAX as usize)]);
+        if self.is_flexible {
+            self.bytes.put_varint(text.map_or(0, |text| text.len() as u64 + 1));
+        } else {
+            self.i16(text.map_or(-1, |text| text.len() as i16));
+        }
+        self.raw(text.unwrap_or_default().as_bytes())
+    }
+    pub(super) fn text(&mut self, text: &str) -> &mut Self {
+        self.optional_text(Some(text))
+    }
+    pub(super) fn null_text(&mut self) -> &mut Self {
+        self.optional_text(None)
+    }
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.length(bytes.len()).raw(bytes)
+    }
+
+    /// Writes the length of an array.
+    pub(super) fn length(&mut self, length: usize) -> &mut Self {
+        if !self.is_flexible {
+            return self.i32(length as i32);
+        }
+        self.bytes.put_varint(length as u64 + 1);
+        self
+    }
+    /// Writes an array of structures.
+    pub(super) fn structs<T>(
+        &mut self,
+        all: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+        mut write: impl FnMut(&mut Self, T) -> &mut Self,
+    ) -> &mut Self {
+        let all = all.into_iter();
+        self.length(all.len());
+        all.fold(self, |out, one| write(out, one).tags())
+    }
+    /// Writes topics with their partitions. `write` adds what follows the number of a partition.
+    pub(super) fn by_topic<T>(
+        &mut self,
+        topics: ByTopic<T>,
+        mut write: impl FnMut(&mut Self, T) -> &mut Self,
+    ) -> &mut Self {
+        self.structs(topics, |out, (topic, partitions)| {
+            out.text(&topic)
+                .structs(partitions, |out, (partition, one)| write(out.i32(partition), one))
+        })
+    }
+    /// Ends a structure.
+    pub(super) fn tags(&mut self) -> &mut Self {
+        if self.is_flexible { self.i8(0) } else { self }
+    }
+}
+
+/// Replaces the entry of each partition.
+pub(super) fn map<T, U>(topics: ByTopic<T>, mut each: impl FnMut(&str, i32, T) -> U) -> ByTopic<U> {
+    let topic = |(topic, partitions): (String, Vec<(i32, T)>)| {
+        let partitions = partitions
+            .into_iter()
+            .map(|(partition, one)| (partition, each(&topic, partition, one)))
+            .collect();
+        (topic, partitions)
+    };
+    topics.into_iter().map(topic).collect()
+}
+
+/// Returns the entries of all partitions.
+pub(super) fn entries<T>(topics: &ByTopic<T>) -> impl Iterator<Item = &T> {
+    topics.iter().flat_map(|(_, partitions)| partitions).map(|(_, one)| one)
+}
