@@ -7,7 +7,8 @@ use std::time::Duration;
 use anabranch_core::RegionName;
 use anabranch_gossip::DevCa;
 use anabranch_proto::v1::DESCRIPTORS;
-use anabranch_server::config::{Access, Config, Member, Tls};
+use anabranch_server::config::{Access, Config, Listen, Member, Tls};
+use anabranch_server::hex::from_hex;
 use anabranch_server::node::{Environment, Node};
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -17,6 +18,9 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Val
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
@@ -49,30 +53,78 @@ pub fn calls(random: &mut SmallRng) -> Result<Target> {
             Bytes::from([vec![nth], maker.message(method.input(), 0).encode_to_vec()].concat())
         }));
     }
-    let dir = tempfile::tempdir()?;
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let (node, channel) = runtime.block_on(start(dir.path()))?;
-    let running = (runtime, node, dir);
+    let running = Running::start()?;
+    let channel = {
+        let _within = running.runtime.enter();
+        Endpoint::from_shared(format!("http://{}", running.api))?.connect_lazy()
+    };
     Target::new(seeds, move |input| {
-        let (runtime, ..) = &running;
+        let running = &running;
         let Some((nth, request)) = input.split_first() else { return false };
         let method = &methods[usize::from(*nth) % methods.len()];
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        runtime.block_on(async { timeout(CALL_WITHIN, call(channel.clone(), path, request)).await })
+        running
+            .runtime
+            .block_on(async { timeout(CALL_WITHIN, call(channel.clone(), path, request)).await })
             == Ok(Some(true))
     })
 }
 
-async fn start(dir: &std::path::Path) -> Result<(Node, Channel)> {
+/// Alters requests that librdkafka has sent. A connection is used until the node closes it, or does not answer at once.
+pub fn kafka_requests(_: &mut SmallRng) -> Result<Target> {
+    let seeds = include_str!("../kafka-requests.txt").lines().filter_map(from_hex).collect();
+    let running = Running::start()?;
+    let mut open: Option<TcpStream> = None;
+    Target::new(seeds, move |request| {
+        let running = &running;
+        let asking = async {
+            let mut stream = match open.take() {
+                Some(stream) => stream,
+                None => TcpStream::connect(&running.kafka).await?,
+            };
+            stream
+                .write_all(&[&(request.len() as u32).to_be_bytes()[..], &request].concat())
+                .await?;
+            let mut answer = vec![0; stream.read_u32().await? as usize];
+            stream.read_exact(&mut answer).await.map(|_| stream)
+        };
+        open = running.runtime.block_on(async { timeout(CALL_WITHIN, asking).await.ok()?.ok() });
+        open.is_some()
+    })
+}
+
+/// A node with its addresses.
+struct Running {
+    runtime: Runtime,
+    api: String,
+    kafka: String,
+    _kept: (Node, tempfile::TempDir),
+}
+
+impl Running {
+    fn start() -> Result<Self> {
+        let dir = tempfile::tempdir()?;
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        let listeners = [
+            TcpListener::bind("127.0.0.1:0")?,
+            TcpListener::bind("127.0.0.1:0")?,
+            TcpListener::bind("127.0.0.1:0")?,
+        ];
+        let [api, raft, kafka] =
+            listeners.map(|listener| listener.local_addr().map(|address| address.to_string()));
+        let gossip = UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string();
+        let member = Member { id: 1, api: api?, raft: raft?, gossip };
+        let api = member.api.clone();
+        let kafka = kafka?;
+        let node = runtime.block_on(start(dir.path(), member, kafka.clone()))?;
+        Ok(Self { runtime, api, kafka, _kept: (node, dir) })
+    }
+}
+
+async fn start(dir: &std::path::Path, member: Member, kafka: String) -> Result<Node> {
     let [ca, cert, key] = ["ca.pem", "eu.pem", "eu-key.pem"].map(|name| dir.join(name));
     DevCa::load_or_generate(dir)?.issue(&RegionName::new("eu")?, &[])?.write(&cert, &key)?;
-    let listeners = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
-    let [api, raft] =
-        listeners.map(|listener| listener.local_addr().map(|address| address.to_string()));
-    let gossip = UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    let member = Member { id: 1, api: api?, raft: raft?, gossip };
-    let channel = Endpoint::from_shared(format!("http://{}", member.api))?.connect_lazy();
     let config = Config {
         cluster: "fuzz".into(),
         region: "eu".into(),
@@ -80,6 +132,7 @@ async fn start(dir: &std::path::Path) -> Result<(Node, Channel)> {
         data_dir: dir.join("data"),
         tls: Tls { ca, cert, key, ..Tls::default() },
         nodes: vec![member],
+        listen: Listen { kafka: Some(kafka), ..Listen::default() },
         // So the calls reach the code behind the door.
         access: Access::off(),
         ..Config::default()
@@ -95,7 +148,7 @@ async fn start(dir: &std::path::Path) -> Result<(Node, Channel)> {
         }
     };
     timeout(Duration::from_secs(60), ready).await.context("the node does not become ready")?;
-    Ok((node, channel))
+    Ok(node)
 }
 
 /// Returns true if the call has an answer that is not an error.

@@ -63,7 +63,7 @@ impl Target {
 type Make = fn(&mut SmallRng) -> Result<Target>;
 
 /// Each target with the number of its inputs in one round.
-const TARGETS: [(&str, u64, Make); 11] = [
+const TARGETS: [(&str, u64, Make); 12] = [
     ("gossip", 300_000, formats::gossip),
     ("raft", 300_000, formats::raft),
     ("records", 300_000, formats::records),
@@ -75,6 +75,7 @@ const TARGETS: [(&str, u64, Make); 11] = [
     ("keys", 10_000, files::keys),
     ("backup", 1_000, files::backup),
     ("api", 5_000, api::calls),
+    ("kafka", 2_000, api::kafka_requests),
 ];
 
 fn main() -> Result<ExitCode> {
