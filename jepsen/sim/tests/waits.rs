@@ -46,6 +46,7 @@ impl Trial {
             forgets: false,
             encrypts: false,
             is_guarded: false,
+            speaks_kafka: false,
             guests: Default::default(),
             nodes: vec![3, 1, 1],
             tick: Duration::from_millis(5),

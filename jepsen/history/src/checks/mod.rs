@@ -21,6 +21,7 @@ pub mod global_order;
 pub mod groups;
 pub mod homes;
 pub mod honesty;
+pub mod kafka;
 pub mod limits;
 pub mod one_content;
 pub mod operations;

@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use anabranch_log::archive::MemoryArchive;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
-use anabranch_server::config::{Access, Archive, Config, Log, Member, Peer, Size, Span};
+use anabranch_server::config::{Access, Archive, Config, Listen, Log, Member, Peer, Size, Span};
 use anyhow::Context;
 use turmoil::{Builder, Sim};
 
@@ -30,6 +30,8 @@ use seat::SeatParts;
 pub const API_PORT: u16 = 4000;
 const RAFT_PORT: u16 = 4001;
 const GOSSIP_PORT: u16 = 4002;
+/// Port for Kafka's clients, in the runs that have them.
+pub const KAFKA_PORT: u16 = 4003;
 /// Largest number of packets and segments in the sockets of a host. It is large enough that sockets never
 /// fill up.
 const SOCKET_ROOM: usize = 1 << 16;
@@ -132,6 +134,13 @@ impl Cluster {
                 after: Span::millis(2_000),
                 cache_size: Size(256 * 1024),
             }),
+            listen: Listen {
+                kafka: self
+                    .shape
+                    .speaks_kafka
+                    .then(|| address(self.seats[region][node].ip, KAFKA_PORT)),
+                ..Listen::default()
+            },
             nodes: members,
             guest: self.shape.guests.contains(&region),
             join: node >= self.shape.nodes[region],

@@ -20,6 +20,8 @@ pub const LEAN_FROM: u64 = 100_000;
 pub const DELETING_FROM: u64 = 1_000_000;
 /// First seed of the runs with access control and a hostile client.
 pub const GUARDED_FROM: u64 = 2_000_000;
+/// First seed of the runs with Kafka's clients.
+pub const KAFKA_FROM: u64 = 3_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -53,6 +55,8 @@ pub struct Shape {
     pub encrypts: bool,
     /// True if clients must log in.
     pub is_guarded: bool,
+    /// True if nodes and clients speak Kafka's protocol.
+    pub speaks_kafka: bool,
 }
 
 impl Shape {
@@ -82,15 +86,21 @@ impl Shape {
             deletes,
             forgets: deletes && seed % 2 == 1,
             encrypts: seed >= LEAN_FROM && seed % 7 == 3,
-            is_guarded: seed >= GUARDED_FROM,
+            is_guarded: (GUARDED_FROM..KAFKA_FROM).contains(&seed),
+            speaks_kafka: seed >= KAFKA_FROM,
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,
             sync: millis(&mut random, 0, 4),
             segment_bytes: *[64, 64, 64, 128].choose(&mut random).expect("not empty") * 1024,
-            remembered: *[24 * 1024, REMEMBERED_BYTES, REMEMBERED_BYTES]
-                .choose(&mut random)
-                .expect("not empty"),
+            // Kafka's producers do not say that a batch is a retry, so one that is forgotten is written again.
+            remembered: *[
+                if seed >= KAFKA_FROM { REMEMBERED_BYTES } else { 24 * 1024 },
+                REMEMBERED_BYTES,
+                REMEMBERED_BYTES,
+            ]
+            .choose(&mut random)
+            .expect("not empty"),
         }
     }
 

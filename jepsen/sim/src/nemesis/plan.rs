@@ -106,6 +106,8 @@ impl Plan {
         }
         // The law of access is about regions and nodes that stay.
         faults.retain(|fault| !(shape.is_guarded && is_for_good(fault.what.kind())));
+        // The laws of Kafka's clients need everything that was acknowledged.
+        faults.retain(|fault| !(shape.speaks_kafka && is_loss_of_region(fault.what.kind())));
         faults.sort_by_key(|fault| (fault.at, fault.until));
         Self { swarm, faults, left_out: BTreeSet::new() }
     }
@@ -128,6 +130,12 @@ fn is_for_good(kind: Kind) -> bool {
             | Kind::RenewedRegion
             | Kind::LeftRegion
     )
+}
+
+/// Returns true for kinds in which a region loses events that it has acknowledged.
+fn is_loss_of_region(kind: Kind) -> bool {
+    use Kind::{LostRegion, RebuiltRegion, RenewedRegion, RestoredRegion, SealedRegion};
+    matches!(kind, LostRegion | RebuiltRegion | RestoredRegion | SealedRegion | RenewedRegion)
 }
 
 /// Returns true if this kind is possible in a cluster of this shape.

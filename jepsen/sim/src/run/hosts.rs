@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anabranch_history::Ledger;
 use anabranch_history::checks::access::Met;
+use anabranch_history::checks::kafka::Told;
 use anabranch_history::evidence::{
     Blame, Listed, Print, RegionRead, Selection, Served, Subscribed,
 };
@@ -57,6 +58,8 @@ pub struct Gathered {
     pub blames: BTreeMap<String, Blame>,
     /// Experiences of the users, in runs with access control.
     pub met: Met,
+    /// Experiences of Kafka's clients.
+    pub told: Told,
     /// Reads that failed.
     pub unread: Vec<String>,
 }

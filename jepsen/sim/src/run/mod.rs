@@ -2,6 +2,7 @@
 
 mod guarded;
 mod hosts;
+mod kafka;
 mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,6 +129,9 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     if run.cluster.shape().is_guarded {
         return run.judge_access();
     }
+    if run.cluster.shape().speaks_kafka {
+        return run.judge_kafka();
+    }
     let served = run.serve(healed)?;
     let recovery = run.agree(served)?;
     run.read()?;
@@ -171,6 +175,12 @@ impl Run {
             if cluster.shape().is_guarded {
                 let people = guarded::People::new(&cluster, home, settings.seed, shared);
                 cluster.client_host(home, people.run(stages));
+                continue;
+            }
+            if cluster.shape().speaks_kafka {
+                let clients =
+                    kafka::clients(&cluster, home, settings.seed, shared, stages, pressed);
+                cluster.client_host(home, clients);
                 continue;
             }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };

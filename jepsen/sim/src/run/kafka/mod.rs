@@ -1,0 +1,228 @@
+//! Runs with Kafka's clients. Each region has producers, a member of the one group, a reader, and an operator who moves the group.
+
+mod client;
+mod consumers;
+mod producers;
+mod wire;
+
+use std::time::Duration;
+
+use anabranch_client::event;
+use anabranch_history::Case;
+use anabranch_history::checks::kafka::{self, Table, Told};
+use anabranch_history::checks::processes;
+use anabranch_history::evidence::Evidence;
+use anabranch_workload::{Sites, Wanted};
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::hosts::{Shared, Stage};
+use super::{Findings, LOOK_EVERY, Run};
+use crate::cluster::{Cluster, KAFKA_PORT, region_name};
+use crate::world::seeds;
+use client::{CREATE_TOPICS, Client, OFFSET_COMMIT, TOPIC_EXISTS};
+
+const GROUP: &str = "billing";
+/// Log topics. The first founder is the home of one, and the last founder that of the other.
+const TOPICS: [&str; 2] = ["payments", "refunds"];
+const PARTITIONS: i32 = 3;
+/// Category topic.
+const CATEGORY: &str = "orders";
+const CATEGORY_PARTITIONS: i32 = 8;
+/// Stream with one event for each log topic, written when its home has set everything up.
+const READY: &str = "ready";
+/// Average pause between the operations of a client.
+const PAUSE: Duration = Duration::from_millis(300);
+/// Time after the last write in which late copies of records can still appear.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// One client of one region.
+struct Actor {
+    role: &'static str,
+    home: usize,
+    regions: usize,
+    founders: Vec<usize>,
+    /// True if no offsets are committed during the faults. A commit stores the whole group, which would hide a change that was not stored.
+    is_quiet: bool,
+    kafka: Client,
+    native: anabranch_client::Client,
+    random: SmallRng,
+    shared: Shared,
+    stages: watch::Receiver<Stage>,
+    pressed: watch::Receiver<bool>,
+}
+
+/// Returns the program of the clients of a region. It never ends.
+pub(super) fn clients(
+    cluster: &Cluster,
+    home: usize,
+    seed: u64,
+    shared: Shared,
+    stages: watch::Receiver<Stage>,
+    pressed: watch::Receiver<bool>,
+) -> impl Future<Output = turmoil::Result> + use<> {
+    let regions = cluster.shape().regions();
+    let founders: Vec<_> = (0..regions).filter(|at| !cluster.shape().guests.contains(at)).collect();
+    let seats = cluster.seats().filter(|seat| seat.at.0 == home);
+    let nodes: Vec<_> = seats.map(|seat| (seat.ip, KAFKA_PORT).into()).collect();
+    let sites = cluster.sites(&Default::default());
+    let actor = move |role| {
+        let name = format!("{}.{role}", region_name(home));
+        let mut random = seeds::rng(seed, &name);
+        Actor {
+            role,
+            home,
+            regions,
+            founders: founders.clone(),
+            is_quiet: seed.is_multiple_of(4),
+            kafka: Client::new(name.clone(), nodes.clone(), seeds::rng(random.random(), &name)),
+            native: sites.client(Wanted { home, roams: false, seed: random.random() }),
+            random,
+            shared: shared.clone(),
+            stages: stages.clone(),
+            pressed: pressed.clone(),
+        }
+    };
+    async move {
+        let mut operator = actor("operator");
+        let roles = ["producer", "transactor", "appender", "member"];
+        operator.told().stuck.extend(roles.map(|role| (region_name(home), role)));
+        operator.set_up().await;
+        let [producer, transactor, appender, member] = roles.map(&actor);
+        spawn_local(producer.produce());
+        spawn_local(transactor.transact());
+        spawn_local(appender.append());
+        spawn_local(member.consume());
+        spawn_local(operator.move_group());
+        actor("reader").read().await
+    }
+}
+
+fn now() -> Duration {
+    turmoil::sim_elapsed().expect("clients run in the simulation")
+}
+
+fn partitions(topics: &[&str], count: i32) -> Table<()> {
+    topics
+        .iter()
+        .flat_map(|&topic| (0..count).map(move |at| ((topic.to_owned(), at), ())))
+        .collect()
+}
+
+fn each<T, U>(table: &Table<T>, item: impl Fn(&T) -> U) -> Table<U> {
+    table.iter().map(|(partition, old)| (partition.clone(), item(old))).collect()
+}
+
+impl Actor {
+    fn told(&self) -> MappedMutexGuard<'_, Told> {
+        MutexGuard::map(self.shared.lock(), |shared| &mut shared.told)
+    }
+
+    fn is_healed(&self) -> bool {
+        *self.stages.borrow() != Stage::Work
+    }
+
+    /// Notes that this client has succeeded after the faults.
+    fn rest(&self) {
+        let own = (region_name(self.home), self.role);
+        self.told().stuck.retain(|client| *client != own);
+    }
+
+    async fn pause(&mut self) {
+        let pause = if *self.pressed.borrow() { PAUSE / 10 } else { PAUSE };
+        sleep(pause.mul_f64(self.random.random_range(0.0..2.0))).await;
+    }
+
+    /// Gives the topics, the transactional ids and the group their homes. Returns when this region knows all of them.
+    async fn set_up(&mut self) {
+        let homes = [self.founders[0], self.founders[self.founders.len() - 1]];
+        let home = self.home;
+        for nth in (0..TOPICS.len()).filter(|nth| homes[*nth] == home) {
+            let topic =
+                (TOPICS[nth].to_owned(), PARTITIONS, -1_i16, Vec::<()>::new(), Vec::<()>::new());
+            let created = self.kafka.insist(&CREATE_TOPICS, &(vec![topic], 4_000, 0_i8)).await;
+            assert!(matches!(created, Ok(_) | Err(TOPIC_EXISTS)), "create a topic: {created:?}");
+            for region in (nth..self.regions).step_by(TOPICS.len()) {
+                self.init(Some(producers::transactional_id(region))).await;
+            }
+            if nth == 0 {
+                self.append_one(0).await;
+                // A late repeat does no harm, because nobody else commits this partition.
+                let unused = (CATEGORY.to_owned(), CATEGORY_PARTITIONS - 1);
+                let offsets = Table::from([(unused, (0_i64, String::new()))]);
+                let commit = (GROUP.to_owned(), -1, String::new(), -1_i64, offsets);
+                self.kafka
+                    .insist(&OFFSET_COMMIT, &commit)
+                    .await
+                    .expect("a new group takes a commit");
+            }
+            while self.native.append(READY, event(TOPICS[nth])).await.is_err() {
+                self.pause().await;
+            }
+        }
+        loop {
+            let events = self.native.read_stream(READY).collect().await.unwrap_or_default();
+            if TOPICS.iter().all(|topic| events.iter().any(|event| event.kind == *topic)) {
+                return;
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Asks for planned moves. All regions together do that about every six seconds.
+    async fn move_group(mut self) {
+        while !self.is_healed() {
+            if self.random.random_ratio(1, 20 * self.regions as u32) {
+                let to = region_name(*self.founders.choose(&mut self.random).expect("not empty"));
+                let moved =
+                    event("GroupMoved").payload(format!(r#"{{"region":"{to}","force":false}}"#));
+                let _ = self.native.append(format!("$kafka.home-{GROUP}"), moved).await;
+            }
+            self.pause().await;
+        }
+    }
+}
+
+impl Run {
+    /// Waits until all clients have succeeded again, and every remaining region has read everything. Then checks the laws.
+    pub(super) fn judge_kafka(mut self) -> anyhow::Result<Findings> {
+        let given_up = self.nemesis.given_up();
+        let regions = (0..self.cluster.shape().regions()).filter(|at| !given_up.contains(at));
+        let regions: Vec<_> = regions.map(region_name).collect();
+        self.stage.send_replace(Stage::Rest);
+        self.wait_for(self.settings.patience, |told| {
+            told.stuck.iter().all(|(region, _)| !regions.contains(region))
+        })?;
+        self.cluster.journal().note("the last reads begin");
+        self.wait_for(LINGER, |_| false)?;
+        self.shared.lock().told.ends.extend(regions.into_iter().map(|name| (name, Table::new())));
+        self.stage.send_replace(Stage::Read);
+        self.wait_for(self.settings.patience, |told| {
+            kafka::check(told).iter().all(|verdict| verdict.broken == 0)
+        })?;
+        let told = std::mem::take(&mut self.shared.lock().told);
+        // The hash makes two runs of a seed comparable.
+        let hash = blake3::hash(format!("{told:?}").as_bytes()).to_hex();
+        self.cluster.journal().note(format!("{} writes; history {hash:.16}", told.writes.len()));
+        let history = self.ledger.history();
+        let evidence = Evidence { history, deaths: self.deaths(), ..Evidence::default() };
+        let mut verdicts = vec![processes::check(&Case::new(&evidence))];
+        verdicts.extend(kafka::check(&told));
+        Ok(self.findings(evidence, verdicts))
+    }
+
+    /// Lets time pass until `is_done`, but no longer than `most`.
+    fn wait_for(&mut self, most: Duration, is_done: impl Fn(&Told) -> bool) -> anyhow::Result<()> {
+        let limit = self.cluster.elapsed() + most;
+        while self.cluster.elapsed() < limit && !is_done(&self.shared.lock().told) {
+            let look = self.cluster.elapsed() + LOOK_EVERY;
+            self.until(look + LOOK_EVERY, "time passes", |run| run.cluster.elapsed() >= look)?;
+        }
+        Ok(())
+    }
+}
