@@ -9,7 +9,7 @@ from pathlib import Path
 from threading import Barrier
 from uuid import uuid4
 
-from cluster import PORTS, SOON, Cluster, address, anabranch, eventually, global_address
+from cluster import SOON, Cluster, eventually
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NotFoundError, WrongCurrentVersionError
 
@@ -93,9 +93,9 @@ def a_position_means_one_place(read_there, here, exact):
     return f"{len(repeated)} moves, at most {max(repeated)} events repeated"
 
 
-def the_global_order_has_equal_positions(count):
+def the_global_order_has_equal_positions(cluster, count):
     def read(region):
-        with KurrentDBClient(global_address(region)) as client:
+        with KurrentDBClient(cluster.global_address(region)) as client:
             events = eventually("all is final", lambda: (events := ledger(client)) and len(events) == count and events)
             assert ledger(client, commit_position=events[9].commit_position) == events[9:]
             return [(event.commit_position, event.id) for event in events]
@@ -127,7 +127,7 @@ def expected_revisions_hold(us, asia):
 
 
 def order_service(cluster):
-    command = ["node", "orders.mjs", *map(address, PORTS)]
+    command = ["node", "orders.mjs", *map(cluster.address, cluster.ports)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
         try:
             assert service.stdout.readline() == "kill\n"
@@ -158,29 +158,27 @@ def write_ledger(clients):
 
 def main(rust_suite):
     with Cluster() as cluster, ExitStack() as stack:
-        cluster.start(*PORTS)
-        clients = eu, us, asia = [stack.enter_context(KurrentDBClient(address(region))) for region in PORTS]
+        cluster.start(*cluster.ports)
+        clients = eu, us, asia = [stack.enter_context(KurrentDBClient(cluster.address(region))) for region in cluster.ports]
         write_ledger(clients)
         step(a_position_means_one_place, ledger(asia), us, exact=False, name="positions with three writers")
-        step(the_global_order_has_equal_positions, 180)
+        step(the_global_order_has_equal_positions, cluster, 180)
         step(settings_are_the_same_for_all, us, asia)
         step(what_cannot_be_honest_is_refused, us)
 
-        declared = anabranch("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
-        assert declared.returncode == 0, declared.stderr
+        cluster.must("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
         step(expected_revisions_hold, us, asia)
         contract = [sys.executable, HERE / "contract.py"]
-        step(run, *contract, KURRENTDB_URI=address("asia"), name="eventsourcing, in asia")
+        step(run, *contract, KURRENTDB_URI=cluster.address("asia"), name="eventsourcing, in asia")
         write_ledger(clients)
         read_in_asia = ledger(asia)[180:]
 
         step(order_service, cluster)
         step(a_position_means_one_place, read_in_asia, us, exact=True, name="positions of the dead region")
-        step(run, rust_suite, address("us"), name="the Rust crate, in us")
+        step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
 
         cluster.start("asia")
-        verified = anabranch("eu", "verify", f"--wait={SOON}")
-        assert verified.returncode == 0, verified.stdout + verified.stderr
+        cluster.must("eu", "verify", f"--wait={SOON}")
         print("asia is back, and the regions agree")
 
 

@@ -1,0 +1,122 @@
+"""Records come back as they were sent, or are refused with the error that docs/kafka.md names."""
+
+import json
+import os
+import socket
+import time
+from contextlib import suppress
+from uuid import UUID
+
+from cluster import SOON, eventually
+from confluent_kafka import KafkaError
+from librdkafka import CATEGORY_PARTITIONS, error_of, numbered, refused, send
+
+MIB = 1 << 20
+ALL_BYTES = bytes(range(256))
+ODD_RECORDS = [
+    {"key": ALL_BYTES, "value": ALL_BYTES[::-1], "timestamp": 1_700_000_000_123},
+    {"key": None, "value": None, "timestamp": 1},
+    {"key": b"", "value": b"", "timestamp": 4_102_444_800_000},
+    {"key": None, "value": b"", "timestamp": 3},
+    {"key": b"", "value": None, "timestamp": 2},
+    {"key": b"k", "value": b"v", "timestamp": 5, "headers": [("b", b"1"), ("a", None), ("b", b""), ("b", b"1")]},
+    {"key": b"k", "value": b"v", "timestamp": 5, "headers": [("", ALL_BYTES), ("größe", b"\xff"), ("$time", b"x")]},
+    {"key": b"k", "value": b"v", "timestamp": 5, "headers": [(f"h{nth}", b"x") for nth in range(200)]},
+]
+# With these settings, all that is produced before a flush is one batch.
+ONE_BATCH = {"linger_ms": SOON * 500, "batch_size": 8 * MIB, "message_max_bytes": 8 * MIB, "batch_num_messages": 20_000}
+
+
+def fields(message):
+    record = {"key": message.key(), "value": message.value(), "timestamp": message.timestamp()[1]}
+    return record | ({"headers": message.headers()} if message.headers() else {})
+
+
+def records_come_back_byte_for_byte(world):
+    topic = world.log_topic("odd-records", world.eu)
+    send(world.eu.producer(), topic, ODD_RECORDS)
+    send(world.us.producer(), topic, ODD_RECORDS)
+    producer = world.us.transactional(topic)
+    producer.begin_transaction()
+    send(producer, topic, ODD_RECORDS)
+    producer.commit_transaction(SOON)
+    for found, sent in zip(world.asia.messages(topic, 3 * len(ODD_RECORDS)), 3 * ODD_RECORDS):
+        assert fields(found) == sent, f"offset {found.offset()} has {fields(found)}, but {sent} was sent"
+    return "written in the home, in another region, and in a transaction"
+
+
+def compressed_batches_are_read(world):
+    codecs = ["gzip", "snappy", "lz4", "zstd"]
+    topic = world.log_topic("compressed", world.us)
+    # The batch is above the limit of 1 MiB, unless the client really compresses it.
+    batch = ODD_RECORDS + [{"key": b"large", "value": os.urandom(100) * 3_000, "timestamp": 7} for _ in range(4)]
+    for codec in codecs:
+        send(world.us.producer(compression_type=codec, **ONE_BATCH), topic, batch)
+    for found, sent in zip(world.us.messages(topic, len(codecs) * len(batch)), len(codecs) * batch):
+        assert fields(found) == sent, f"{codecs[found.offset() // len(batch)]} changed offset {found.offset()}"
+    return ", ".join(codecs)
+
+
+def events_are_records_of_their_category(world):
+    began_ms = time.time() * 1000
+    world.asia.anabranch("append", "parcels-7", "Sent", "--data", '{"kg":  2}', "--meta", "by=ada")
+    world.asia.anabranch("append", "parcels-7", "Lost")
+    ended_ms = time.time() * 1000
+    sent, lost = world.us.messages("parcels", 2)
+    assert len(world.us.partitions("parcels")) == CATEGORY_PARTITIONS
+    assert (sent.key(), sent.value(), sent.partition()) == (b"parcels-7", b'{"kg":  2}', lost.partition()), fields(sent)
+    headers = {name: value.decode() for name, value in sent.headers()}
+    event = json.loads(world.asia.anabranch("read", "--stream", "parcels-7", "--limit", "1", "--json"))
+    assert UUID(headers.pop("id")) == UUID(event["id"]), event
+    assert headers == {"type": "Sent", "by": "ada", "content-type": "application/json"}, headers
+    assert began_ms - 1 <= sent.timestamp()[1] <= lost.timestamp()[1] <= ended_ms + 1, fields(sent)
+    return "key, value, headers and timestamp"
+
+
+def limits_have_their_errors(world):
+    us = world.us
+    topic = us.create("limits")
+    write = lambda records, **settings: send(
+        us.producer(enable_idempotence=False, **ONE_BATCH, **settings), topic, records
+    )
+    too_large = lambda records, **settings: refused(lambda: write(records, **settings), "MSG_SIZE_TOO_LARGE")
+    too_large([{"value": bytes(MIB // 2)}] * 2)
+    too_large([{"value": bytes(MIB - 1_000)}] * 5, compression_type="zstd")
+    too_large([{"value": b"x"}] * 10_001)
+    too_large([{"key": bytes(12_001)}])
+    too_large([{"key": bytes(6_000), "headers": [("h", bytes(6_001))]}])
+    assert us.ends(topic) == {0: 0}, "a refused batch was written"
+    write([{"value": bytes(MIB - 1_000)}])
+    write([{"value": b"x"}] * 10_000)
+    write([{"key": b"\xff" * 11_900}])
+    assert us.ends(topic) == {0: 10_002}
+
+    refused(lambda: us.committed("g" * 256, topic), "INVALID_GROUP_ID")
+    # After this error librdkafka asks again, and reports the error only when the time is over.
+    producer = us.producer(transactional_id="t" * 256)
+    is_invalid = lambda: error_of(lambda: producer.init_transactions(1)).code() == KafkaError.INVALID_REQUEST
+    eventually("a long transactional id is refused", is_invalid)
+    with socket.create_connection(us.brokers.split(":"), SOON) as connection, suppress(ConnectionResetError):
+        connection.sendall((4 * MIB + 1).to_bytes(4, "big"))
+        assert connection.recv(1) == b""
+    return "sizes of batches, records, names and requests"
+
+
+def only_log_topics_take_records(world):
+    us = world.us
+    refused(lambda: us.write("nowhere", ["x"], topic_metadata_propagation_max_ms=500), "UNKNOWN_TOPIC_OR_PART")
+    refused(lambda: us.consume("lost", "nowhere", 1, allow_auto_create_topics=True), "UNKNOWN_TOPIC_OR_PART")
+    assert "nowhere" not in us.admin.list_topics(timeout=SOON).topics
+    category = world.category_topic("only_events", numbered("event", 3))
+    refused(lambda: us.write(category, ["x"]), "TOPIC_EXCEPTION")
+    us.read(category, 3)
+    return "an unknown topic and a category topic refuse them"
+
+
+CHECKS = [
+    records_come_back_byte_for_byte,
+    compressed_batches_are_read,
+    events_are_records_of_their_category,
+    limits_have_their_errors,
+    only_log_topics_take_records,
+]

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Installs Kafka's clients into a temporary folder, and runs them against real nodes (docs/kafka.md). The nodes use the
+# ports 21300 to 21339.
+#
+#   scripts/kafka.sh          runs all checks
+#   scripts/kafka.sh WORD…    runs the checks that have one of these words in their names
+#   scripts/kafka.sh cost     measures the processor time of a node for each event
+#
+# Needs Debian 12, Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in
+# $ANABRANCH. With ANABRANCH_LOG_LEVEL=debug, a node says why it closes a connection.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+root=$PWD
+ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
+export ANABRANCH PYTHONDONTWRITEBYTECODE=1
+work=$(mktemp -d)
+trap 'wait; rm -rf "$work"' EXIT
+cd "$work"
+
+install_python() {
+    python3 -m venv --without-pip venv
+    PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check confluent-kafka==2.16.2 "$@"
+}
+
+# Downloads kcat, and the libraries for it that are not installed. Debian adds its own fixes to these versions.
+download_kcat() {
+    local packages=('kcat=1.7.1-*' 'librdkafka1=2.0.2-*')
+    mapfile -t -O 2 packages < <(apt-get install --simulate --no-install-recommends kcat | awk '/^Inst lib/ && !/rdkafka/ { print $2 }')
+    apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}"
+}
+
+install_others() {
+    echo '{}' >package.json
+    npm install --silent --no-fund --no-audit kafkajs@2.2.4
+    cp "$root/client/kafka/tour.mjs" .
+    # Without a list of packages, there is nothing to download.
+    download_kcat 2>/dev/null || { apt-get update -qq && download_kcat; }
+    for package in ./*.deb; do dpkg-deb --extract "$package" kcat; done
+}
+
+if [ "${1:-}" = cost ]; then
+    # A build writes beside its sources, so it gets a copy.
+    tar -c -C "$root" --exclude=src/anabranch/v1 proto client/python | tar -x
+    install_python ./client/python
+    venv/bin/python -u "$root/client/kafka/cost.py" "${@:2}"
+else
+    install_others &
+    install_python kafka-python==3.0.13 aiokafka==0.15.0 cramjam==2.15.1
+    wait $!
+    venv/bin/python -u "$root/client/kafka/check.py" "$@"
+fi
