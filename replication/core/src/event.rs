@@ -147,6 +147,11 @@ fn is_of_the_store(stream: &str, kind: &str) -> bool {
 }
 
 impl Event {
+    /// Returns an event without id and metadata.
+    pub fn bare(stream: String, kind: &str, payload: Bytes) -> Self {
+        Self { stream, id: None, kind: kind.to_owned(), metadata: BTreeMap::new(), payload }
+    }
+
     /// Returns true if the stream or the type is one of the store's own, which begin with `$`.
     pub fn is_of_the_store(&self) -> bool {
         is_of_the_store(&self.stream, &self.kind)

@@ -6,11 +6,6 @@
 //!
 //! Source: docs/adr/0021-two-phases.md.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-
-use crate::event::Event;
 use crate::id::RegionName;
 
 /// Beginning of the names of these streams.
@@ -36,9 +31,4 @@ pub fn parts(stream: &str) -> Option<(&str, RegionName)> {
 /// Returns true if a stream with this number of events ends with a prepare.
 pub fn is_in_doubt(events: u64) -> bool {
     events % 2 == 1
-}
-
-/// Returns an event of such a stream.
-pub fn record(stream: String, kind: &str, payload: Bytes) -> Event {
-    Event { stream, id: None, kind: kind.to_owned(), metadata: BTreeMap::new(), payload }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
-use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED, record};
+use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
@@ -85,7 +85,7 @@ impl Gateway {
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
         let submission = Submission {
             expectations,
-            ..Event { id, metadata, ..record(stream, PREPARED, payload) }.into()
+            ..Event { id, metadata, ..Event::bare(stream, PREPARED, payload) }.into()
         };
         self.append(call.checked(), Append { seen, ..submission.into() }).await
     }
@@ -193,7 +193,7 @@ fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
 
 /// Returns the append that decides the prepare at `revision`.
 fn decided(stream: String, revision: u64, kind: &str, mut events: Vec<Event>) -> Submission {
-    events.push(record(stream.clone(), kind, Bytes::new()));
+    events.push(Event::bare(stream.clone(), kind, Bytes::new()));
     let expectations = vec![Expectation { stream, expected: Expected::Revision(revision) }];
     Submission { request: Request { producer: None, events }, expectations, first_sent: None }
 }

@@ -21,7 +21,7 @@ use super::wire::{self, ByTopic, In, Out, Read};
 use crate::env::blocking;
 use crate::keys::plain;
 use crate::views::offsets::NotBuilt;
-use crate::views::read::{first_kept, first_kept_in, is_deleted};
+use crate::views::read::{first_kept, first_kept_in, is_deleted, revisions};
 
 const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
 /// Bytes of records in an answer. One record always fits.
@@ -210,10 +210,7 @@ impl Kafka {
     fn held(&self, partition: &Partition) -> Result<Range<u64>, Code> {
         Ok(match partition {
             Partition::Log(stream) => {
-                let end = self
-                    .state()
-                    .region(|region| region.stream(stream))
-                    .map_or(0, |head| head.next_revision);
+                let end = self.state().region(|region| revisions(region, stream));
                 first_kept(&**self.state(), stream, end)..end
             }
             Partition::Category(category, nth) => {

@@ -9,8 +9,6 @@ pub mod group;
 mod tests;
 pub mod transaction;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -142,8 +140,9 @@ pub fn add_partitions(category: &str, known: u32, wanted: u32) -> Result<Submiss
         stream: partition_stream(category, partition),
         expected: Expected::NoStream,
     };
-    let events =
-        (known..wanted).map(|_| event(stream.clone(), "PartitionAdded", Bytes::new())).collect();
+    let events = (known..wanted)
+        .map(|_| Event::bare(stream.clone(), "PartitionAdded", Bytes::new()))
+        .collect();
     let expectations =
         (known..wanted).map(empty).chain([Expectation { stream, expected }]).collect();
     Ok(Submission { request: Request { producer: None, events }, expectations, first_sent: None })
@@ -152,11 +151,6 @@ pub fn add_partitions(category: &str, known: u32, wanted: u32) -> Result<Submiss
 /// Returns true if the stream is a ledger.
 pub fn is_ledger(stream: &str) -> bool {
     stream.starts_with(GROUP_PREFIX) || stream.starts_with(TRANSACTION_PREFIX)
-}
-
-/// Returns an event without id and metadata.
-pub fn event(stream: String, kind: &str, payload: Bytes) -> Event {
-    Event { stream, id: None, kind: kind.to_owned(), metadata: BTreeMap::new(), payload }
 }
 
 /// Home that an operator wants a group to have. The newest one by stamp counts.
@@ -177,6 +171,6 @@ impl Move {
     /// Returns the event that asks for this move.
     pub fn event(&self, group: &str) -> Event {
         let payload = serde_json::to_vec(self).expect("a text and a flag are valid JSON");
-        event(Self::stream(group), "GroupMoved", payload.into())
+        Event::bare(Self::stream(group), "GroupMoved", payload.into())
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
-use anabranch_core::kafka::{Code, event, group};
+use anabranch_core::kafka::{Code, group};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Event, Limits, Refusal, RegionName};
 use anabranch_log::index::Direction;
@@ -162,7 +162,7 @@ impl Coordinator {
                 kept.map_err(|_| Trouble::GroupAway(name))?;
             }
             ledger.state.finish();
-            let events = vec![event(
+            let events = vec![Event::bare(
                 stream_of_kind(COMMIT_PREFIX, id, &ledger.state),
                 "CommitEnded",
                 Bytes::new(),
@@ -238,14 +238,14 @@ fn along(
     answer: &Result<Answer, Code>,
 ) -> Along {
     let (Request::Stage(_, heads), Ok(Answer::Staged(outcomes))) = (asked.request, answer) else {
-        let began = state
-            .commit()
-            .map(|_| event(stream_of_kind(COMMIT_PREFIX, id, state), "CommitBegan", Bytes::new()));
+        let began = state.commit().map(|_| {
+            Event::bare(stream_of_kind(COMMIT_PREFIX, id, state), "CommitBegan", Bytes::new())
+        });
         return Along { events: began.into_iter().collect(), ..Along::default() };
     };
     let staged = |((target, _), batch)| Event {
         metadata: [(STREAM.to_owned(), target)].into(),
-        ..event(stream_of_kind(STAGED_PREFIX, id, state), "BatchStaged", batch)
+        ..Event::bare(stream_of_kind(STAGED_PREFIX, id, state), "BatchStaged", batch)
     };
     let new = heads
         .into_iter()

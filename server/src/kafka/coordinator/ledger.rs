@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use anabranch_core::kafka::event;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Event, RegionName, Request};
 use anabranch_log::index::Direction;
@@ -20,6 +19,7 @@ use serde_json::{Map, Value};
 use super::Trouble;
 use crate::gateway::{Call, Gateway, Pass};
 use crate::shard::ShardState;
+use crate::views::read::revisions;
 
 const STATE: &str = "State";
 const CHANGE: &str = "Change";
@@ -43,7 +43,7 @@ pub(super) fn stream_of(name: &str, region: impl std::fmt::Display) -> String {
 }
 
 pub(super) fn events_in(state: &ShardState, stream: &str) -> u64 {
-    state.region(|region| region.stream(stream)).map_or(0, |head| head.next_revision)
+    state.region(|region| revisions(region, stream))
 }
 
 pub(super) fn read(
@@ -173,7 +173,7 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
             home: along.home.unwrap_or_else(|| own.clone()),
         };
         let stream = stream_of(&self.name, own);
-        let mut record = event(stream.clone(), kind, payload.into());
+        let mut record = Event::bare(stream.clone(), kind, payload.into());
         record.metadata =
             [(EPOCH.to_owned(), epoch.to_string()), (HOME.to_owned(), head.home.to_string())]
                 .into();

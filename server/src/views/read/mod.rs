@@ -33,6 +33,7 @@ pub(crate) use deleted::{first_kept, first_kept_in, revisions_in};
 pub(crate) use global::Order;
 pub(crate) use place::{Snapshot, cut_at, cut_before, first_uncovered};
 pub(crate) use reader::oldest;
+pub(crate) use stream::revisions;
 
 pub use abroad::cut_abroad;
 pub use deleted::is_deleted;

@@ -18,7 +18,7 @@ use super::walk::{Batch, Coverage, Step, Walk, pass_back};
 const STEP_EVENTS: usize = 2048;
 
 /// Returns the number of events in a stream.
-pub(super) fn revisions(region: &Region, stream: &str) -> u64 {
+pub(crate) fn revisions(region: &Region, stream: &str) -> u64 {
     region.stream(stream).map_or(0, |head| head.next_revision)
 }
 

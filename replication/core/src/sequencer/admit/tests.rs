@@ -407,7 +407,7 @@ fn versions_of_declarations_go_up_by_one_so_that_there_is_always_a_next() {
 
 #[test]
 fn each_prepare_gets_one_decision_in_its_own_region() {
-    use crate::prepared::{ABORTED, COMMITTED, PREPARED, record};
+    use crate::prepared::{ABORTED, COMMITTED, PREPARED};
 
     let mut lone = Lone::new();
     for (stream, kind, revision, wanted) in [
@@ -425,7 +425,7 @@ fn each_prepare_gets_one_decision_in_its_own_region() {
         let expectations = vec![Expectation { stream: stream.into(), expected }];
         let verdict = lone.ask(Submission {
             expectations,
-            ..record(stream.into(), kind, Default::default()).into()
+            ..Event::bare(stream.into(), kind, Default::default()).into()
         });
         assert!(
             format!("{verdict:?}").trim_start_matches("Refused(").starts_with(wanted),
