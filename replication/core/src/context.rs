@@ -1,7 +1,5 @@
 //! Contexts: sets of events of all origins, also called *cuts* of history.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fmt;
 
 use crate::codec::{DecodeError, Put, Reader};
@@ -12,7 +10,8 @@ use crate::id::{Dot, Origin, Seq};
 /// Origins without events in the cut are absent. So equal cuts are equal values, with equal bytes.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Context {
-    seqs: BTreeMap<Origin, Seq>,
+    /// Sorted by origin. There are few origins, so a list is faster to copy and to search than a tree.
+    seqs: Vec<(Origin, Seq)>,
 }
 
 impl Context {
@@ -22,7 +21,7 @@ impl Context {
     }
     /// Returns the number of the last event of `origin` in the cut, or 0 if there is none.
     pub fn seq(&self, origin: &Origin) -> Seq {
-        self.seqs.get(origin).copied().unwrap_or_default()
+        self.place_of(origin).map_or(Seq(0), |at| self.seqs[at].1)
     }
     /// Returns true if the event is in the cut.
     pub fn covers_dot(&self, dot: &Dot) -> bool {
@@ -37,26 +36,28 @@ impl Context {
         if seq == Seq(0) {
             return;
         }
-        match self.seqs.get_mut(origin) {
-            Some(held) => *held = (*held).max(seq),
-            None => {
-                self.seqs.insert(origin.clone(), seq);
-            }
+        match self.place_of(origin) {
+            Ok(at) => self.seqs[at].1 = self.seqs[at].1.max(seq),
+            Err(at) => self.seqs.insert(at, (origin.clone(), seq)),
         }
     }
     /// Extends the cut to hold everything in `other`.
     pub fn merge(&mut self, other: &Context) {
+        let mut new = Vec::new();
         for (origin, seq) in &other.seqs {
-            self.advance(origin, *seq);
+            match self.place_of(origin) {
+                Ok(at) => self.seqs[at].1 = self.seqs[at].1.max(*seq),
+                Err(_) => new.push((origin.clone(), *seq)),
+            }
+        }
+        if !new.is_empty() {
+            new.append(&mut self.seqs);
+            *self = Self::of(new);
         }
     }
     /// Returns the events that both cuts hold.
     pub fn meet(&self, other: &Context) -> Context {
-        let mut both = Context::new();
-        for (origin, seq) in &self.seqs {
-            both.advance(origin, (*seq).min(other.seq(origin)));
-        }
-        both
+        self.iter().map(|(origin, seq)| (origin.clone(), seq.min(other.seq(origin)))).collect()
     }
     /// Returns the origins of which this cut holds more events than `held`, with their numbers in
     /// this cut.
@@ -68,16 +69,12 @@ impl Context {
     }
     /// Returns this cut without the events of one origin.
     pub fn without(&self, origin: &Origin) -> Context {
-        let mut rest = self.clone();
-        if let Entry::Occupied(entry) = rest.seqs.entry(origin.clone()) {
-            entry.remove();
-        }
-        rest
+        Self { seqs: self.seqs.iter().filter(|(other, _)| other != origin).cloned().collect() }
     }
     /// Returns the number of events in the cut. For a cut of the global order this is its global
     /// position.
     pub fn events(&self) -> u64 {
-        self.seqs.values().fold(0, |sum, seq| sum.saturating_add(seq.0))
+        self.iter().fold(0, |sum, (_, seq)| sum.saturating_add(seq.0))
     }
     /// Returns the origins with at least one event in the cut, in order, with their numbers.
     pub fn iter(&self) -> impl Iterator<Item = (&Origin, Seq)> {
@@ -98,7 +95,7 @@ impl Context {
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let count = reader.count("context", Origin::ENCODED_MIN + 1)?;
-        let mut context = Self::new();
+        let mut seqs = Vec::with_capacity(count);
         for _ in 0..count {
             let origin = Origin::decode(reader)?;
             let seq = Seq(reader.varint("context seq")?);
@@ -106,19 +103,28 @@ impl Context {
             if seq.0 > u64::MAX / 2 {
                 return Err(DecodeError::Invalid { what: "context seq", value: seq.0 });
             }
-            context.advance(&origin, seq);
+            seqs.push((origin, seq));
         }
-        Ok(context)
+        Ok(Self::of(seqs))
+    }
+
+    /// Makes a cut of numbers in any order. It sorts once, because a hostile token can name many origins.
+    fn of(mut seqs: Vec<(Origin, Seq)>) -> Self {
+        seqs.retain(|(_, seq)| *seq > Seq(0));
+        // Of several numbers of one origin, the highest comes first and stays.
+        seqs.sort_unstable_by(|(one, low), (other, high)| (one, high).cmp(&(other, low)));
+        seqs.dedup_by(|(one, _), (other, _)| one == other);
+        Self { seqs }
+    }
+
+    fn place_of(&self, origin: &Origin) -> Result<usize, usize> {
+        self.seqs.binary_search_by(|(held, _)| held.cmp(origin))
     }
 }
 
 impl FromIterator<(Origin, Seq)> for Context {
     fn from_iter<I: IntoIterator<Item = (Origin, Seq)>>(seqs: I) -> Self {
-        let mut context = Self::new();
-        for (origin, seq) in seqs {
-            context.advance(&origin, seq);
-        }
-        context
+        Self::of(seqs.into_iter().collect())
     }
 }
 impl fmt::Debug for Context {
@@ -171,6 +177,12 @@ mod tests {
         named.advance(&origin("eu"), Seq(2));
         assert_eq!(named.seq(&origin("eu")), Seq(4), "a cut never shrinks");
         assert_eq!(named.without(&origin("eu")), Context::new());
+    }
+
+    #[test]
+    fn numbers_in_any_order_give_the_same_cut() {
+        let mixed = cut(&[("us", 2), ("eu", 1), ("asia", 0), ("us", 5), ("eu", 3), ("us", 4)]);
+        assert_eq!(mixed.to_string(), "eu:3 us:5");
     }
 
     #[test]
