@@ -31,6 +31,7 @@ mod metered;
 mod operator;
 mod page;
 mod read;
+mod reflection;
 mod refusal;
 mod retention;
 mod savepoints;
@@ -50,7 +51,7 @@ pub(crate) use groups::is_repeat;
 pub use guarded::Guarded;
 pub(crate) use measured::outcome_of;
 pub(crate) use refusal::of_read;
-pub use serve::{ServeError, serve};
+pub use serve::serve;
 
 use std::sync::Arc;
 

@@ -4,7 +4,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
-use anabranch_proto::v1::DESCRIPTORS;
 use anabranch_proto::v1::access_server::AccessServer;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
 use anabranch_proto::v1::classes_server::ClassesServer;
@@ -27,7 +26,7 @@ use super::beside::{Beside, Reworded};
 use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
-use super::{Api, Elsewhere, Guarded};
+use super::{Api, Elsewhere, Guarded, reflection};
 use crate::env::Listener;
 use crate::shard::Shard;
 
@@ -55,27 +54,16 @@ const NAMES: [&str; 10] = [
     "anabranch.v1.Cluster",
 ];
 
-/// Reasons why the interface is not served.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// Serving failed.
-    #[error("serve the API")]
-    Transport(#[from] tonic::transport::Error),
-    /// The compiled descriptors are unusable.
-    #[error("serve reflection")]
-    Reflection(#[from] tonic_reflection::server::Error),
-}
-
 /// Serves `api` and the services `beside` it on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
 ///
 /// # Errors
-/// [`ServeError`]. A connection that breaks does not end the others.
+/// The listener failed. A connection that breaks does not end the others.
 pub async fn serve(
     listener: Box<dyn Listener>,
     api: Api,
     beside: Beside,
     stop: impl Future<Output = ()> + Send,
-) -> Result<(), ServeError> {
+) -> Result<(), tonic::transport::Error> {
     let settings = api.gateway.settings();
     let bytes_max = settings.limits.message_bytes();
     let events = EventsServer::new(api.clone())
@@ -92,11 +80,6 @@ pub async fn serve(
     let of_members = InterceptorLayer::new(move |request| asked.check_member().map(|()| request));
     let cluster = ClusterServer::new(api.clone());
     let (health, health_service) = health_reporter();
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
     let server = Server::builder()
         .max_concurrent_streams(settings.streams_per_connection)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -125,7 +108,7 @@ pub async fn serve(
         .layer(metered)
         .layer(in_our_words(bytes_max))
         .layer(elsewhere)
-        .add_routes(routes)
+        .add_routes(reflection::add_to(routes))
         .add_service(of_members.layer(events))
         .add_service(of_members.layer(aggregates))
         .add_service(of_members.layer(conflicts))
@@ -136,9 +119,7 @@ pub async fn serve(
         .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
         .add_service(of_members.layer(AccessServer::new(api.clone())))
         .add_service(cluster)
-        .add_service(health_service)
-        .add_service(reflection().build_v1()?)
-        .add_service(reflection().build_v1alpha()?);
+        .add_service(health_service);
     let gateway = api.gateway.clone();
     let stop = async move {
         stop.await;
@@ -149,7 +130,7 @@ pub async fn serve(
     let serving = router.serve_with_incoming_shutdown(connections, stop);
     tokio::select! {
         biased;
-        served = serving => Ok(served?),
+        served = serving => served,
         () = report_health(&api, &health) => unreachable!("health is reported for ever"),
     }
 }
