@@ -1,14 +1,13 @@
 //! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
 //! reads the events from its own log.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::SessionToken;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request, Settings};
+use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::groups_client::GroupsClient;
@@ -26,7 +25,7 @@ use crate::gateway::validate::at_most;
 use crate::gateway::wire::read_receipts;
 use crate::gateway::{Call, ClaimError, Failed, Pass};
 use crate::shard::{Shard, ShardState};
-use crate::views::read::groups::by_dots;
+use crate::views::read::groups::visit;
 use crate::views::read::is_deleted;
 
 /// Path of the call at the leader that hands the events out.
@@ -35,6 +34,9 @@ pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
 const WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the answer of the leader.
 const CLAIM_WITHIN: Duration = Duration::from_secs(2);
+
+/// Answer whose deliveries have no events yet, and their receipts.
+type Claimed = (v1::FetchResponse, Vec<Receipt>);
 
 impl Api {
     pub(super) async fn handle_fetch(
@@ -46,47 +48,34 @@ impl Api {
             self.enter_as_member(&pass, &request.group, request.session_token.clone()).await?;
         let upcast = request.upcast;
         let group = request.group.clone();
-        let mut answer = self.claim_there(&pass, shard, request).await?;
-        if answer.deliveries.is_empty() {
+        let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
+        if receipts.is_empty() {
             return Ok(answer);
         }
         self.await_session(shard, answer.session_token.clone(), 0).await?;
-        let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
-        let receipts = read_receipts("receipt", receipts).map_err(Failed::from)?;
-        let dots = receipts.iter().map(|receipt| receipt.dot.clone()).collect();
         let state = Arc::clone(shard.state());
         let settings =
             state.region(|region| named(region, &group).map(|group| group.settings().clone()))?;
         let turn = pass.account.step().await?;
-        let events = blocking(move || {
-            let kept = |one: PlacedEvent| {
-                (settings.has(&one.event.stream) && !is_deleted(&*state, &one))
-                    .then(|| recorded(&state, one))
-            };
-            let found = by_dots(state.store(), dots, kept)?.into_iter();
-            found
-                .map(|(dot, event)| Ok((dot, event.transpose()?)))
-                .collect::<Result<BTreeMap<_, _>, StoreError>>()
-        })
-        .await;
-        let events = events.map_err(|error| of_read(error.into()))?;
-        let deleted =
-            receipts.iter().filter(|receipt| matches!(events.get(&receipt.dot), Some(None)));
-        let deleted: Vec<_> = deleted.map(|receipt| (receipt.clone(), Outcome::Done)).collect();
-        let mut events: BTreeMap<_, _> =
-            events.into_iter().filter_map(|(dot, event)| Some((dot, event?))).collect();
+        let mut deliveries = std::mem::take(&mut answer.deliveries);
+        let filled = blocking(move || {
+            fill(&state, &settings, &receipts, &mut deliveries).map(|deleted| (deliveries, deleted))
+        });
+        let (deliveries, deleted) = filled.await.map_err(|error| of_read(error.into()))?;
+        answer.deliveries = deliveries;
         // The group or the permissions may have changed during the wait.
         self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        let mut events = answer.deliveries.iter().filter_map(|one| one.event.as_ref());
         events
-            .values()
             .try_for_each(|event| pass.check_on(Verb::Consume, &event.stream))
             .map_err(refusal_status)?;
         if upcast {
-            let (dots, stored): (Vec<_>, _) = events.into_iter().unzip();
-            events = dots.into_iter().zip(self.upcast(shard, stored).await?).collect();
-        }
-        for (delivery, receipt) in answer.deliveries.iter_mut().zip(&receipts) {
-            delivery.event = events.remove(&receipt.dot);
+            let events = answer.deliveries.iter_mut().map(|one| &mut one.event);
+            let (stored, places): (_, Vec<_>) =
+                events.filter_map(|place| Some((place.take()?, place))).unzip();
+            for (place, event) in places.into_iter().zip(self.upcast(shard, stored).await?) {
+                *place = Some(event);
+            }
         }
         drop(turn);
         if !deleted.is_empty() {
@@ -111,12 +100,12 @@ impl Api {
         pass: &Pass,
         shard: &Shard,
         request: v1::FetchRequest,
-    ) -> Result<v1::FetchResponse, Status> {
+    ) -> Result<Claimed, Status> {
         let region = shard.state().region(|region| {
             named(region, &request.group).map(|group| self.gateway.dispatcher_of(group))
         })?;
         if region != *self.gateway.identity().region() {
-            return self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await;
+            return with_receipts(self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await?);
         }
         let Some(address) = self.other_leader() else {
             return self.handle_claim(pass, request).await;
@@ -127,14 +116,14 @@ impl Api {
         let answer = leaders
             .hear(&address, shard.raft().leadership(), Instant::now() + CLAIM_WITHIN, asked)
             .await;
-        Ok(answer?.into_inner())
+        with_receipts(answer?.into_inner())
     }
 
     pub(super) async fn handle_claim(
         &self,
         pass: &Pass,
         request: v1::FetchRequest,
-    ) -> Result<v1::FetchResponse, Status> {
+    ) -> Result<Claimed, Status> {
         let v1::FetchRequest {
             group,
             member,
@@ -177,19 +166,20 @@ impl Api {
             ClaimError::Refused(refusal) => refusal_status(refusal),
             ClaimError::Store(error) => of_read(error.into()),
         })?;
-        let delivery = |receipt: &Receipt| v1::Delivery {
+        let delivery = |(receipt, one): (_, &Receipt)| v1::Delivery {
             event: None,
-            receipt: receipt.encode(),
-            attempt: receipt.attempt,
+            receipt,
+            attempt: one.attempt,
         };
-        Ok(v1::FetchResponse {
-            deliveries: taken.iter().map(delivery).collect(),
+        let answer = v1::FetchResponse {
+            deliveries: Receipt::encode_all(&taken).zip(&taken).map(delivery).collect(),
             timeout_ms: short_ms(timeout),
             session_token: SessionToken {
                 context: if taken.is_empty() { seen } else { shard.state().frontier() },
             }
             .encode(),
-        })
+        };
+        Ok((answer, taken))
     }
 
     pub(super) async fn handle_settle(
@@ -197,17 +187,21 @@ impl Api {
         call: &Call,
         request: v1::SettleRequest,
     ) -> Result<v1::SettleResponse, Status> {
-        let v1::SettleRequest { group, settlements, session_token } = request;
-        let receipts = settlements.iter().map(|one| one.receipt.clone()).collect();
+        let v1::SettleRequest { group, mut settlements, session_token } = request;
+        let receipts = settlements.iter_mut().map(|one| std::mem::take(&mut one.receipt)).collect();
         let receipts = read_receipts("settlements", receipts).map_err(Failed::from)?;
-        let settled =
-            receipts.into_iter().zip(settlements).map(|(receipt, one)| match one.outcome() {
-                Asked::Unspecified => Err(invalid("settlements.outcome", "is missing", 0, 0)),
-                Asked::Done => Ok((receipt, Outcome::Done)),
-                Asked::Retry => Ok((receipt, Outcome::Retry(one.reason))),
-                Asked::Park => Ok((receipt, Outcome::Park(one.reason))),
-            });
-        let settled = settled.collect::<Result<_, _>>()?;
+        let mut settled = Vec::with_capacity(receipts.len());
+        for (receipt, one) in receipts.into_iter().zip(settlements) {
+            let outcome = match one.outcome() {
+                Asked::Unspecified => {
+                    return Err(invalid("settlements.outcome", "is missing", 0, 0));
+                }
+                Asked::Done => Outcome::Done,
+                Asked::Retry => Outcome::Retry(one.reason),
+                Asked::Park => Outcome::Park(one.reason),
+            };
+            settled.push((receipt, outcome));
+        }
         let (shard, mut context) = self.enter_as_member(&call.pass, &group, session_token).await?;
         let refused = self.gateway.settle(shard, call, &group, settled, &mut context).await?;
         Ok(v1::SettleResponse {
@@ -217,15 +211,32 @@ impl Api {
     }
 }
 
-/// Copies the payload. Otherwise each small event would keep its whole bundle in memory.
-fn recorded(state: &ShardState, one: PlacedEvent) -> Result<v1::RecordedEvent, StoreError> {
-    let mut event = recorded_event(
-        one.origin(),
-        one.stamp(),
-        &one.event,
-        one.revision,
-        Place::Regional(one.position),
-    );
-    reveal(state, &one.event, &mut event)?;
-    Ok(v1::RecordedEvent { payload: event.payload.to_vec().into(), ..event })
+fn with_receipts(answer: v1::FetchResponse) -> Result<Claimed, Status> {
+    let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
+    Ok((answer, read_receipts("receipt", receipts).map_err(Failed::from)?))
+}
+
+/// Puts its event into each delivery. Returns settlements for the events that are deleted, or are not for the group.
+fn fill(
+    state: &ShardState,
+    settings: &Settings,
+    receipts: &[Receipt],
+    deliveries: &mut [v1::Delivery],
+) -> Result<Vec<(Receipt, Outcome)>, StoreError> {
+    let mut deleted = Vec::new();
+    let dots = receipts.iter().map(|receipt| &receipt.dot).collect();
+    visit(state.store(), dots, &mut |nth, one| {
+        if !settings.has(&one.event.stream) || is_deleted(state, &one) {
+            deleted.push((receipts[nth].clone(), Outcome::Done));
+            return Ok(());
+        }
+        let place = Place::Regional(one.position);
+        let event = recorded_event(one.origin(), one.stamp(), &one.event, one.revision, place);
+        let event = deliveries[nth].event.insert(event);
+        reveal(state, &one.event, event)?;
+        // Without a copy, each small event would keep its whole bundle in memory.
+        event.payload = event.payload.to_vec().into();
+        Ok(())
+    })?;
+    Ok(deleted)
 }

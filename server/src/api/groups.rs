@@ -144,7 +144,7 @@ impl Groups for Api {
     ) -> Result<Response<v1::FetchResponse>, Status> {
         self.handle_claim(&self.pass(request.extensions()), request.into_inner())
             .await
-            .map(Response::new)
+            .map(|(answer, _)| Response::new(answer))
     }
 
     async fn settle(

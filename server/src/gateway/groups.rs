@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Append, AppendError, Call, Failed, Gateway};
 use crate::env::blocking;
 use crate::shard::Shard;
-use crate::views::read::groups::scan;
+use crate::views::read::groups::{Scanned, scan};
 
 /// Time without a request after which a dispatch is dropped.
 const IDLE: Duration = Duration::from_secs(60);
@@ -247,10 +247,13 @@ fn next_batch(
     open.retain(|(receipt, _)| {
         group.check(receipt).map_err(|why| refused.push(why.of(name, Some(&receipt.dot)))).is_ok()
     });
-    let decider =
-        |receipt: &Receipt| group.decider(&receipt.dot.origin.region, region.membership()).clone();
-    let first = open.first().map(|(receipt, _)| decider(receipt));
-    Ok(open.extract_if(.., |(receipt, _)| Some(decider(receipt)) == first).collect())
+    let Some((first, _)) = open.first() else { return Ok(Vec::new()) };
+    let members = region.membership();
+    let decider = group.decider(&first.dot.origin.region, members).clone();
+    let others = open
+        .extract_if(.., |(one, _)| *group.decider(&one.dot.origin.region, members) != decider)
+        .collect();
+    Ok(std::mem::replace(open, others))
 }
 
 /// Returns a group with its era, if this node leads.
@@ -305,13 +308,15 @@ impl Claim<'_> {
         let wanted =
             wanted.filter(|(read, _)| !state.region(|region| read.covers(region.frontier())));
         let Some((read, settings)) = wanted else { return Ok(true) };
-        let step = blocking(move || scan(&*state, &settings, read)).await?;
-        let found = step
-            .events
-            .iter()
-            .map(|one| Found::new(one.dot(), &one.event.stream, one.event.encoded.len()));
-        let found = found.collect();
-        self.with(|dispatch, _, group| dispatch.offer(group, found, step.read))?;
-        Ok(step.is_end)
+        let (found, read, is_end) = blocking(move || {
+            let Scanned { events, read, is_end } = scan(&*state, &settings, read)?;
+            let found = events
+                .iter()
+                .map(|one| Found::new(one.dot(), &one.event.stream, one.event.encoded.len()));
+            Ok::<_, StoreError>((found.collect(), read, is_end))
+        })
+        .await?;
+        self.with(|dispatch, _, group| dispatch.offer(group, found, read))?;
+        Ok(is_end)
     }
 }

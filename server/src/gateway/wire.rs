@@ -92,7 +92,7 @@ fn read_done(done: v1::append_request::Done) -> Result<Event, Invalid> {
 pub(crate) fn read_receipts(field: &str, receipts: Vec<Bytes>) -> Result<Vec<Receipt>, Invalid> {
     at_most(field, "receipts", HELD_MAX, receipts.len())?;
     let bad = |error| Invalid::new(field, format!("is not a receipt: {error}"), 0, 0);
-    receipts.into_iter().map(|bytes| Receipt::decode(bytes).map_err(bad)).collect()
+    Receipt::decode_all(receipts).map_err(bad)
 }
 
 fn read_producer(producer: v1::Producer) -> Result<ProducerTag, Invalid> {

@@ -6,6 +6,7 @@
 //! With each request, a member says which receipts it holds. So an answer that was lost frees its events
 //! at once, and a new leader learns which events are out.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
@@ -104,8 +105,8 @@ pub struct Dispatch {
     ready: BTreeMap<u64, u64>,
     /// Lanes whose first event has failed, by the end of its pause.
     paused: BTreeSet<(Duration, u64)>,
-    /// Events that are out, by lane.
-    out: BTreeMap<u64, Lease>,
+    /// Events that are out, by lane. No one sees their order.
+    out: HashMap<u64, Lease>,
     members: BTreeMap<u64, Member>,
     swept: Duration,
     /// Version of the group and number of its replays, as last followed.
@@ -200,7 +201,7 @@ impl Dispatch {
         {
             return Vec::new();
         }
-        let mut taken = Vec::new();
+        let mut taken = Vec::with_capacity(request.credits.min(self.ready.len()));
         let mut bytes = 0;
         while taken.len() < request.credits
             && bytes < ANSWER_BYTES
@@ -284,6 +285,9 @@ impl Dispatch {
             };
             Some((lease.receipt.clone(), Outcome::Retry(reason)))
         });
+        let mut overdue: Vec<_> = overdue.collect();
+        overdue.sort_unstable_by_key(|(receipt, _)| receipt.lane);
+        overdue.truncate(HELD_MAX);
         let known = group.skip(&self.found);
         let far =
             self.read.iter().filter(|(origin, seq)| seq.0 >= known.seq(origin).0 + PASS_EVERY);
@@ -295,7 +299,7 @@ impl Dispatch {
         // A record that names an event twice is refused, and members may claim to hold anything.
         let mut named = BTreeSet::new();
         overdue
-            .take(HELD_MAX)
+            .into_iter()
             .chain(passed)
             .filter(|(receipt, _)| named.insert(receipt.dot.clone()))
             .collect()
@@ -327,9 +331,10 @@ impl Dispatch {
         if before == self.followed {
             return;
         }
-        let ended: Vec<_> =
-            self.out.extract_if(.., |_, lease| group.check(&lease.receipt).is_err()).collect();
-        for (lane, Lease { receipt, .. }) in ended {
+        let mut out = std::mem::take(&mut self.out);
+        for (lane, Lease { receipt, .. }) in
+            out.extract_if(|_, lease| group.check(&lease.receipt).is_err())
+        {
             if group.attempt(&receipt.dot).is_some()
                 && group.settings.keeps_order()
                 && !planted::is(Bug::RetryWithoutPause)
@@ -340,6 +345,7 @@ impl Dispatch {
                 self.wake(group, lane);
             }
         }
+        self.out = out;
         if before.is_none_or(|(_, replays)| replays != group.replays) {
             self.replay(group);
         }
@@ -365,7 +371,7 @@ impl Dispatch {
     fn enqueue(&mut self, event: Found, from: Seq) {
         self.arrivals += 1;
         self.waiting += 1;
-        let lane = self.lanes.entry(event.lane).or_default();
+        let lane = self.lanes.entry(event.lane).or_insert_with(|| VecDeque::with_capacity(1));
         if lane.is_empty() {
             self.ready.insert(self.arrivals, event.lane);
         }
@@ -374,7 +380,8 @@ impl Dispatch {
 
     /// Drops the settled events at the front of a lane, and lets the next one go out.
     fn wake(&mut self, group: &Group, lane: u64) {
-        let Some(events) = self.lanes.get_mut(&lane) else { return };
+        let Entry::Occupied(mut entry) = self.lanes.entry(lane) else { return };
+        let events = entry.get_mut();
         while events.front().is_some_and(|first| group.attempt(&first.event.dot).is_none()) {
             events.pop_front();
             self.waiting -= 1;
@@ -387,7 +394,7 @@ impl Dispatch {
         }
         match events.front() {
             Some(first) => drop(self.ready.insert(first.nth, lane)),
-            None => drop(self.lanes.remove(&lane)),
+            None => drop(entry.remove()),
         }
     }
 }

@@ -30,6 +30,13 @@ impl Dots {
     /// Adds the events of an origin from number `from` up to `last`, both included.
     pub(super) fn insert(&mut self, from: Seq, last: &Dot) {
         let runs = self.0.entry(last.origin.clone()).or_default();
+        // Most events continue the last run.
+        if let Some(mut run) = runs.last_entry()
+            && (*run.key()..=run.get().saturating_add(1)).contains(&from.0)
+        {
+            *run.get_mut() = last.seq.0.max(*run.get());
+            return;
+        }
         let mut first = from.0;
         let mut last = last.seq.0;
         while let Some((&start, &end)) = runs.range(..=last.saturating_add(1)).next_back()

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use dispatch::{Dispatch, Found, Request};
+pub(crate) use record::Attempt;
 pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in};
 
 use crate::atlas::members::Members;

@@ -2,8 +2,9 @@
 //! events that is handled.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::Settings;
 use super::stored::{get_dot, get_home, get_text, put_dot, put_home};
@@ -20,6 +21,8 @@ pub const REASON_BYTES: usize = 256;
 
 const PREFIX: &str = "$group-";
 const VERSION: u8 = 1;
+/// Bytes that are enough for most encoded receipts.
+const RECEIPT_BYTES: usize = 64;
 
 const STARTED: &str = "GroupStarted";
 const DELETED: &str = "GroupDeleted";
@@ -57,6 +60,27 @@ pub struct Receipt {
     pub(super) lane: u64,
     /// Start of the group under which it was given.
     pub(super) start: u64,
+}
+
+/// Key of an attempt, among those of all groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    start: u64,
+    dot: Dot,
+    number: u32,
+}
+
+/// Few attempts share a start and a sequence number. Hashing the origin too would take most of a look-up.
+impl Hash for Attempt {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.start ^ self.dot.seq.0);
+    }
+}
+
+impl From<Receipt> for Attempt {
+    fn from(receipt: Receipt) -> Self {
+        Self { start: receipt.start, dot: receipt.dot, number: receipt.attempt }
+    }
 }
 
 /// End of an attempt.
@@ -120,24 +144,47 @@ pub enum Record {
 impl Receipt {
     /// Returns the bytes that a member gets.
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(64);
-        out.put_byte(VERSION);
-        self.put_shared(&mut out);
-        self.put_own(&mut out);
+        let mut out = Vec::with_capacity(RECEIPT_BYTES);
+        self.put(&mut out);
         out.into()
+    }
+
+    /// Encodes many receipts, which then share one buffer.
+    pub fn encode_all(receipts: &[Self]) -> impl Iterator<Item = Bytes> + use<> {
+        let mut out = Vec::with_capacity(receipts.len() * RECEIPT_BYTES);
+        let put = |receipt: &Self| {
+            let start = out.len();
+            receipt.put(&mut out);
+            out.len() - start
+        };
+        let lengths: Vec<_> = receipts.iter().map(put).collect();
+        let mut out = Bytes::from(out);
+        lengths.into_iter().map(move |length| out.split_to(length))
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut reader = versioned(bytes)?;
-        let start = reader.u64("start")?;
-        let receipt = Self::get_own(start, Origin::decode(&mut reader)?, &mut reader)?;
-        reader.finish("receipt").map(|()| receipt)
+        Shared::of(&bytes)?.receipt(bytes)
     }
 
-    /// Returns a key for the attempt, among those of all groups.
-    pub(crate) fn key(&self) -> (u64, Dot, u32) {
-        (self.start, self.dot.clone(), self.attempt)
+    /// Decodes many receipts. The part that neighbours share is read once.
+    pub fn decode_all(all: Vec<Bytes>) -> Result<Vec<Self>, DecodeError> {
+        let mut receipts = Vec::with_capacity(all.len());
+        let mut last: Option<Shared> = None;
+        for bytes in all {
+            let shared = match &last {
+                Some(shared) if bytes.starts_with(&shared.bytes) => shared,
+                _ => last.insert(Shared::of(&bytes)?),
+            };
+            receipts.push(shared.receipt(bytes)?);
+        }
+        Ok(receipts)
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        out.put_byte(VERSION);
+        self.put_shared(out);
+        self.put_own(out);
     }
 
     /// Writes the part that neighbours in a record mostly share.
@@ -162,6 +209,30 @@ impl Receipt {
         let attempt = reader.varint("attempt")?.try_into().unwrap_or(u32::MAX);
         let dot = Dot { origin, seq: Seq(seq) };
         Ok(Self { dot, attempt, from: Seq(seq - before), lane: reader.u64("lane")?, start })
+    }
+}
+
+/// Beginning of an encoded receipt, which its neighbours mostly share.
+struct Shared {
+    bytes: Bytes,
+    start: u64,
+    origin: Origin,
+}
+
+impl Shared {
+    fn of(receipt: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = versioned(receipt.clone())?;
+        let start = reader.u64("start")?;
+        let origin = Origin::decode(&mut reader)?;
+        Ok(Self { bytes: receipt.slice(..receipt.len() - reader.remaining()), start, origin })
+    }
+
+    /// Reads a receipt that begins with these bytes.
+    fn receipt(&self, mut bytes: Bytes) -> Result<Receipt, DecodeError> {
+        bytes.advance(self.bytes.len());
+        let mut reader = Reader::new(bytes);
+        let receipt = Receipt::get_own(self.start, self.origin.clone(), &mut reader)?;
+        reader.finish("receipt").map(|()| receipt)
     }
 }
 
@@ -298,7 +369,9 @@ fn get_settled(reader: &mut Reader) -> Result<Vec<(Receipt, Outcome)>, DecodeErr
     while !reader.is_empty() {
         let start = reader.u64("start")?;
         let origin = Origin::decode(reader)?;
-        for _ in 0..reader.count("receipts", 12)? {
+        let count = reader.count("receipts", 12)?;
+        settled.reserve(count);
+        for _ in 0..count {
             let receipt = Receipt::get_own(start, origin.clone(), reader)?;
             let outcome = match reader.byte("outcome")? {
                 DONE => Outcome::Done,

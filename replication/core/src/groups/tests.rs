@@ -225,7 +225,12 @@ impl World {
             return;
         }
         let mut held = self.members.iter().flat_map(|member| &member.held);
-        assert!(held.all(|other| other.key() != receipt.key()), "two members own {}", receipt.dot);
+        let attempt = |receipt: &Receipt| super::Attempt::from(receipt.clone());
+        assert!(
+            held.all(|other| attempt(other) != attempt(receipt)),
+            "two members own {}",
+            receipt.dot
+        );
         let (_, stream) =
             site.orders().find(|(dot, _)| *dot == receipt.dot).expect("it is for the group");
         for (dot, _) in
@@ -448,6 +453,22 @@ fn only_a_group_of_another_protocol_hands_out_two_events_of_a_stream_at_once() {
         );
         assert_eq!(dispatch.take(now, group, &request).len(), at_once);
     }
+}
+
+#[test]
+fn many_receipts_come_back_whatever_their_neighbours_share() {
+    let receipt = |(region, start, seq)| Receipt {
+        dot: Dot { origin: origin(region), seq: Seq(seq) },
+        attempt: 1,
+        from: Seq(seq),
+        lane: seq,
+        start,
+    };
+    let receipts =
+        [("eu", 1, 5), ("eu", 1, 300), ("us", 1, 5), ("us", 2, 5), ("eu", 1, 6)].map(receipt);
+    let encoded: Vec<_> = Receipt::encode_all(&receipts).collect();
+    assert_eq!(encoded, receipts.each_ref().map(Receipt::encode));
+    assert_eq!(Receipt::decode_all(encoded), Ok(receipts.to_vec()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::overlay::{OnItsWay, Overlay};
 use super::{Sequencer, Submission};
 use crate::class::Home;
 use crate::event::Event;
-use crate::groups::{self, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
+use crate::groups::{self, Attempt, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
 use crate::id::RegionName;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
@@ -25,9 +25,10 @@ impl Overlay {
             self.changing.insert(name.into(), ((), way.ticket));
             return;
         };
-        for (receipt, _) in settled {
-            way.attempts.push(receipt.key());
-            self.settling.insert(receipt.key(), ((), way.ticket));
+        way.attempts.reserve(settled.len());
+        for attempt in settled.into_iter().map(|(receipt, _)| Attempt::from(receipt)) {
+            way.attempts.push(attempt.clone());
+            self.settling.insert(attempt, ((), way.ticket));
         }
     }
 }
@@ -143,23 +144,26 @@ impl Check<'_> {
     }
 
     fn settled(&self, group: &Group, settled: &[(Receipt, Outcome)]) -> Result<(), Refusal> {
-        let decider = |receipt: &Receipt| {
-            group.decider(&receipt.dot.origin.region, self.region.membership()).clone()
-        };
-        let Some(region) = settled.first().map(|(first, _)| decider(first)) else { return Ok(()) };
+        let members = self.region.membership();
+        let Some((first, _)) = settled.first() else { return Ok(()) };
+        let region = group.decider(&first.dot.origin.region, members);
         if !planted::is(Bug::AnyRegionSettles) {
             self.is_here(&Home { region: region.clone(), epoch: group.home().epoch })?;
         }
+        let settling = &self.sequencer.overlay.settling;
         let mut named = BTreeSet::new();
         for (receipt, _) in settled {
             let refuse = |why: Why| Refusal::from(why.of(self.name, Some(&receipt.dot)));
             group.check(receipt).map_err(refuse)?;
-            let is_on_its_way = self.sequencer.overlay.settling.contains_key(&receipt.key())
+            let is_on_its_way = !settling.is_empty()
+                && settling.contains_key(&receipt.clone().into())
                 && !planted::is(Bug::SettledOnItsWayMissed);
-            if is_on_its_way || !named.insert(&receipt.dot) {
+            if is_on_its_way || !named.insert((receipt.dot.seq, &receipt.dot.origin)) {
                 return Err(refuse(Why::Settled));
             }
-            if decider(receipt) != region || !self.region.frontier().covers_dot(&receipt.dot) {
+            if group.decider(&receipt.dot.origin.region, members) != region
+                || !self.region.frontier().covers_dot(&receipt.dot)
+            {
                 return Err(refuse(Why::NotOwner));
             }
         }

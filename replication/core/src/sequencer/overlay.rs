@@ -9,7 +9,8 @@ use super::revisions::Revisions;
 use super::{Ticket, Verdict};
 use crate::class::{Declared, Home};
 use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
-use crate::id::{Dot, ProducerId};
+use crate::groups::Attempt;
+use crate::id::ProducerId;
 use crate::refusal::Refusal;
 use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::rights::Share;
@@ -31,7 +32,7 @@ pub(super) struct Overlay {
     pub(super) moved: HashMap<Box<str>, (Home, Ticket)>,
     pub(super) rights: HashMap<Share, (u128, Ticket)>,
     pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
-    pub(super) settling: HashMap<(u64, Dot, u32), ((), Ticket)>,
+    pub(super) settling: HashMap<Attempt, ((), Ticket)>,
     pub(super) tombstones: HashMap<Box<str>, ((), Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
@@ -50,7 +51,7 @@ pub(super) struct OnItsWay {
     pub(super) shares: Vec<Share>,
     /// Consumer groups that it changes, and attempts that it settles.
     pub(super) groups: Vec<Box<str>>,
-    pub(super) attempts: Vec<(u64, Dot, u32)>,
+    pub(super) attempts: Vec<Attempt>,
     /// Streams that it closes.
     pub(super) tombstones: Vec<Box<str>>,
     /// True if it holds votes about the members.

@@ -109,7 +109,9 @@ impl BundleSlice {
             let nth = usize::try_from(position.checked_sub(self.source.position)?).ok()?;
             Some(self.source.place(nth, self.bundle().view(events.get(nth)?)))
         };
-        positions.iter().map_while(pick).collect()
+        let mut picked = Vec::with_capacity(positions.len().min(events.len()));
+        picked.extend(positions.iter().map_while(pick));
+        picked
     }
 }
 

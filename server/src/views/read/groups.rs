@@ -57,33 +57,47 @@ pub fn before_time(view: &impl View, unix_ms: u64) -> Result<Context, StoreError
     cut_at(view.store(), &snapshot, first_at_time(view.store(), &snapshot, unix_ms)?)
 }
 
-/// Returns what `keep` makes of each of these events that the store holds. Reads each bundle once.
+/// Returns what `keep` makes of each of these events that the store holds.
 pub fn by_dots<T>(
     store: &Store,
-    mut dots: Vec<Dot>,
+    dots: Vec<Dot>,
     keep: impl Fn(PlacedEvent) -> T,
 ) -> Result<BTreeMap<Dot, T>, StoreError> {
-    dots.sort_unstable();
     let mut found = BTreeMap::new();
+    visit(store, dots.iter().collect(), &mut |_, event| {
+        found.insert(event.dot(), keep(event));
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// Shows `visitor` each of these events that the store holds, with its place in `dots`. Reads each bundle once.
+pub fn visit(
+    store: &Store,
+    dots: Vec<&Dot>,
+    visitor: &mut dyn FnMut(usize, PlacedEvent) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let mut dots: Vec<_> = dots.into_iter().zip(0..).collect();
+    dots.sort_unstable();
     let mut rest = &dots[..];
-    while let Some(first) = rest.first() {
-        let Some(mut slice) = store.read_origin(&first.origin, first.seq, 1)?.into_iter().next()
-        else {
+    while let Some((first, _)) = rest.first() {
+        let Some(slice) = store.read_origin(&first.origin, first.seq, 1)?.into_iter().next() else {
             rest = &rest[1..];
             continue;
         };
         let seqs = slice.seqs();
-        let (inside, after) = rest
-            .split_at(rest.partition_point(|dot| dot.origin == first.origin && dot.seq < seqs.end));
-        let nth = |dot: &Dot| (dot.seq.0 - seqs.start.0) as usize;
-        slice.range = nth(first)..nth(&inside[inside.len() - 1]) + 1;
-        let wanted = slice
-            .events()
-            .filter(|event| inside.binary_search_by_key(&event.seq(), |dot| dot.seq).is_ok());
-        found.extend(wanted.map(|event| (event.dot(), keep(event))));
+        let (inside, after) = rest.split_at(
+            rest.partition_point(|(dot, _)| dot.origin == first.origin && dot.seq < seqs.end),
+        );
+        let position =
+            |(dot, _): &(&Dot, usize)| slice.positions().start + (dot.seq.0 - seqs.start.0);
+        let positions: Vec<_> = inside.iter().map(position).collect();
+        for ((_, place), event) in inside.iter().zip(slice.pick(&positions)) {
+            visitor(*place, event)?;
+        }
         rest = after;
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Events that a group has neither done nor parked.
