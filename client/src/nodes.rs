@@ -15,6 +15,8 @@ use crate::login::{Channel, Login};
 /// forgotten first.
 const LEARNED_MAX: usize = 16;
 
+/// Largest frame that a node may send. Each frame costs the node a write to the socket, and the default is 16 KiB.
+const FRAME_BYTES: u32 = 256 * 1024;
 /// Bytes that a call receives ahead of its reader.
 const CALL_WINDOW_BYTES: u32 = 2_000 * 1024;
 /// Room for all calls that a node allows on one connection. So readers that stall never hold up the other calls.
@@ -35,6 +37,7 @@ impl Dialer {
             .http2_keep_alive_interval(self.keep_alive)
             .keep_alive_timeout(self.keep_alive)
             .keep_alive_while_idle(false)
+            .max_frame_size(FRAME_BYTES)
             .initial_stream_window_size(CALL_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         if let Some(tls) = &self.tls {
