@@ -58,6 +58,7 @@ impl RegionMachine {
                 }
             });
         }
+        self.state.tally().applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.unsaved_bytes += bytes;
         let written = self.checkpointer.bytes.load(Ordering::Relaxed);
         if self.unsaved_bytes >= CHECKPOINT_BYTES + CHECKPOINT_SHARE * written {

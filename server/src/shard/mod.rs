@@ -23,6 +23,7 @@ mod machine;
 mod open;
 pub mod order;
 mod outlet;
+mod rest;
 mod retention;
 mod room;
 pub mod state;

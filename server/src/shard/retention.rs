@@ -8,7 +8,7 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use tokio::time::{Instant, sleep};
 
 use super::upkeep::step;
-use super::{AppendError, Shard};
+use super::{AppendError, Shard, rest};
 use crate::views::retention::Sweeper;
 
 /// Pause between two sweeps.
@@ -40,13 +40,13 @@ impl Shard {
     async fn sweep(&self, sweeper: Sweeper) -> anyhow::Result<Sweeper> {
         let state = Arc::clone(self.state());
         let now_ms = self.inner.clock.unix_ms();
-        let (mut sweeper, (), mut pause) =
+        let (mut sweeper, (), mut work) =
             step(sweeper, move |sweeper| sweeper.begin(&*state, now_ms)).await;
         while !sweeper.is_done() {
-            sleep(pause).await;
+            sleep(rest::usual(work)).await;
             let state = Arc::clone(self.state());
             let found;
-            (sweeper, found, pause) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
+            (sweeper, found, work) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
             let Some(record) = found else { continue };
             // A rule that has just been lifted must delete nothing more. So no other record may come between.
             loop {

@@ -20,6 +20,7 @@ pub struct Tally {
     read: AtomicU64,
     pub(super) forgeries: AtomicU64,
     pub(super) deleted_bytes: AtomicU64,
+    pub(super) applied_bytes: AtomicU64,
 }
 
 /// Counts of events that were written.
@@ -76,6 +77,11 @@ impl Tally {
     /// Counts events that were read for a caller.
     pub fn read(&self, events: usize) {
         self.read.fetch_add(events as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of the commands that this node has applied since its start.
+    pub(super) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the number of wrong signatures that other regions have sent.

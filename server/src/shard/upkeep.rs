@@ -14,12 +14,9 @@ use tokio::time::{Instant, timeout};
 
 use super::ShardState;
 use super::machine::Checkpointer;
+use super::rest::Rest;
 use crate::env::{Clock, blocking};
 
-/// Each step is followed by a pause this many times as long. So the work takes about a tenth of one core.
-const REST: u32 = 9;
-/// Longest such pause. A step that takes longer has been waiting, not working.
-const REST_MAX: Duration = Duration::from_millis(200);
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
 /// wait for a whole step, which doubles the p99.
 const GIVE_WAY_EVERY: Duration = Duration::from_micros(20);
@@ -38,7 +35,7 @@ fn giving_way() -> impl Fn() {
     }
 }
 
-/// Lets `worker` do a step that may wait for the disk. Returns it, the result, and the pause that is due.
+/// Lets `worker` do a step that may wait for the disk. Returns it, the result, and the time that it took.
 pub(super) async fn step<W: Send + 'static, T: Send + 'static>(
     mut worker: W,
     work: impl FnOnce(&mut W) -> T + Send + 'static,
@@ -46,7 +43,7 @@ pub(super) async fn step<W: Send + 'static, T: Send + 'static>(
     blocking(move || {
         let began = Instant::now();
         let done = work(&mut worker);
-        (worker, done, REST_MAX.min(began.elapsed() * REST))
+        (worker, done, began.elapsed())
     })
     .await
 }
@@ -78,10 +75,12 @@ impl Upkeep {
     /// Runs until `stop`. It never ends in the middle of a step.
     pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut pause = self.every;
+        let mut rest = Rest::new(Instant::now(), self.state.tally().applied_bytes());
         let mut rounds = blocking(move || self.resume()).await;
         while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
-            let result;
-            (rounds, result, pause) = step(rounds, Rounds::step).await;
+            let (back, result, work) = step(rounds, Rounds::step).await;
+            rounds = back;
+            pause = rest.after(work, Instant::now(), rounds.of.state.tally().applied_bytes());
             if let Err(error) = result {
                 let error = format!("{:#}", anyhow::Error::from(error));
                 tracing::warn!(
