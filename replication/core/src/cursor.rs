@@ -89,11 +89,13 @@ impl SessionToken {
             return Err(DecodeError::Long { what, bytes: bytes.len(), limit });
         }
         let mut reader = Reader::new(bytes);
-        let mut context = Self::decode_one(&mut reader)?;
+        let mut tokens = vec![Self::decode_one(&mut reader)?];
         while !reader.is_empty() {
-            context.merge(&Self::decode_one(&mut reader)?);
+            tokens.push(Self::decode_one(&mut reader)?);
         }
-        Ok(Self { context })
+        // Merging one after the other would sort once for each token.
+        let seqs = tokens.iter().flat_map(Context::iter);
+        Ok(Self { context: seqs.map(|(origin, seq)| (origin.clone(), seq)).collect() })
     }
 
     fn decode_one(reader: &mut Reader) -> Result<Context, DecodeError> {
