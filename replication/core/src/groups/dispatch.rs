@@ -276,18 +276,21 @@ impl Dispatch {
         self.follow(now, group);
         self.members.retain(|_, member| now < member.heard + GONE_AFTER);
         let timeout = group.settings.timeout;
-        let overdue = self.out.values().filter_map(|lease| {
-            let reason = if now >= lease.since + timeout {
+        let is_late = |lease: &Lease| now >= lease.since + timeout;
+        let overdue = self
+            .out
+            .values()
+            .filter(|lease| is_late(lease) || !self.members.contains_key(&lease.member));
+        let mut overdue: Vec<_> = overdue.collect();
+        overdue.sort_unstable_by_key(|lease| lease.receipt.lane);
+        let overdue = overdue.into_iter().map(|lease| {
+            let reason = if is_late(lease) {
                 format!("{SILENT} for {timeout:?}")
             } else {
-                (!self.members.contains_key(&lease.member))
-                    .then(|| format!("{SILENT}, and is gone"))?
+                format!("{SILENT}, and is gone")
             };
-            Some((lease.receipt.clone(), Outcome::Retry(reason)))
+            (lease.receipt.clone(), Outcome::Retry(reason))
         });
-        let mut overdue: Vec<_> = overdue.collect();
-        overdue.sort_unstable_by_key(|(receipt, _)| receipt.lane);
-        overdue.truncate(HELD_MAX);
         let known = group.skip(&self.found);
         let far =
             self.read.iter().filter(|(origin, seq)| seq.0 >= known.seq(origin).0 + PASS_EVERY);
@@ -299,7 +302,7 @@ impl Dispatch {
         // A record that names an event twice is refused, and members may claim to hold anything.
         let mut named = BTreeSet::new();
         overdue
-            .into_iter()
+            .take(HELD_MAX)
             .chain(passed)
             .filter(|(receipt, _)| named.insert(receipt.dot.clone()))
             .collect()
