@@ -10,10 +10,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const SHORTEST: u32 = 3;
 const USUAL: u32 = 9;
 const LONGEST: u32 = 39;
-/// Growth of the log for which one step of compaction is due. A step reads twice as much.
-const GROWTH_FOR_A_STEP: u64 = 64 * 1024;
+/// Growth of the log for which one step of compaction is due. A step reads four times as much, because a segment
+/// may be read more than once.
+const GROWTH_FOR_A_STEP: u32 = 32 * 1024;
 /// Time over which the growth is measured.
 const WINDOW: Duration = Duration::from_secs(1);
+/// Time without growth after which there are no appends to disturb.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// Returns the pause after a step that took `work`, for work that should take a tenth of a core.
 pub(super) fn usual(work: Duration) -> Duration {
@@ -23,9 +26,9 @@ pub(super) fn usual(work: Duration) -> Duration {
 /// Pace of compaction. It takes a fortieth of a core beside few appends. It takes up to a quarter if there are no
 /// appends to disturb, or so many that it would fall behind.
 pub(super) struct Rest {
-    /// Beginning of the window, and the bytes that were applied until then.
+    /// Beginning of the window, and the bytes that were applied until then. A window lasts until the log grows.
     window: (Instant, u64),
-    /// Time in which the log grew enough for a step, in the last window. Zero if it did not grow.
+    /// Time in which the log grew enough for a step, in the last window. Zero while the log is idle.
     step_every: Duration,
 }
 
@@ -37,11 +40,12 @@ impl Rest {
     /// Returns the pause after a step that took `work`.
     pub(super) fn after(&mut self, work: Duration, now: Instant, applied_bytes: u64) -> Duration {
         let (began, before) = self.window;
-        if now >= began + WINDOW {
-            let nanos = (now - began).as_nanos() * u128::from(GROWTH_FOR_A_STEP);
-            let nanos = nanos.checked_div((applied_bytes - before).into()).unwrap_or(0);
-            self.step_every = Duration::from_nanos(nanos.try_into().unwrap_or(u64::MAX));
+        let grown = u32::try_from(applied_bytes - before).unwrap_or(u32::MAX);
+        if grown > 0 && now >= began + WINDOW {
+            self.step_every = (now - began).saturating_mul(GROWTH_FOR_A_STEP) / grown;
             self.window = (now, applied_bytes);
+        } else if grown == 0 && now >= began + IDLE_AFTER {
+            self.step_every = Duration::ZERO;
         }
         let keeping_up = self.step_every.saturating_sub(work);
         keeping_up.clamp(work * SHORTEST, work * LONGEST).min(PAUSE_MAX)
@@ -59,15 +63,17 @@ mod tests {
         let mut applied = 5_000_000;
         let mut rest = Rest::new(now, applied);
         assert_eq!(rest.after(millis(1), now, applied), millis(39), "nothing is known yet");
-        for (grown, work, pause) in [
-            (0, 1, 3),
-            (100, 1, 39),
-            (100 * GROWTH_FOR_A_STEP, 1, 9),
-            (10_000 * GROWTH_FOR_A_STEP, 1, 3),
-            (0, 500, 200),
+        for (seconds, grown, work, pause) in [
+            (1, 100, 1, 39),
+            (9, 0, 1, 39),
+            (1, 0, 1, 3),
+            (1, 100, 1, 39),
+            (1, 100 * GROWTH_FOR_A_STEP, 1, 9),
+            (1, 10_000 * GROWTH_FOR_A_STEP, 1, 3),
+            (1, 100, 500, 200),
         ] {
-            now += WINDOW;
-            applied += grown;
+            now += Duration::from_secs(seconds);
+            applied += u64::from(grown);
             assert_eq!(rest.after(millis(work), now, applied), millis(pause), "{grown} bytes");
         }
     }
