@@ -157,7 +157,8 @@ impl Append {
         self
     }
 
-    /// Adds events for this stream or another one. All streams must belong to the same shard.
+    /// Adds events for this stream or another one. All streams must belong to the same shard, as those with
+    /// the same id do ([`shard_of`](crate::shard_of)).
     pub fn and(mut self, stream: impl Into<String>, events: impl IntoEvents) -> Self {
         let stream = stream.into();
         let added = events.into_events().into_iter().map(|event| event.into_wire(stream.clone()));
@@ -376,7 +377,8 @@ impl Sending {
     }
 
     async fn run(mut self) -> Result<Appended, AppendError> {
-        let mut node = self.region().leader().unwrap_or_else(|| self.region().node(self.at));
+        let mut node =
+            self.region().leader(self.stream()).unwrap_or_else(|| self.region().node(self.at));
         loop {
             let failure = match self.attempt(&node).await {
                 Ok(appended) => {
@@ -386,7 +388,7 @@ impl Sending {
                 Err(failure) => failure,
             };
             if !failure.is_of_the_leader() {
-                self.region().not_leader(&node);
+                self.region().not_leader(self.stream(), &node);
             }
             if matches!(failure, Failure::Final(AppendError::Forgotten { .. }))
                 && self.message.first_sent_ms_ago == 0
@@ -438,6 +440,11 @@ impl Sending {
         u64::try_from(ago.as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
 
+    /// Returns a stream that tells the shard of the append. An append without events is never sent.
+    fn stream(&self) -> &str {
+        &self.message.events[0].stream
+    }
+
     fn region(&self) -> &crate::nodes::Region {
         &self.client.regions()[self.region]
     }
@@ -458,7 +465,7 @@ impl Sending {
             Whom::Same => return node,
             Whom::Leader(address) => {
                 let dialer = self.client.dialer();
-                if let Some(leader) = self.region().learn_leader(&address, dialer) {
+                if let Some(leader) = self.region().learn_leader(self.stream(), &address, dialer) {
                     return leader;
                 }
                 self.at += 1;
@@ -470,7 +477,7 @@ impl Sending {
                 self.at = region.turn();
                 self.retry_key.region.clone_from(&region.name);
                 self.retry.entered_region(Instant::now(), region.size(), &region.name);
-                return region.leader().unwrap_or_else(|| region.node(self.at));
+                return region.leader(self.stream()).unwrap_or_else(|| region.node(self.at));
             }
         }
         self.region().node(self.at)
@@ -493,8 +500,9 @@ impl Sending {
                 return Err(Failure::NoAnswer(Status::deadline_exceeded(silent)));
             }
         };
+        self.region().learn_shards(response.shards);
         if !response.leader.is_empty() {
-            self.region().learn_leader(&response.leader, self.client.dialer());
+            self.region().learn_leader(self.stream(), &response.leader, self.client.dialer());
         }
         Appended::from_wire(response, self.retry_key.clone())
             .map_err(|error| Failure::NoAnswer(Status::internal(error.to_string())))
@@ -534,7 +542,7 @@ impl Sending {
 
     fn learn(&self, metadata: &tonic::metadata::MetadataMap) {
         if let Some(Ok(address)) = metadata.get(LEADER).map(|value| value.to_str()) {
-            self.region().learn_leader(address, self.client.dialer());
+            self.region().learn_leader(self.stream(), address, self.client.dialer());
         }
     }
 }

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_proto::convert::{status_of_all, whole_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use tokio::time::{Instant, sleep, timeout};
@@ -118,15 +119,12 @@ fn policy(client: &Client, now: Instant, patience: Option<Duration>, portable: b
 }
 
 impl Client {
-    /// Returns the status of the client's own region, as one of its nodes sees it.
+    /// Returns the status of the client's own region, as one of its nodes sees it. Counts are those of all shards.
     ///
     /// # Errors
     /// [`ReadError`] if no node answers in time.
     pub async fn status(&self) -> Result<v1::StatusResponse, ReadError> {
-        let ask = |mut cluster: ClusterClient<Channel>| async move {
-            cluster.status(v1::StatusRequest { shard: 0 }).await
-        };
-        self.ask_home(ask).await
+        self.ask_home(|cluster| async move { status_at(&cluster).await.map(Response::new) }).await
     }
 
     /// Returns the status as the node at `address` sees it. Asks no other node.
@@ -140,18 +138,18 @@ impl Client {
         };
         let node = Node::new(address, self.dialer()).map_err(broken)?;
         let limit = self.options().attempt_timeout;
-        let mut cluster = ClusterClient::new(node.channel());
+        let cluster = ClusterClient::new(node.channel());
         let asked = Instant::now();
-        let answer = match timeout(limit, cluster.status(v1::StatusRequest { shard: 0 })).await {
+        let answer = match timeout(limit, status_at(&cluster)).await {
             Ok(answer) => answer,
             Err(_) => Err(Status::deadline_exceeded(format!("no answer within {limit:?}"))),
         };
         let unavailable =
             |last| ReadError::Unavailable { waited: asked.elapsed(), last: Box::new(last) };
-        answer.map(Response::into_inner).map_err(unavailable)
+        answer.map_err(unavailable)
     }
 
-    /// Returns hashes of everything that a node of the client's own region holds. They can be compared
+    /// Returns hashes of everything that a node of the client's own region holds in the first shard. They can be compared
     /// between regions.
     ///
     /// For each stream of `buckets`, the answer also has a hash of its own.
@@ -222,6 +220,11 @@ impl Client {
             sleep(if is_told { pause } else { pause.min(asking.pause_max) }).await;
         }
     }
+}
+
+async fn status_at(node: &ClusterClient<Channel>) -> Result<v1::StatusResponse, Status> {
+    let ask = |request| async move { node.clone().status(request).await.map(Response::into_inner) };
+    status_of_all(ask).await.map(whole_status)
 }
 
 /// Settings of a request.

@@ -412,7 +412,12 @@ impl Feed {
                 None if of_stream && regional => (last.revision, WireFrom::Revision),
                 None => (last.position().unwrap_or_default(), WireFrom::Position),
             };
-            self.place = at.checked_sub(1).map_or(Place::End, |before| Place::Before(from(before)));
+            // Position 0 of one shard is not the end of the others. Nodes refuse to resume such a read.
+            let spans_shards = regional
+                && !of_stream
+                && self.client.session().seen().iter().any(|(origin, _)| origin.shard.0 > 0);
+            let before = at.checked_sub(1).or(spans_shards.then_some(0));
+            self.place = before.map_or(Place::End, |before| Place::Before(from(before)));
         }
         let events = events.into_iter().map(|event| (event, None)).collect();
         self.frame(events, None, None, sign)

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use anabranch_core::shard::{SHARDS_MAX, shard_of};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 
 use crate::connect::Connector;
@@ -119,7 +120,8 @@ pub(crate) struct Region {
     pub(crate) name: String,
     configured: usize,
     nodes: Mutex<Vec<Arc<Node>>>,
-    leader: Mutex<Option<Arc<Node>>>,
+    /// Leader of each shard. There is one place until an answer tells the number of shards.
+    leaders: Mutex<Vec<Option<Arc<Node>>>>,
     turn: AtomicUsize,
 }
 
@@ -129,7 +131,7 @@ impl Region {
     pub(crate) fn new(name: String, nodes: Vec<Arc<Node>>, first: usize) -> Self {
         let configured = nodes.len();
         let turn = AtomicUsize::new(first);
-        Self { name, configured, nodes: Mutex::new(nodes), leader: Mutex::new(None), turn }
+        Self { name, configured, nodes: Mutex::new(nodes), leaders: Mutex::new(vec![None]), turn }
     }
     /// Returns the number of configured nodes, which is at least 1.
     pub(crate) fn size(&self) -> usize {
@@ -147,27 +149,40 @@ impl Region {
     pub(crate) fn answered(&self, at: usize) {
         self.turn.store(at, Ordering::Relaxed);
     }
-    /// Returns the leader, if it is known.
-    pub(crate) fn leader(&self) -> Option<Arc<Node>> {
-        self.leader.lock().clone()
+    /// Returns the leader of a stream's shard, if it is known.
+    pub(crate) fn leader(&self, stream: &str) -> Option<Arc<Node>> {
+        self.leader_of(stream).clone()
     }
-    /// Forgets the leader if it is `node`.
-    pub(crate) fn not_leader(&self, node: &Node) {
-        let mut leader = self.leader.lock();
-        if leader.as_ref().is_some_and(|known| known.address == node.address) {
-            *leader = None;
-        }
+    /// Forgets the leader of a stream's shard if it is `node`.
+    pub(crate) fn not_leader(&self, stream: &str, node: &Node) {
+        self.leader_of(stream).take_if(|known| known.address == node.address);
     }
-    /// Remembers the leader. Ignores an address that is not valid.
-    pub(crate) fn learn_leader(&self, address: &str, dialer: &Dialer) -> Option<Arc<Node>> {
+    /// Remembers the leader of a stream's shard. Ignores an address that is not valid.
+    pub(crate) fn learn_leader(
+        &self,
+        stream: &str,
+        address: &str,
+        dialer: &Dialer,
+    ) -> Option<Arc<Node>> {
         let full = dialer.with_scheme(address);
         let full = full.trim_end_matches('/');
-        if let Some(known) = self.leader.lock().as_ref().filter(|node| node.address == full) {
-            return Some(known.clone());
+        if let Some(known) = self.leader(stream).filter(|node| node.address == full) {
+            return Some(known);
         }
         let node = self.find_or_add(full, dialer)?;
-        *self.leader.lock() = Some(node.clone());
+        *self.leader_of(stream) = Some(node.clone());
         Some(node)
+    }
+    /// Remembers the number of shards. Nodes of earlier versions say 0.
+    pub(crate) fn learn_shards(&self, shards: u32) {
+        self.leaders.lock().resize(shards.clamp(1, SHARDS_MAX.into()) as usize, None);
+    }
+
+    fn leader_of(&self, stream: &str) -> MappedMutexGuard<'_, Option<Arc<Node>>> {
+        MutexGuard::map(self.leaders.lock(), |leaders| {
+            let shard = shard_of(stream, leaders.len() as u16);
+            &mut leaders[usize::from(shard.0)]
+        })
     }
 
     fn find_or_add(&self, address: &str, dialer: &Dialer) -> Option<Arc<Node>> {

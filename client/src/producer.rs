@@ -108,7 +108,8 @@ impl Line {
 /// Every client has producers of its own, so a retry *inside* a client never writes twice. For retries
 /// after a restart, store [`next`](Self::next) together with your work. After the restart, call
 /// [`Client::producer_with`] with the stored values and a higher epoch. The servers then refuse appends
-/// of the old process, in case it is still running.
+/// of the old process, in case it is still running. With several shards, each of them does so once the new process has
+/// appended there.
 #[derive(Clone)]
 pub struct Producer {
     client: Client,

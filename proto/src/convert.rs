@@ -20,6 +20,7 @@ mod held;
 mod outcome;
 mod refusal;
 mod retention;
+mod status;
 mod transport;
 
 pub use held::held;
@@ -27,6 +28,7 @@ pub use outcome::{LEADER, REGION, TRACEPARENT};
 pub use refusal::{
     REFUSAL_TYPE_URL, invalid, invalid_as, read_refusal, refusal_of, refusal_status, refused,
 };
+pub use status::{status_of_all, whole_status};
 pub use transport::{cause, never_sent, sources};
 
 /// Error: a message breaks the rules of its type.

@@ -51,7 +51,7 @@ use crate::keys::at_rest::AtRest;
 use crate::kurrentdb::{KurrentDb, Port};
 use crate::raft::{self, Identity, RaftService};
 use crate::regions;
-use crate::shard::{Shard, ShardConfig, ShardParts};
+use crate::shard::{Shard, ShardConfig, ShardParts, Siblings};
 use crate::telemetry::{ReadingParts, Readings};
 use crate::traces::Traces;
 use crate::views::states::SharedStates;
@@ -59,9 +59,6 @@ use crate::views::states::SharedStates;
 /// Time that an earlier socket gets to release the gossip address, and the pause between two tries.
 const LET_GO: Duration = Duration::from_secs(2);
 const LET_GO_LOOK: Duration = Duration::from_millis(20);
-
-/// Number of shards that a region is born with.
-const SHARDS: u16 = 1;
 
 /// Function that opens the gossip socket on an address.
 pub type GossipSocket =
@@ -230,10 +227,8 @@ impl Node {
         let raft = serve_raft(raft_listener, served, tls.clone(), &failed);
         let ended = CancellationToken::new();
         let console = console.map(|listener| {
-            let shard = shards.values().next().expect("a node has one shard").clone();
             let readings = Readings::new(ReadingParts {
                 identity,
-                shard,
                 gossip: gossip.clone(),
                 api: api.clone(),
                 clock: environment.clock,
@@ -357,9 +352,15 @@ impl Node {
             );
             let fatal = report_fatal(shard.clone(), self.inner.failed.clone());
             let ended = self.inner.ended.clone();
-            tokio::spawn(
-                ended.clone().run_until_cancelled_owned(shard.clone().enforce_retention()),
-            );
+            tokio::spawn(ended.clone().run_until_cancelled_owned(
+                shard.clone().enforce_retention(self.inner.shards[&ShardId(0)].clone()),
+            ));
+            if self.inner.shards.len() > 1 {
+                let all = self.inner.shards.values().cloned().collect();
+                tokio::spawn(
+                    ended.clone().run_until_cancelled_owned(shard.clone().spread_leaders(all)),
+                );
+            }
             if let Some(keys) = shard.state().keys().cloned() {
                 let failed = self.inner.failed.clone();
                 let destroying =
@@ -459,6 +460,7 @@ async fn parts(
         None => (disk, checkpoints),
     };
     Ok(ShardParts {
+        siblings: Siblings::new(config.shards),
         identity: Arc::clone(identity),
         disk,
         keys,
@@ -487,7 +489,7 @@ async fn open_shards(
     });
     let archive = archive.transpose().map_err(StartError::Archive)?;
     let mut shards = BTreeMap::new();
-    for id in (0..SHARDS).map(ShardId) {
+    for id in (0..config.shards).map(ShardId) {
         let mut config = shard_config(config, id);
         config.log.archive.clone_from(&archive);
         let opened = Shard::open(config, parts.clone()).await;
@@ -548,7 +550,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         dir: format!("shard-{shard}").into(),
         members: config.members(),
         is_guest: config.is_guest,
-        shards: SHARDS,
+        shards: config.shards,
         timings: config.timings,
         drift_max: config.drift_max,
         remembered: config.remembered,

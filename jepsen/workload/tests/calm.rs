@@ -64,8 +64,14 @@ async fn ground(folder: &tempfile::TempDir) -> (Cluster, Local) {
     let port = 20_000;
     let regions = REGIONS.map(|name| RegionName::new(name).unwrap()).into();
     let map = Map::of_regions(regions, None).unwrap();
-    let plan =
-        Ground { map, nodes: 1, folder: folder.path().join("nodes"), port, has_kafka: false };
+    let plan = Ground {
+        map,
+        nodes: 1,
+        shards: 1,
+        folder: folder.path().join("nodes"),
+        port,
+        has_kafka: false,
+    };
     let cluster = Cluster::start(&plan).await.unwrap();
     let endpoints = cluster.endpoints();
     (cluster, Local { names: REGIONS.map(str::to_owned).into(), endpoints })

@@ -52,6 +52,23 @@ pub enum Agreement {
     },
 }
 
+impl Agreement {
+    /// Adds the agreement about another shard.
+    pub fn and(self, other: Self) -> Self {
+        let so_far = |agreement| match agreement {
+            Self::Full { events, .. } => (events, 0),
+            Self::Partial { global, chains } => (global, chains),
+        };
+        if let (Self::Full { events, streams }, Self::Full { events: more, streams: others }) =
+            (&self, &other)
+        {
+            return Self::Full { events: events + more, streams: streams + others };
+        }
+        let ((global, chains), (more, others)) = (so_far(self), so_far(other));
+        Self::Partial { global: global + more, chains: chains + others }
+    }
+}
+
 /// Contradiction between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Difference {

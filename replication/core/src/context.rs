@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::codec::{DecodeError, Put, Reader};
-use crate::id::{Dot, Origin, Seq};
+use crate::id::{Dot, Origin, Seq, ShardId};
 
 /// Version vector: for each origin, the events from 1 to its number are in the cut.
 ///
@@ -70,6 +70,13 @@ impl Context {
     /// Returns this cut without the events of one origin.
     pub fn without(&self, origin: &Origin) -> Context {
         Self { seqs: self.seqs.iter().filter(|(other, _)| other != origin).cloned().collect() }
+    }
+
+    /// Returns the part of this cut that is in one shard.
+    pub fn of_shard(&self, shard: ShardId) -> Context {
+        Self {
+            seqs: self.seqs.iter().filter(|(origin, _)| origin.shard == shard).cloned().collect(),
+        }
     }
     /// Returns the number of events in the cut. For a cut of the global order this is its global
     /// position.

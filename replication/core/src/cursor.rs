@@ -89,7 +89,11 @@ impl SessionToken {
             return Err(DecodeError::Long { what, bytes: bytes.len(), limit });
         }
         let mut reader = Reader::new(bytes);
-        let mut tokens = vec![Self::decode_one(&mut reader)?];
+        let context = Self::decode_one(&mut reader)?;
+        if reader.is_empty() {
+            return Ok(Self { context });
+        }
+        let mut tokens = vec![context];
         while !reader.is_empty() {
             tokens.push(Self::decode_one(&mut reader)?);
         }

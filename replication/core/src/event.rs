@@ -436,14 +436,12 @@ pub fn category(stream: &str) -> &str {
     stream.bytes().position(|byte| byte == b'-').map_or(stream, |end| &stream[..end])
 }
 
-/// Returns the shard that holds `stream`, in a region with `shards` shards. It is the same in every
-/// region.
+/// Returns the one of `parts` parts that a name is hashed to. It is the same in every region and version.
 ///
 /// # Panics
-/// If `shards` is 0.
-pub fn shard_of(stream: &str, shards: u16) -> crate::id::ShardId {
-    let hash = xxhash_rust::xxh3::xxh3_64(stream.as_bytes());
-    crate::id::ShardId((hash % u64::from(shards)) as u16)
+/// If `parts` is 0.
+pub fn part_of(name: &str, parts: u16) -> u16 {
+    (xxhash_rust::xxh3::xxh3_64(name.as_bytes()) % u64::from(parts)) as u16
 }
 
 #[cfg(test)]

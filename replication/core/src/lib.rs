@@ -48,6 +48,7 @@ pub mod rights;
 #[cfg(test)]
 mod sample;
 pub mod sequencer;
+pub mod shard;
 pub mod signing;
 pub mod stamp;
 pub mod subject;

@@ -39,6 +39,8 @@ pub struct Finality {
     earlier: Arc<Vec<Final>>,
     frontier: Context,
     places: Places,
+    /// Finality of each shard, if this one is [`across`](Self::across) shards.
+    shards: Vec<Arc<Finality>>,
 }
 
 /// Events that are final under one set of members.
@@ -73,12 +75,25 @@ impl Finality {
         let members = region.membership();
         Self {
             watermark: region.watermark(),
-            blocked_by: blocked_by(region, members.majority()),
+            blocked_by: blocked_by(region, Stamp::ZERO),
             present: Final::of(region),
             earlier: Arc::clone(region.final_earlier()),
             frontier: region.frontier().clone(),
             places: members.places().clone(),
+            shards: Vec::new(),
         }
+    }
+
+    /// Returns what is final in the order over all shards, given by their numbers. An event is final there if it is final
+    /// in its own shard, and no shard can bring an earlier one.
+    pub fn across(shards: Vec<Arc<Finality>>) -> Self {
+        let reach = shards
+            .iter()
+            .map(|shard| shard.parts().map(|part| part.watermark).max().unwrap_or_default());
+        let watermark = if planted::is(Bug::ShardsNotAwaited) { reach.max() } else { reach.min() };
+        let mut frontier = Context::new();
+        shards.iter().for_each(|shard| frontier.merge(&shard.frontier));
+        Self { watermark: watermark.unwrap_or_default(), frontier, shards, ..Self::default() }
     }
 
     /// Returns all events that the region held at that point.
@@ -86,15 +101,30 @@ impl Finality {
         &self.frontier
     }
 
-    /// Returns the places of events in the order.
+    /// Returns the places of one shard's events in the order.
     pub fn places(&self) -> &Places {
         &self.places
     }
 
     /// Returns true if the events of `origin` up to `last`, which stands at `place`, are final.
     pub fn covers(&self, origin: &Origin, last: Seq, place: Stamp) -> bool {
-        let mut parts = [&self.present].into_iter().chain(&*self.earlier);
-        parts.any(|part| place <= part.watermark && last <= part.safe.seq(origin))
+        match self.shard_of(origin) {
+            Some(shard) => place <= self.watermark && shard.covers(origin, last, place),
+            None => {
+                self.parts().any(|part| place <= part.watermark && last <= part.safe.seq(origin))
+            }
+        }
+    }
+    /// Returns the place of an event in the order.
+    pub fn place_of(&self, origin: &Origin, seq: Seq, stamp: Stamp) -> Stamp {
+        self.shard_of(origin).unwrap_or(self).places.of(origin, seq, stamp)
+    }
+
+    fn shard_of(&self, origin: &Origin) -> Option<&Self> {
+        self.shards.get(usize::from(origin.shard.0)).map(|shard| &**shard)
+    }
+    fn parts(&self) -> impl Iterator<Item = &Final> {
+        [&self.present].into_iter().chain(&*self.earlier)
     }
 }
 
@@ -103,11 +133,14 @@ impl Finality {
 /// held, or their promises do not count since the members changed. Members that lack some events are
 /// included too, unless the silent members and those that are known to hold everything form a
 /// majority.
-fn blocked_by(region: &Region, majority: usize) -> Vec<RegionName> {
+///
+/// `newest` is the stamp of the newest event in other shards.
+pub fn blocked_by(region: &Region, newest: Stamp) -> Vec<RegionName> {
     if let Some(own) = region.origin().filter(|_| !region.is_member()) {
         return vec![own.region.clone()];
     }
-    let newest = region.heads().map(|(_, head)| head.stamp).max().unwrap_or_default();
+    let majority = region.membership().majority();
+    let newest = newest.max(region.newest_stamp());
     let unheard = region.unheard();
     let is_silent =
         |member: &RegionName| region.watermark_of(member) < newest || unheard.contains(member);
@@ -216,7 +249,7 @@ impl<T> Merge<T> {
         }
         let front = |(origin, queue): (&Origin, &VecDeque<Mergeable<T>>)| {
             let bundle = queue.front()?;
-            let place = finality.places.of(origin, bundle.last, bundle.stamp);
+            let place = finality.place_of(origin, bundle.last, bundle.stamp);
             Some((place, bundle.stamp, origin.clone(), bundle.last))
         };
         // Late events of several regions can share a place. Their stamps keep causes before effects.

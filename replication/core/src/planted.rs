@@ -36,6 +36,16 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// The global order delivers an event while another shard can still bring an earlier one (law 6).
+    ShardsNotAwaited = "shards-not-awaited",
+    /// A shard stamps its events without regard to the other shards (law 10).
+    ShardsKeepOwnClocks = "shards-keep-own-clocks",
+    /// An idle shard promises nothing, so the global order never passes the events of the others (law 6).
+    IdleShardSilent = "idle-shard-silent",
+    /// The cursor of a read over shards covers events that were fetched, but not delivered (law 9).
+    CursorAheadOfMerge = "cursor-ahead-of-merge",
+    /// A rule is written to the first shard only (law 5).
+    RuleInFirstShardOnly = "rule-in-first-shard-only",
     /// A region imports an event before the events in its context (law 3).
     ContextIgnored = "context-ignored",
     /// Imports do not raise the clock: an effect is stamped before its cause (law 10).
@@ -250,6 +260,15 @@ impl Bug {
         Self::KafkaAbortedIsCopied,
         Self::KafkaCommitCopiedTwice,
         Self::KafkaOffsetsByRegion,
+    ];
+
+    /// Bugs about several shards. Only the simulation's runs with shards can find them.
+    pub const OF_SHARDS: &[Self] = &[
+        Self::ShardsNotAwaited,
+        Self::ShardsKeepOwnClocks,
+        Self::IdleShardSilent,
+        Self::CursorAheadOfMerge,
+        Self::RuleInFirstShardOnly,
     ];
 
     /// Bugs about access. Only the simulation's runs with users can find them.

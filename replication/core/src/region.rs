@@ -581,6 +581,11 @@ impl Region {
     pub fn last_stamp(&self) -> Stamp {
         self.last_stamp
     }
+
+    /// Returns the highest stamp of an event that the log holds.
+    pub fn newest_stamp(&self) -> Stamp {
+        self.origins.values().map(|head| head.stamp).max().unwrap_or_default()
+    }
     /// Returns the end of `origin`'s history in this log.
     pub fn head(&self, origin: &Origin) -> OriginHead {
         self.origins.get(origin).copied().unwrap_or(OriginHead::START)

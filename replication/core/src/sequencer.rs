@@ -148,6 +148,8 @@ pub struct Sequencer {
     heads: BTreeMap<Origin, (Seq, Chain)>,
     frontier: Context,
     last_stamp: Stamp,
+    /// Stamp that the next events must exceed, because another shard holds it.
+    floor: Stamp,
     position: u64,
     overlay: Overlay,
     /// Other regions that this one does not hear from now.
@@ -174,6 +176,7 @@ impl Sequencer {
             } else {
                 region.last_stamp()
             },
+            floor: Stamp::ZERO,
             position: region.position(),
             overlay: Overlay::default(),
             silent: Vec::new(),
@@ -199,6 +202,13 @@ impl Sequencer {
         self.silent = silent;
     }
 
+    /// Stamps all further appends above `floor`, the newest event of the other shards. It may be their cause.
+    pub fn set_floor(&mut self, floor: Stamp) {
+        if !planted::is(Bug::ShardsKeepOwnClocks) {
+            self.floor = floor;
+        }
+    }
+
     /// Decides every submission, in order, and writes one command of those that may be appended.
     ///
     /// Returns one verdict for each submission, and no command if there is nothing to append.
@@ -211,7 +221,7 @@ impl Sequencer {
         region: &Region,
         submissions: Vec<Submission>,
     ) -> Result<(Option<Ticketed>, Vec<Verdict>), ClockBehind> {
-        let stamp = self.clock.propose(unix_ms, self.last_stamp)?;
+        let stamp = self.clock.propose(unix_ms, self.last_stamp.max(self.floor))?;
         let mut draft = Draft::new(self.next_ticket, stamp, self.head(&self.own).0.next());
         let verdicts = submissions
             .into_iter()

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use anabranch_core::Request as Events;
 use anabranch_core::atlas::access::{Change, Holder, Rule, Setting, check_name};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Request as Events, SessionToken};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::access_client::AccessClient;
@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::groups::is_repeat;
+use super::read::token_of;
 use crate::gateway::forward::passed_on;
 use crate::gateway::{Append, Failed, wire};
 
@@ -50,14 +51,15 @@ impl Access for Api {
             expectations: Vec::new(),
             first_sent: None,
         };
-        let session_token =
-            match self.gateway.append(call, Append { seen, ..submission.into() }).await {
-                Ok(appended) => appended.token.encode(),
-                Err(failed) if is_repeat(&failed.error) => {
-                    SessionToken { context: shard.state().frontier() }.encode()
-                }
-                Err(failed) => return Err(failed.into()),
-            };
+        let session_token = match self
+            .gateway
+            .append(call, Append { seen: seen.clone(), ..submission.into() })
+            .await
+        {
+            Ok(appended) => appended.token.encode(),
+            Err(failed) if is_repeat(&failed.error) => token_of(shard, seen),
+            Err(failed) => return Err(failed.into()),
+        };
         self.await_nodes(&session_token).await;
         Ok(Response::new(v1::ChangeAccessResponse { session_token }))
     }

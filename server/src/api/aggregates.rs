@@ -14,6 +14,7 @@ use anabranch_core::{Context, SessionToken};
 use anabranch_proto::convert::{self, Problem, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
+use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::BoxStream;
 use serde_json::{Value as Json, json};
@@ -24,10 +25,11 @@ use super::Api;
 use super::conditions::Conditions;
 use super::declare::declaring;
 use super::page::page_size;
-use super::read::session_token;
+use super::read::{session_token, token_of};
 use super::refusal::{of_aggregate, write_lost};
+use super::rules::in_each;
 use crate::admission::Account;
-use crate::gateway::{Pass, seen_in};
+use crate::gateway::{Pass, Shards, seen_in};
 use crate::shard::{Shard, ShardState};
 use crate::views::aggregates::{AggregateError, Aggregates, Shown};
 
@@ -51,39 +53,14 @@ impl Service for Api {
         &self,
         request: Request<v1::DefineRequest>,
     ) -> Result<Response<v1::DefineResponse>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
+        let message = request.get_ref();
         let json: Json = serde_json::from_slice(&message.definition)
             .map_err(|error| invalid("definition", &format!("is not valid JSON: {error}"), 0, 0))?;
         let definition = Definition::from_json(&json)
             .map_err(|error| invalid("definition", &error.to_string(), 0, 0))?;
-        self.pass(&extensions)
-            .check(&Verb::Declare.on(Streams::Category(definition.category.clone())))
-            .map_err(refusal_status)?;
-        let shard = self.gateway.shards().only("category", "one definition")?;
-        let session_token = message.session_token;
-        self.await_session(shard, session_token.clone(), message.deadline_ms).await?;
-        let known = shard.aggregates().newest(&definition.category, soon()).await;
-        let known = known.map_err(refused)?;
-        let mut response = v1::DefineResponse {
-            category: definition.category.clone(),
-            version: definition.version,
-            ..v1::DefineResponse::default()
-        };
-        if let Some(known) = known {
-            if *known == definition {
-                response.repeated = true;
-                let context = shard.state().frontier();
-                response.session_token = SessionToken { context }.encode();
-                return Ok(Response::new(response));
-            }
-            check_version(&known, &definition)?;
-        }
-        let append = v1::AppendRequest { session_token, ..declaring(shard, &definition) };
-        let appended =
-            self.handle_append(Request::from_parts(metadata, extensions, append)).await?;
-        let appended = appended.into_inner();
-        (response.dot, response.session_token) = (appended.first, appended.session_token);
-        Ok(Response::new(response))
+        self.check(&request, &Verb::Declare.on(Streams::Category(definition.category.clone())))?;
+        self.finish_defining(&request, &definition).await?;
+        in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
     }
 
     async fn definitions(
@@ -92,9 +69,12 @@ impl Service for Api {
     ) -> Result<Response<v1::DefinitionsResponse>, Status> {
         let pass = self.pass(request.extensions());
         let wanted = request.into_inner().category;
-        let mut response = v1::DefinitionsResponse::default();
-        for shard in self.gateway.shards().iter() {
-            response.position += shard.state().region(|region| region.position());
+        let shards = self.gateway.shards();
+        let mut position = 0;
+        // Each definition, with the number of shards that serve it.
+        let mut all: Vec<(v1::DefinitionStatus, u16)> = Vec::new();
+        for shard in shards.iter() {
+            position += shard.state().region(|region| region.position());
             let of = shard.clone();
             for status in crate::env::blocking(move || of.aggregates().definitions()).await {
                 let streams = Streams::Category(status.definition.category.clone());
@@ -104,24 +84,37 @@ impl Service for Api {
                     continue;
                 }
                 let reads_all = pass.may(&Verb::Read.on(streams));
-                let told = |event| if reads_all { event } else { String::new() };
-                response.definitions.push(v1::DefinitionStatus {
-                    definition: status.definition.to_json().to_string().into(),
-                    serving: status.serving,
-                    position: status.position,
-                    events: status.tally.events,
-                    bad_events: status.tally.bad,
-                    last_bad_event: told(status.tally.last_bad),
-                    settled: status.settled.map(|settled| v1::SettledStatus {
-                        position: settled.position,
-                        events: settled.tally.events,
-                        bad_events: settled.tally.bad,
-                        last_bad_event: told(settled.tally.last_bad),
-                    }),
-                });
+                let note = |last: &mut String, event: String| {
+                    if reads_all && !event.is_empty() {
+                        *last = event;
+                    }
+                };
+                let definition = Bytes::from(status.definition.to_json().to_string());
+                let at = all
+                    .iter()
+                    .position(|(known, _)| known.definition == definition)
+                    .unwrap_or_else(|| {
+                        all.push((v1::DefinitionStatus { definition, ..Default::default() }, 0));
+                        all.len() - 1
+                    });
+                let (sum, serving) = &mut all[at];
+                *serving += u16::from(status.serving);
+                sum.serving = *serving == shards.count();
+                sum.position += status.position;
+                sum.events += status.tally.events;
+                sum.bad_events += status.tally.bad;
+                note(&mut sum.last_bad_event, status.tally.last_bad);
+                if let Some(settled) = status.settled {
+                    let sum = sum.settled.get_or_insert_default();
+                    sum.position += settled.position;
+                    sum.events += settled.tally.events;
+                    sum.bad_events += settled.tally.bad;
+                    note(&mut sum.last_bad_event, settled.tally.last_bad);
+                }
             }
         }
-        Ok(Response::new(response))
+        let definitions = all.into_iter().map(|(sum, _)| sum).collect();
+        Ok(Response::new(v1::DefinitionsResponse { definitions, position }))
     }
 
     async fn prepare(
@@ -221,12 +214,16 @@ impl Service for Api {
         let request = request.into_inner();
         pass.check_some(&Verb::Read.on(Streams::Category(request.category.clone())))
             .map_err(refusal_status)?;
-        let shard = self.gateway.shards().only("category", "one definition")?;
+        let shards = self.gateway.shards();
         let limit = page_size(request.limit)?;
-        let session = session(request.session_token, shard)?;
+        let session = session_token(request.session_token)?.context;
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);
-        let aggregates = shard.aggregates();
-        let definition = aggregates.newest(&request.category, deadline).await.map_err(refused)?;
+        let definition = shards
+            .first()
+            .aggregates()
+            .newest(&request.category, deadline)
+            .await
+            .map_err(refused)?;
         let definition = definition.ok_or_else(|| no_definition(&request.category))?;
         let conditions = Conditions::read(&request.conditions, &definition)?;
         let mut response = v1::QueryResponse::default();
@@ -237,10 +234,7 @@ impl Service for Api {
         let mut bytes = 0;
         let mut turn = None;
         loop {
-            let page = aggregates
-                .page(&request.category, passed, READ_AT_ONCE, &session, deadline)
-                .await
-                .map_err(refused)?;
+            let page = next_of_all(shards, &request.category, passed, &session, deadline).await?;
             let full = page.len() == READ_AT_ONCE;
             passed = page.last().map(|last| last.stream.clone());
             for shown in page.into_iter().filter(|shown| pass.may_on(Verb::Read, &shown.stream)) {
@@ -250,7 +244,7 @@ impl Service for Api {
                     || bytes >= PAGE_BYTES;
                 if enough {
                     response.next = after.unwrap_or_default();
-                    response.session_token = token(&session, aggregates);
+                    response.session_token = token(&session, shards);
                     account.check()?;
                     return Ok(Response::new(response));
                 }
@@ -262,7 +256,7 @@ impl Service for Api {
                 }
             }
             if !full {
-                response.session_token = token(&session, aggregates);
+                response.session_token = token(&session, shards);
                 account.check()?;
                 return Ok(Response::new(response));
             }
@@ -274,14 +268,77 @@ impl Service for Api {
 }
 
 impl Api {
+    /// Gives the first shard's definition to the shards that an earlier change did not reach. No shard may skip a version.
+    async fn finish_defining(
+        &self,
+        request: &Request<v1::DefineRequest>,
+        next: &Definition,
+    ) -> Result<(), Status> {
+        let mut first = None;
+        for shard in self.shards_of_rules() {
+            let (known, _) =
+                self.known_definition(shard, request.get_ref(), &next.category).await?;
+            if let Some(first) = first.get_or_insert_with(|| known.clone())
+                && first.version < next.version
+                && known.is_none_or(|known| known.version < first.version)
+            {
+                self.define_in(shard, request, first).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the definition in a shard, once it holds what the caller has seen, and also what that is.
+    async fn known_definition(
+        &self,
+        shard: &Shard,
+        asked: &v1::DefineRequest,
+        category: &str,
+    ) -> Result<(Option<Arc<Definition>>, Context), Status> {
+        let seen =
+            self.await_session(shard, asked.session_token.clone(), asked.deadline_ms).await?;
+        Ok((shard.aggregates().newest(category, soon()).await.map_err(refused)?, seen))
+    }
+
+    async fn define_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::DefineRequest>,
+        definition: &Definition,
+    ) -> Result<v1::DefineResponse, Status> {
+        let mut response = v1::DefineResponse {
+            category: definition.category.clone(),
+            version: definition.version,
+            ..v1::DefineResponse::default()
+        };
+        let (known, seen) =
+            self.known_definition(shard, request.get_ref(), &definition.category).await?;
+        if let Some(known) = known {
+            if *known == *definition {
+                return Ok(v1::DefineResponse {
+                    repeated: true,
+                    session_token: token_of(shard, seen),
+                    ..response
+                });
+            }
+            check_version(&known, definition)?;
+        }
+        let session_token = request.get_ref().session_token.clone();
+        let append = v1::AppendRequest { session_token, ..declaring(shard, definition) };
+        let appended = self.append_rule(shard, request, append).await?;
+        (response.dot, response.session_token) = (appended.first, appended.session_token);
+        Ok(response)
+    }
+
     fn reading(&self, pass: &Pass, request: v1::GetAggregateRequest) -> Result<Reading, Status> {
         let stream = self.name("stream", request.stream)?;
         pass.check_on(Verb::Read, &stream).map_err(refusal_status)?;
         let account = Arc::clone(&pass.account);
-        let shard = self.gateway.shards().only("category", "one definition")?.clone();
-        let session = session(request.session_token, &shard)?;
+        let shard = self.gateway.shards().of_stream(&stream).clone();
+        let seen = session_token(request.session_token)?.context;
+        let session = seen_in(&seen, &shard).map_err(write_lost)?;
         let within = self.session_wait(request.deadline_ms);
-        Ok(Reading { account, shard, stream, session, within, is_final: request.r#final })
+        Ok(Reading { account, shard, stream, seen, session, within, is_final: request.r#final })
     }
 
     /// Makes the event that carries operations, after a check against the definition.
@@ -292,7 +349,7 @@ impl Api {
     ) -> Result<v1::NewEvent, Status> {
         let stream = self.name("stream", request.stream)?;
         pass.check_on(Verb::Append, &stream).map_err(refusal_status)?;
-        let shard = self.gateway.shards().only("category", "one definition")?;
+        let shard = self.gateway.shards().of_stream(&stream);
         let aggregates = shard.aggregates();
         let deadline = Instant::now() + self.session_wait(request.deadline_ms);
         let mut known = session(request.session_token, shard)?;
@@ -360,6 +417,8 @@ struct Reading {
     account: Arc<Account>,
     shard: Shard,
     stream: String,
+    /// All that the caller has seen, and the part of it that is in the shard.
+    seen: Context,
     session: Context,
     within: Duration,
     is_final: bool,
@@ -385,12 +444,13 @@ impl Reading {
             let mut wire = wire(shown.map_err(refused)?);
             // A token with more of the stream than is shown would let its holder take back what it has
             // not seen.
-            let (seen, events) = self.shard.state().region(|region| {
+            let (mut seen, events) = self.shard.state().region(|region| {
                 let events = region.stream(&self.stream).map_or(0, |head| head.next_revision);
                 (region.frontier().clone(), events)
             });
             tries -= 1;
             if events == wire.events || tries == 0 {
+                seen.merge(&self.seen);
                 wire.session_token = SessionToken { context: seen }.encode();
                 return Ok(wire);
             }
@@ -502,15 +562,35 @@ fn soon() -> Instant {
     Instant::now() + SESSION_WAIT_DEFAULT
 }
 
-fn session(token: bytes::Bytes, shard: &Shard) -> Result<Context, Status> {
+fn session(token: Bytes, shard: &Shard) -> Result<Context, Status> {
     seen_in(&session_token(token)?.context, shard).map_err(write_lost)
 }
 
 /// Returns a token of everything that the reader may have seen: all that is here now.
-fn token(session: &Context, aggregates: &Aggregates<ShardState>) -> bytes::Bytes {
-    let mut context = aggregates.seen();
-    context.merge(session);
+fn token(session: &Context, shards: &Shards) -> Bytes {
+    let mut context = session.clone();
+    shards.iter().for_each(|shard| context.merge(&shard.aggregates().seen()));
     SessionToken { context }.encode()
+}
+
+/// Returns the next [`READ_AT_ONCE`] aggregates of a category, by the names of their streams.
+async fn next_of_all(
+    shards: &Shards,
+    category: &str,
+    after: Option<String>,
+    session: &Context,
+    deadline: Instant,
+) -> Result<Vec<Shown>, Status> {
+    let mut all = Vec::new();
+    for shard in shards.iter() {
+        let session = seen_in(session, shard).map_err(write_lost)?;
+        let page =
+            shard.aggregates().page(category, after.clone(), READ_AT_ONCE, &session, deadline);
+        all.extend(page.await.map_err(refused)?);
+    }
+    all.sort_by(|one, other| one.stream.cmp(&other.stream));
+    all.truncate(READ_AT_ONCE);
+    Ok(all)
 }
 
 fn wire(shown: Shown) -> v1::Aggregate {

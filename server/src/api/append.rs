@@ -9,7 +9,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use crate::gateway::forward::{checked_by_version, hops, was_forwarded};
+use crate::gateway::forward::{checked_by_version, forwarded_for, hops, was_forwarded};
 use crate::gateway::{Call, Failed, Pass, wire};
 use crate::traces::TraceParent;
 
@@ -18,23 +18,29 @@ impl Api {
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let call = Call {
-            pass: self.pass(&extensions),
-            // Only nodes get this mark past `Guarded`.
-            is_checked: was_forwarded(&metadata),
-            checked_by_version: checked_by_version(&metadata),
-            within: within(&metadata),
-            is_forwarded: was_forwarded(&metadata),
-            hops: hops(&metadata),
-        };
-        let response = self.append(call, traceparent(&metadata), message).await?;
+        let call = self.call_of_append(&request);
+        let response =
+            self.append(call, traceparent(request.metadata()), request.into_inner()).await?;
         let leader = AsciiMetadataValue::try_from(&*response.leader).ok();
         let mut response = Response::new(response);
         if let Some(leader) = leader.filter(|leader| !leader.is_empty()) {
             response.metadata_mut().insert(LEADER, leader);
         }
         Ok(response)
+    }
+
+    pub(super) fn call_of_append<T>(&self, request: &Request<T>) -> Call {
+        let metadata = request.metadata();
+        Call {
+            pass: self.pass(request.extensions()),
+            // Only nodes get this mark past `Guarded`.
+            is_checked: was_forwarded(metadata),
+            checked_by_version: checked_by_version(metadata),
+            within: within(metadata),
+            is_forwarded: was_forwarded(metadata),
+            hops: hops(metadata),
+            shard: forwarded_for(metadata),
+        }
     }
 
     /// Appends for a caller who sends many appends in one call.
@@ -47,7 +53,7 @@ impl Api {
         Ok(self.append(Call::new(pass, within), None, message).await?)
     }
 
-    async fn append(
+    pub(super) async fn append(
         &self,
         call: Call,
         trace: Option<TraceParent>,
@@ -55,7 +61,8 @@ impl Api {
     ) -> Result<v1::AppendResponse, Failed> {
         let mut append = wire::read_append(message)?;
         append.trace = append.trace.or(trace);
-        Ok(wire::appended(self.gateway.append(call, append).await?))
+        let appended = wire::appended(self.gateway.append(call, append).await?);
+        Ok(v1::AppendResponse { shards: self.gateway.shards().count().into(), ..appended })
     }
 }
 

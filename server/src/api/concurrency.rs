@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::refusal::of_conflict;
-use crate::shard::Shard;
+use crate::gateway::Shards;
 use crate::views::conflicts::{Asked, Concurrency};
 use crate::views::read::Delivered;
 
@@ -24,21 +24,34 @@ impl Annotating {
     /// Returns for each event the events that it is concurrent with, if there are any.
     pub(super) async fn concurrency(
         self,
-        shard: &Shard,
+        shards: &Shards,
         events: &[Delivered],
     ) -> Result<Vec<Option<v1::Concurrency>>, Status> {
-        let asked = events.iter().map(asked).collect();
+        // A shard finds conflicts by its own positions, and knows none of the order over all shards.
+        let order = if shards.count() == 1 { self.order } else { ReadOrder::Regional };
         let deadline = Instant::now() + self.within;
-        let found = shard.conflicts().concurrency(self.order, asked, deadline).await;
-        let found = found.map_err(|error| of_conflict(error, self.within))?;
-        Ok(found.into_iter().map(|found| found.map(wire)).collect())
+        let mut all = vec![None; events.len()];
+        for shard in shards.iter() {
+            let own =
+                events.iter().enumerate().filter(|(_, one)| one.event.origin().shard == shard.id());
+            let (places, asked): (Vec<_>, Vec<_>) =
+                own.map(|(nth, one)| (nth, asked(one, order))).unzip();
+            if asked.is_empty() {
+                continue;
+            }
+            let found = shard.conflicts().concurrency(order, asked, deadline).await;
+            let found = found.map_err(|error| of_conflict(error, self.within))?;
+            places.into_iter().zip(found).for_each(|(nth, found)| all[nth] = found.map(wire));
+        }
+        Ok(all)
     }
 }
 
-fn asked(delivered: &Delivered) -> Asked {
+fn asked(delivered: &Delivered, order: ReadOrder) -> Asked {
     let event = &delivered.event;
     let nth = event.seq().0 - event.source.bundle().first().0;
-    let position = delivered.global_position.unwrap_or(event.position);
+    let position =
+        delivered.global_position.filter(|_| order == ReadOrder::Global).unwrap_or(event.position);
     Asked {
         stream: event.event.stream.to_string(),
         dot: event.dot(),

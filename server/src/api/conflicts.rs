@@ -1,12 +1,13 @@
 //! The service `anabranch.v1.Conflicts`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
-use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken};
+use anabranch_core::{Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_server::Conflicts as Service;
@@ -22,10 +23,12 @@ use super::declare::declaring;
 use super::page::{PAGE_DEFAULT, page_size};
 use super::read::session_token;
 use super::refusal::{of_conflict, write_lost};
+use super::rules::in_each;
 use crate::env::blocking;
-use crate::gateway::{Pass, seen_in};
+use crate::gateway::{Pass, Shards, seen_in};
 use crate::shard::Shard;
-use crate::views::conflicts::{Page, Query, Shown};
+use crate::views::conflicts::{Query, Shown};
+use crate::views::moved::Moved;
 use crate::views::read::Target;
 
 #[tonic::async_trait]
@@ -38,23 +41,20 @@ impl Service for Api {
     ) -> Result<Response<v1::ListConflictsResponse>, Status> {
         let pass = self.pass(request.extensions());
         let request = request.into_inner();
-        let shard = self.gateway.shards().only("category", "one list")?;
         let query = Query {
             target: self.whose(&pass, request.category, request.stream)?,
             order: read_order("order", request.order)?,
-            after: cursor(request.after, request.order, shard)?,
+            after: cursor(request.after, request.order)?,
             from: None,
             of_any_region: false,
             open_only: request.open_only,
             limit: page_size(request.limit)?,
-            session: seen_in(&session_token(request.session_token)?.context, shard)
-                .map_err(write_lost)?,
+            session: session_token(request.session_token)?.context,
         };
-        let within = self.session_wait(request.deadline_ms);
-        let page = shard.conflicts().page(&query, Instant::now() + within).await;
-        let page = page.map_err(|error| of_conflict(error, within))?;
+        let mut lists = Lists::new(self.gateway.shards(), query)?;
+        let page = lists.page(&pass, self.session_wait(request.deadline_ms)).await?;
         pass.account.check()?;
-        Ok(Response::new(wire(readable(page, &pass), &query.session)))
+        Ok(Response::new(page))
     }
 
     async fn subscribe(
@@ -63,14 +63,17 @@ impl Service for Api {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let pass = self.pass(request.extensions());
         let request = request.into_inner();
-        let shard = self.gateway.shards().only("category", "one list")?.clone();
+        let shards = self.gateway.shards();
         let order = read_order("order", request.order)?;
-        let mut after = cursor(request.after, request.order, &shard)?;
+        let mut after = cursor(request.after, request.order)?;
         if request.from_now {
             if after.is_some() {
                 return Err(invalid("from_now", "is not for a subscription with a cursor", 0, 0));
             }
-            after = Some(shard.conflicts().now(order));
+            let now = after.insert(Cursor::start(order));
+            shards
+                .iter()
+                .for_each(|shard| now.context.merge(&shard.conflicts().now(order).context));
         }
         let query = Query {
             target: self.whose(&pass, request.category, request.stream)?,
@@ -80,18 +83,17 @@ impl Service for Api {
             of_any_region: true,
             open_only: request.open_only,
             limit: PAGE_DEFAULT,
-            session: seen_in(&session_token(request.session_token)?.context, &shard)
-                .map_err(write_lost)?,
+            session: session_token(request.session_token)?.context,
         };
+        let lists = Lists::new(shards, query)?;
         let heartbeat = match request.heartbeat_ms {
             0 => HEARTBEAT_DEFAULT,
             ms => Duration::from_millis(ms.into()).max(HEARTBEAT_MIN),
         };
         let within = self.session_wait(request.deadline_ms);
-        let moved = shard.conflicts().moved(order);
+        let moved = lists.of.iter().map(|(shard, _)| shard.conflicts().moved(order)).collect();
         let quotas = pass.subscription().map_err(refusal_status)?;
-        let feed =
-            Feed { pass: Arc::clone(&pass), shard, query, within, heartbeat, moved, spoke: None };
+        let feed = Feed { pass: Arc::clone(&pass), lists, within, heartbeat, moved, spoke: None };
         let api = self.clone();
         let frames = stream::unfold(Some(feed), move |open| {
             let over = api.clone().over();
@@ -115,37 +117,12 @@ impl Service for Api {
         &self,
         request: Request<v1::SetPolicyRequest>,
     ) -> Result<Response<v1::SetPolicyResponse>, Status> {
-        let (metadata, extensions, message) = request.into_parts();
-        let category = self.name("category", message.category)?;
-        self.pass(&extensions)
-            .check(&Verb::Declare.on(Streams::Category(category.clone())))
-            .map_err(refusal_status)?;
-        let shard = self.gateway.shards().only("category", "one list")?;
+        let message = request.get_ref();
+        let category = self.name("category", message.category.clone())?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category)))?;
         let policy = policy(&message.policy, &message.regions)?;
-        let session_token = message.session_token;
-        self.await_session(shard, session_token.clone(), message.deadline_ms).await?;
-        let deadline = Instant::now() + SESSION_WAIT_DEFAULT;
-        let known = shard.conflicts().overview_now(ReadOrder::Regional, deadline).await;
-        let known = known.map_err(|error| of_conflict(error, SESSION_WAIT_DEFAULT))?;
-        let known = known.policies.into_iter().find(|known| known.declaration.category == category);
-        let known = known.map(|known| known.declaration);
-        let (version, repeated) = next_version(known.as_deref(), &policy, message.version)?;
-        let mut response = v1::SetPolicyResponse {
-            category: category.clone(),
-            version,
-            repeated,
-            ..v1::SetPolicyResponse::default()
-        };
-        if repeated {
-            return Ok(Response::new(response));
-        }
-        let declaration = Declaration { category, version, policy };
-        let append = v1::AppendRequest { session_token, ..declaring(shard, &declaration) };
-        let appended =
-            self.handle_append(Request::from_parts(metadata, extensions, append)).await?;
-        let appended = appended.into_inner();
-        (response.dot, response.session_token) = (appended.first, appended.session_token);
-        Ok(Response::new(response))
+        in_each(self.shards_of_rules(), |shard| self.set_policy_in(shard, &request, policy.clone()))
+            .await
     }
 
     async fn policies(
@@ -162,12 +139,23 @@ impl Service for Api {
         let within = self.session_wait(request.deadline_ms);
         let deadline = Instant::now() + within;
         let mut response = v1::PoliciesResponse::default();
+        let mut counts = BTreeMap::<_, v1::ConflictCount>::new();
         for shard in self.gateway.shards().iter() {
             let overview = shard.conflicts().overview_now(order, deadline).await;
             let overview = overview.map_err(|error| of_conflict(error, within))?;
             response.position += overview.position;
-            let policies = overview.policies.into_iter();
-            let policies = policies.filter(|declared| wanted(&declared.declaration.category));
+            let is_listed = |declaration: &Declaration| {
+                response.policies.iter().any(|known| {
+                    known.category == declaration.category
+                        && known.policy == declaration.policy.name()
+                        && known.regions == regions(&declaration.policy)
+                })
+            };
+            let mut policies = overview.policies;
+            // A category is listed twice if a change has not reached all shards.
+            policies
+                .retain(|one| wanted(&one.declaration.category) && !is_listed(&one.declaration));
+            let policies = policies.into_iter();
             response.policies.extend(policies.map(|declared| v1::DeclaredPolicy {
                 version: declared.declaration.version,
                 policy: declared.declaration.policy.name().to_owned(),
@@ -176,13 +164,17 @@ impl Service for Api {
                 dot: Some((&declared.dot).into()),
                 unix_ms: declared.stamp.unix_ms(),
             }));
-            let counts = overview.counts.into_iter().filter(|(category, _)| wanted(category));
-            response.counts.extend(counts.map(|(category, count)| v1::ConflictCount {
-                category,
-                conflicts: count.conflicts,
-                pairs: count.pairs,
-            }));
+            for (category, count) in
+                overview.counts.into_iter().filter(|(category, _)| wanted(category))
+            {
+                let sum = counts.entry(category).or_default();
+                sum.conflicts += count.conflicts;
+                sum.pairs = sum.pairs.saturating_add(count.pairs);
+            }
         }
+        response.counts.extend(
+            counts.into_iter().map(|(category, sum)| v1::ConflictCount { category, ..sum }),
+        );
         Ok(Response::new(response))
     }
 
@@ -193,16 +185,17 @@ impl Service for Api {
         let (metadata, extensions, message) = request.into_parts();
         let stream = self.name("stream", message.stream)?;
         self.pass(&extensions).check_on(Verb::Append, &stream).map_err(refusal_status)?;
-        let shard = self.gateway.shards().only("category", "one list")?;
+        let shard = self.gateway.shards().of_stream(&stream);
         let winner = message.winner.ok_or_else(|| Problem::Missing.of("winner"))?;
         let winner = Dot::try_from(winner)?;
         let session = |token| seen_in(&session_token(token)?.context, shard).map_err(write_lost);
         let observed =
             if message.observed.is_empty() { None } else { Some(session(message.observed)?) };
-        let mut seen = session(message.session_token)?;
+        let mut seen = session_token(message.session_token)?.context;
         observed.iter().for_each(|observed| seen.merge(observed));
         let within = self.session_wait(message.deadline_ms);
-        if let Err(missing) = shard.await_context(&seen, Instant::now() + within).await {
+        let wanted = seen_in(&seen, shard).map_err(write_lost)?;
+        if let Err(missing) = shard.await_context(&wanted, Instant::now() + within).await {
             let error = crate::views::conflicts::ConflictError::NotCaughtUp { missing };
             return Err(of_conflict(error, within));
         }
@@ -226,6 +219,38 @@ impl Service for Api {
 }
 
 impl Api {
+    async fn set_policy_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::SetPolicyRequest>,
+        policy: Policy,
+    ) -> Result<v1::SetPolicyResponse, Status> {
+        let v1::SetPolicyRequest { category, version, session_token, deadline_ms, .. } =
+            request.get_ref().clone();
+        self.await_session(shard, session_token.clone(), deadline_ms).await?;
+        let deadline = Instant::now() + SESSION_WAIT_DEFAULT;
+        let known = shard.conflicts().overview_now(ReadOrder::Regional, deadline).await;
+        let known = known.map_err(|error| of_conflict(error, SESSION_WAIT_DEFAULT))?;
+        let known = known.policies.into_iter().find(|known| known.declaration.category == category);
+        let known = known.map(|known| known.declaration);
+        // The first shard has checked the version. Another one may have missed a change.
+        let version = if shard.id() == ShardId(0) { version } else { 0 };
+        let (version, repeated) = next_version(known.as_deref(), &policy, version)?;
+        let mut response = v1::SetPolicyResponse {
+            category: category.clone(),
+            version,
+            repeated,
+            ..v1::SetPolicyResponse::default()
+        };
+        if !repeated {
+            let declaration = Declaration { category, version, policy };
+            let append = v1::AppendRequest { session_token, ..declaring(shard, &declaration) };
+            let appended = self.append_rule(shard, request, append).await?;
+            (response.dot, response.session_token) = (appended.first, appended.session_token);
+        }
+        Ok(response)
+    }
+
     fn whose(&self, pass: &Pass, category: String, stream: String) -> Result<Target, Status> {
         let target = match (category.is_empty(), stream.is_empty()) {
             (true, true) => Target::All,
@@ -240,19 +265,79 @@ impl Api {
     }
 }
 
-fn readable(mut page: Page, pass: &Pass) -> Page {
-    page.shown.retain(|shown| pass.may_on(Verb::Read, &shown.conflict.stream));
-    page
+/// The conflicts of some shards as one list: those of each shard in its order, shard after shard.
+struct Lists {
+    of: Vec<(Shard, Query)>,
+    /// The query over all of them. Its cursor moves with the pages.
+    all: Query,
+}
+
+impl Lists {
+    fn new(shards: &Shards, all: Query) -> Result<Self, Status> {
+        let part = |shard: &Shard| {
+            let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
+            if let Some(after) = &mut query.after {
+                after.context = seen_in(&after.context, shard)?;
+            }
+            Ok((shard.clone(), query))
+        };
+        let of = shards.of_target(&all.target).into_iter().map(part);
+        Ok(Self { of: of.collect::<Result<_, _>>().map_err(write_lost)?, all })
+    }
+
+    /// Returns the next page, without the conflicts that the caller may not read.
+    async fn page(
+        &mut self,
+        pass: &Pass,
+        within: Duration,
+    ) -> Result<v1::ListConflictsResponse, Status> {
+        let deadline = Instant::now() + within;
+        let mut response = v1::ListConflictsResponse::default();
+        let cursor = self.all.after.get_or_insert(Cursor::start(self.all.order));
+        let seen = &mut self.all.session;
+        for (shard, query) in &mut self.of {
+            query.limit = self.all.limit - response.conflicts.len();
+            if query.limit == 0 {
+                response.more = true;
+                break;
+            }
+            let page = shard.conflicts().page(query, deadline).await;
+            let page = page.map_err(|error| of_conflict(error, within))?;
+            for mut shown in page
+                .shown
+                .into_iter()
+                .filter(|shown| pass.may_on(Verb::Read, &shown.conflict.stream))
+            {
+                // The cursor may be in the middle of a bundle.
+                seen.advance(&shown.conflict.events.origin, shown.conflict.events.last);
+                replace_part(cursor, shard, &shown.cursor);
+                shown.cursor.clone_from(cursor);
+                response.conflicts.push(conflict_wire(&shown));
+            }
+            replace_part(cursor, shard, &page.cursor);
+            seen.merge(&page.cursor.context);
+            response.more |= page.more;
+            (query.after, query.from) = (Some(page.cursor), Some(page.next));
+        }
+        response.cursor = cursor.encode();
+        response.session_token = SessionToken { context: seen.clone() }.encode();
+        Ok(response)
+    }
+}
+
+fn replace_part(cursor: &mut Cursor, shard: &Shard, part: &Cursor) {
+    let others = cursor.context.iter().filter(|(origin, _)| origin.shard != shard.id());
+    cursor.context =
+        others.chain(part.context.iter()).map(|(origin, seq)| (origin.clone(), seq)).collect();
 }
 
 /// A subscription under way.
 struct Feed {
     pass: Arc<Pass>,
-    shard: Shard,
-    query: Query,
+    lists: Lists,
     within: Duration,
     heartbeat: Duration,
-    moved: tokio::sync::watch::Receiver<Option<u64>>,
+    moved: Moved<Option<u64>>,
     /// Time when the last answer was sent.
     spoke: Option<Instant>,
 }
@@ -262,16 +347,12 @@ impl Feed {
         loop {
             self.pass.account.room().await?;
             // A conflict that is found from here on wakes the wait below, also if the page does not show it.
-            self.moved.borrow_and_update();
-            let page = self.shard.conflicts().page(&self.query, Instant::now() + self.within).await;
-            let page = readable(page.map_err(|error| of_conflict(error, self.within))?, &self.pass);
-            let session = std::mem::take(&mut self.query.session);
-            self.query.after = Some(page.cursor.clone());
-            self.query.from = Some(page.next);
+            self.moved.mark_seen();
+            let page = self.lists.page(&self.pass, self.within).await?;
             let due = self.spoke.is_none_or(|spoke| spoke.elapsed() >= self.heartbeat);
-            if !page.shown.is_empty() || due {
+            if !page.conflicts.is_empty() || due {
                 self.spoke = Some(Instant::now());
-                return Ok(wire(page, &session));
+                return Ok(page);
             }
             if !page.more {
                 let left = self
@@ -356,32 +437,16 @@ fn regions(policy: &Policy) -> Vec<String> {
     }
 }
 
-fn cursor(after: Bytes, order: i32, shard: &Shard) -> Result<Option<Cursor>, Status> {
+fn cursor(after: Bytes, order: i32) -> Result<Option<Cursor>, Status> {
     if after.is_empty() {
         return Ok(None);
     }
-    let mut cursor =
+    let cursor =
         Cursor::decode(after).map_err(|error| invalid("after", &error.to_string(), 0, 0))?;
     if cursor.order != read_order("order", order)? {
         return Err(invalid("after", "a cursor of one order does not go on in the other", 0, 0));
     }
-    cursor.context = seen_in(&cursor.context, shard).map_err(write_lost)?;
     Ok(Some(cursor))
-}
-
-fn wire(page: Page, session: &Context) -> v1::ListConflictsResponse {
-    let mut context = session.clone();
-    context.merge(&page.cursor.context);
-    for Shown { conflict, .. } in &page.shown {
-        // The cursor may be in the middle of a bundle.
-        context.advance(&conflict.events.origin, conflict.events.last);
-    }
-    v1::ListConflictsResponse {
-        conflicts: page.shown.iter().map(conflict_wire).collect(),
-        cursor: page.cursor.encode(),
-        more: page.more,
-        session_token: SessionToken { context }.encode(),
-    }
 }
 
 fn conflict_wire(shown: &Shown) -> v1::Conflict {

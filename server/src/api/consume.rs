@@ -1,22 +1,26 @@
 //! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
 //! reads the events from its own log.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::SessionToken;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request, Settings};
+use anabranch_core::groups::{self, HELD_MAX, Outcome, Receipt, Request, Settings};
+use anabranch_core::{Context, Dot, Region, SessionToken};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::groups_client::GroupsClient;
 use anabranch_proto::v1::settlement::Outcome as Asked;
-use tokio::time::Instant;
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::Api;
+use super::elsewhere::other_leader;
 use super::groups::named;
+use super::read::{session_token, token_of};
 use super::refusal::{of_read, short_ms};
 use super::subjects::reveal;
 use crate::env::blocking;
@@ -25,6 +29,7 @@ use crate::gateway::validate::at_most;
 use crate::gateway::wire::read_receipts;
 use crate::gateway::{Call, ClaimError, Failed, Pass};
 use crate::shard::{Shard, ShardState};
+use crate::views::moved::Moved;
 use crate::views::read::groups::visit;
 use crate::views::read::is_deleted;
 
@@ -35,17 +40,130 @@ const WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the answer of the leader.
 const CLAIM_WITHIN: Duration = Duration::from_secs(2);
 
+/// Shortest and longest pause before several shards are asked again. An event can become due without a change of the log.
+const ASK_AGAIN: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(250);
+
 /// Answer whose deliveries have no events yet, and their receipts.
 type Claimed = (v1::FetchResponse, Vec<Receipt>);
 
 impl Api {
     pub(super) async fn handle_fetch(
         &self,
-        mut pass: Arc<Pass>,
+        pass: Arc<Pass>,
         request: v1::FetchRequest,
     ) -> Result<v1::FetchResponse, Status> {
-        let (shard, _) =
-            self.enter_as_member(&pass, &request.group, request.session_token.clone()).await?;
+        let shards = self.gateway.shards();
+        match &request.seize {
+            _ if shards.count() == 1 => self.fetch_from(shards.first(), pass, request).await,
+            Some(dot) => {
+                let shard = shards.get(Dot::try_from(dot.clone())?.origin.shard)?;
+                self.fetch_from(shard, pass, request).await
+            }
+            None => self.fetch_from_all(pass, request).await,
+        }
+    }
+
+    /// Shares the credits among the shards. No leader is asked to wait: what it handed out after another one has
+    /// answered would be lost.
+    async fn fetch_from_all(
+        &self,
+        pass: Arc<Pass>,
+        mut request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        check_credits(&request)?;
+        let shards = self.gateway.shards();
+        let held = read_receipts("held", request.held.clone()).map_err(Failed::from)?;
+        if held.iter().any(|receipt| self.is_suspect(&request.group, receipt)) {
+            request.credits = 0;
+        }
+        let count = u32::from(shards.count());
+        let until = Instant::now() + if request.at_once { Duration::ZERO } else { WAIT };
+        let mut applied: Moved<_> = shards.iter().map(|shard| shard.state().applied()).collect();
+        let mut all = v1::FetchResponse::default();
+        let mut seen = session_token(request.session_token.clone())?;
+        let mut failed = None;
+        // With few credits, it takes several rounds until each shard has had one.
+        let rounds = count.div_ceil(request.credits.max(1));
+        let mut turn = (request.number % u64::from(count)) as u32;
+        for round in 1.. {
+            if (round - 1) % rounds == 0 {
+                applied.mark_seen();
+            }
+            let share = |nth: u32| {
+                request.credits / count
+                    + u32::from((nth + count - turn) % count < request.credits % count)
+            };
+            // In the first round, every shard hears what the member holds.
+            let asked = shards
+                .iter()
+                .zip((0..).map(share))
+                .filter(|(_, credits)| round == 1 || *credits > 0);
+            let fetch = |(shard, credits)| {
+                self.fetch_from(
+                    shard,
+                    Arc::clone(&pass),
+                    v1::FetchRequest { credits, at_once: true, ..request.clone() },
+                )
+            };
+            for answer in join_all(asked.map(fetch).collect::<Vec<_>>()).await {
+                match answer {
+                    Ok(answer) => {
+                        all.deliveries.extend(answer.deliveries);
+                        all.timeout_ms = answer.timeout_ms;
+                        seen.context.merge(&session_token(answer.session_token)?.context);
+                    }
+                    Err(status) => failed = failed.or(Some(status)),
+                }
+            }
+            turn = (turn + request.credits) % count;
+            let all_had_a_turn = round % rounds == 0;
+            if !all.deliveries.is_empty()
+                || (all_had_a_turn && (failed.is_some() || Instant::now() >= until))
+            {
+                break;
+            }
+            if all_had_a_turn {
+                let _ =
+                    join(sleep(ASK_AGAIN.start), timeout(ASK_AGAIN.end, applied.changed())).await;
+            }
+        }
+        let is_suspect = |one: &&v1::Delivery| {
+            one.attempt > 1
+                && read_receipts("receipt", vec![one.receipt.clone()])
+                    .is_ok_and(|read| self.is_suspect(&request.group, &read[0]))
+        };
+        if let Some(suspect) = all.deliveries.iter().find(is_suspect) {
+            // The member's next request frees the others.
+            all.deliveries = vec![suspect.clone()];
+        }
+        // A shard without a leader does not hold up the others.
+        match failed {
+            Some(status) if all.deliveries.is_empty() => Err(status),
+            _ => Ok(v1::FetchResponse { session_token: seen.encode(), ..all }),
+        }
+    }
+
+    /// Returns true if an event may have crashed its members. A shard keeps it apart from its own events only.
+    fn is_suspect(&self, group: &str, Receipt { dot, .. }: &Receipt) -> bool {
+        let is_suspect = |region: &Region| {
+            region.groups().named(group).is_ok_and(|group| groups::is_suspect(group, dot))
+        };
+        self.gateway
+            .shards()
+            .get(dot.origin.shard)
+            .is_ok_and(|shard| shard.state().region(is_suspect))
+    }
+
+    async fn fetch_from(
+        &self,
+        shard: &Shard,
+        mut pass: Arc<Pass>,
+        mut request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let seen = self
+            .enter_as_member(shard, &pass, &request.group, request.session_token.clone())
+            .await?;
+        request.shard = shard.id().0.into();
         let upcast = request.upcast;
         let group = request.group.clone();
         let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
@@ -90,7 +208,7 @@ impl Api {
         }
         shard.state().tally().read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
-        answer.session_token = SessionToken { context: shard.state().frontier() }.encode();
+        answer.session_token = token_of(shard, seen);
         Ok(answer)
     }
 
@@ -107,7 +225,7 @@ impl Api {
         if region != *self.gateway.identity().region() {
             return with_receipts(self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await?);
         }
-        let Some(address) = self.other_leader() else {
+        let Some(address) = other_leader(shard) else {
             return self.handle_claim(pass, request).await;
         };
         let leaders = self.gateway.leaders();
@@ -124,7 +242,9 @@ impl Api {
         pass: &Pass,
         request: v1::FetchRequest,
     ) -> Result<Claimed, Status> {
+        check_credits(&request)?;
         let v1::FetchRequest {
+            shard,
             group,
             member,
             number,
@@ -137,8 +257,6 @@ impl Api {
         } = request;
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
         let credits = credits as usize;
-        at_most("credits", "events, with those that are held", HELD_MAX, receipts.len() + credits)
-            .map_err(Failed::from)?;
         if number == 0 {
             return Err(invalid("number", "is 0, the first is 1", 0, 0));
         }
@@ -148,7 +266,8 @@ impl Api {
             held: read_receipts("held", receipts).map_err(Failed::from)?,
             credits,
         };
-        let (shard, seen) = self.enter_as_member(pass, &group, session_token).await?;
+        let shard = self.shard_at(shard)?;
+        let seen = self.enter_as_member(shard, pass, &group, session_token).await?;
         let known = shard.state().frontier();
         request.held.retain(|receipt| known.covers_dot(&receipt.dot));
         let timeout = shard
@@ -174,10 +293,11 @@ impl Api {
         let answer = v1::FetchResponse {
             deliveries: Receipt::encode_all(&taken).zip(&taken).map(delivery).collect(),
             timeout_ms: short_ms(timeout),
-            session_token: SessionToken {
-                context: if taken.is_empty() { seen } else { shard.state().frontier() },
-            }
-            .encode(),
+            session_token: if taken.is_empty() {
+                SessionToken { context: seen }.encode()
+            } else {
+                token_of(shard, seen)
+            },
         };
         Ok((answer, taken))
     }
@@ -202,13 +322,42 @@ impl Api {
             };
             settled.push((receipt, outcome));
         }
-        let (shard, mut context) = self.enter_as_member(&call.pass, &group, session_token).await?;
-        let refused = self.gateway.settle(shard, call, &group, settled, &mut context).await?;
+        // The first shard refuses the receipts that no shard has handed out.
+        let shards = self.gateway.shards();
+        let mut parts = Vec::new();
+        for shard in shards.iter().skip(1) {
+            let own: Vec<_> =
+                settled.extract_if(.., |(one, _)| one.dot.origin.shard == shard.id()).collect();
+            parts.extend((!own.is_empty()).then_some((shard, own)));
+        }
+        parts
+            .extend((!settled.is_empty() || parts.is_empty()).then_some((shards.first(), settled)));
+        let (group, session_token) = (&group, &session_token);
+        let settle = |(shard, settled)| async move {
+            let mut seen =
+                self.enter_as_member(shard, &call.pass, group, session_token.clone()).await?;
+            Ok::<_, Status>((
+                self.gateway.settle(shard, call, group, settled, &mut seen).await?,
+                seen,
+            ))
+        };
+        let mut refused = Vec::new();
+        let mut context = Context::new();
+        for answer in join_all(parts.into_iter().map(settle).collect::<Vec<_>>()).await {
+            let (too_late, seen) = answer?;
+            refused.extend(too_late);
+            context.merge(&seen);
+        }
         Ok(v1::SettleResponse {
             refused: refused.into_iter().map(Into::into).collect(),
             session_token: SessionToken { context }.encode(),
         })
     }
+}
+
+fn check_credits(request: &v1::FetchRequest) -> Result<(), Failed> {
+    let wanted = request.held.len() + request.credits as usize;
+    Ok(at_most("credits", "events, with those that are held", HELD_MAX, wanted)?)
 }
 
 fn with_receipts(answer: v1::FetchResponse) -> Result<Claimed, Status> {

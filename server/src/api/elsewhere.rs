@@ -26,7 +26,7 @@ use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
-use anabranch_proto::{Message, carried};
+use anabranch_proto::{Message, carried, v1};
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -46,6 +46,7 @@ use super::{Api, Guarded};
 use crate::admission::Caller;
 use crate::gateway::forward::{hops, passed_on, set_hops, set_on_behalf, was_forwarded};
 use crate::gateway::{Gateway, Pass};
+use crate::shard::Shard;
 
 /// Longest time that a call may take, if the caller does not say.
 const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
@@ -53,14 +54,16 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 /// Call by which nodes reach the [coordinator](crate::gateway::Coordinate) of a region. It is the only one here that writes.
 const COORDINATE: &str = "/anabranch.internal.Coordinator/Ask";
+const STATUS: &str = "/anabranch.v1.Cluster/Status";
+const FINGERPRINT: &str = "/anabranch.v1.Cluster/Fingerprint";
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
 pub(super) const METHODS: [&str; 15] = [
     super::consume::CLAIM,
     super::subjects::ERASURE,
     "/anabranch.v1.Groups/List",
     "/anabranch.v1.Groups/Describe",
-    "/anabranch.v1.Cluster/Status",
-    "/anabranch.v1.Cluster/Fingerprint",
+    STATUS,
+    FINGERPRINT,
     "/anabranch.v1.Events/ListStreams",
     "/anabranch.v1.Aggregates/Definitions",
     "/anabranch.v1.Aggregates/Prepare",
@@ -208,7 +211,7 @@ impl Api {
         way: Way,
     ) -> Result<Bytes, Status> {
         let began = Instant::now();
-        if let Some(leader) = self.other_leader().filter(|_| way.may_pass_on) {
+        if let Some(leader) = other_leader(self.shard_of(&call)?).filter(|_| way.may_pass_on) {
             let own = self.gateway.identity().region().clone();
             // Half of the time is kept for the answer of this node.
             match self.ask_through(&leader, &own, call.clone(), way.half()).await {
@@ -270,7 +273,7 @@ impl Api {
 
     /// Asks another region. Only leaders have sessions with all regions.
     async fn ask(&self, region: &RegionName, call: Call, way: Way) -> Result<Bytes, Status> {
-        match self.other_leader() {
+        match other_leader(self.shard_of(&call)?) {
             Some(leader) if way.may_pass_on => self.ask_through(&leader, region, call, way).await,
             _ => self.ask_there(region, call, way).await,
         }
@@ -278,8 +281,7 @@ impl Api {
 
     /// Asks another region directly. If that fails, asks those that may still reach it, one after another.
     async fn ask_there(&self, region: &RegionName, call: Call, way: Way) -> Result<Bytes, Status> {
-        let shard =
-            self.gateway.shards().iter().next().expect("a node has at least one shard").id();
+        let shard = self.shard_of(&call)?.id();
         let Some(gossip) = self.gateway.gossip() else {
             return Err(Status::unavailable("this node is starting"));
         };
@@ -321,13 +323,25 @@ impl Api {
         unary(channel, &call.method, request, way.within).await
     }
 
-    /// Returns the address of the leader, if that is another node.
-    pub(super) fn other_leader(&self) -> Option<String> {
-        let shard = self.gateway.shards().iter().next()?;
-        let leadership = shard.raft().leadership().borrow().clone();
-        let leader = leadership.leader.filter(|_| !leadership.mine);
-        leader.map(|(_, node)| node.api_address)
+    /// Returns the shard whose leader passes a call on, and answers it.
+    fn shard_of(&self, call: &Call) -> Result<&Shard, Status> {
+        let message = call.message.clone();
+        let shard = match call.method.as_str() {
+            STATUS => v1::StatusRequest::decode(message).map(|request| request.shard),
+            FINGERPRINT => v1::FingerprintRequest::decode(message).map(|request| request.shard),
+            super::consume::CLAIM => v1::FetchRequest::decode(message).map(|request| request.shard),
+            _ => Ok(0),
+        };
+        // The service says what is wrong with a message.
+        self.shard_at(shard.unwrap_or(0))
     }
+}
+
+/// Returns the address of a shard's leader, if that is another node.
+pub(super) fn other_leader(shard: &Shard) -> Option<String> {
+    let leadership = shard.raft().leadership().borrow().clone();
+    let leader = leadership.leader.filter(|_| !leadership.mine);
+    leader.map(|(_, node)| node.api_address)
 }
 
 /// Limits on the way of a call. They end loops between nodes, and between regions.

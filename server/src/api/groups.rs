@@ -1,6 +1,6 @@
 //! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +21,9 @@ use super::Api;
 use super::append::within;
 use super::classes::region as region_name;
 use super::page::page_size;
+use super::read::token_of;
 use super::refusal::of_read;
+use super::rules::in_each;
 use crate::env::blocking;
 use crate::gateway::validate::{at_most, check_group};
 use crate::gateway::{Append, AppendError, Call, Failed, Pass, wire};
@@ -41,27 +43,33 @@ impl Groups for Api {
         &self,
         request: Request<v1::CreateGroupRequest>,
     ) -> Result<Response<v1::GroupChanged>, Status> {
-        let call = self.call_of(&request);
+        let call = &self.call_of(&request);
         let v1::CreateGroupRequest { group: name, settings, start, home, session_token } =
-            request.into_inner();
-        let (shard, _) = self.enter_group(&name, session_token).await?;
-        let settings = self.group_settings(settings.unwrap_or_default())?;
-        check_member(&call.pass, &settings)?;
-        let home = if home.is_empty() {
+            request.get_ref();
+        check_group("group", name).map_err(Failed::from)?;
+        let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
+        check_member(&call.pass, settings)?;
+        let home = &if home.is_empty() {
             self.gateway.identity().region().clone()
         } else {
-            region_name("home", &home)?
+            region_name("home", home)?
         };
-        let after = self.place(shard, start.unwrap_or_default()).await?;
-        self.write_record(shard, call, &name, None, |region| match region.groups().named(&name) {
-            Ok(known) if *known.settings() == settings => Ok(None),
-            Ok(_) => Err(refusal_status(Why::Exists.of(&name, None).into())),
-            Err(_) => Ok(Some(Record::Started {
-                number: region.groups().next_number(&name),
-                settings,
-                home,
-                after,
-            })),
+        in_each(self.shards_of_rules(), |shard| async move {
+            let seen = self.enter_group(shard, name, session_token.clone()).await?;
+            let after = self.place(shard, start.clone().unwrap_or_default()).await?;
+            self.write_record(shard, call, name, None, seen, |region| {
+                match region.groups().named(name) {
+                    Ok(known) if known.settings() == settings => Ok(None),
+                    Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
+                    Err(_) => Ok(Some(Record::Started {
+                        number: region.groups().next_number(name),
+                        settings: settings.clone(),
+                        home: home.clone(),
+                        after,
+                    })),
+                }
+            })
+            .await
         })
         .await
     }
@@ -70,24 +78,52 @@ impl Groups for Api {
         &self,
         request: Request<v1::ChangeGroupRequest>,
     ) -> Result<Response<v1::GroupChanged>, Status> {
-        let call = self.call_of(&request);
-        let v1::ChangeGroupRequest { group: name, change, session_token, id } =
-            request.into_inner();
-        let id = wire::read_id(&id).map_err(Failed::from)?;
-        let (shard, _) = self.enter_as_member(&call.pass, &name, session_token).await?;
-        let asked = required("change", change)?;
-        let after = match &asked {
-            Asked::Reset(start) => {
-                let after = self.place(shard, start.clone()).await?;
+        let call = &self.call_of(&request);
+        let v1::ChangeGroupRequest { group: name, change, session_token, id } = request.get_ref();
+        let id = wire::read_id(id).map_err(Failed::from)?;
+        let shards = self.gateway.shards();
+        let mut concerned = Vec::new();
+        for shard in shards.of_rules() {
+            self.enter_group(shard, name, session_token.clone()).await?;
+            concerned.extend(
+                shard
+                    .state()
+                    .region(|region| {
+                        change.as_ref().is_some_and(|asked| concerns(shard, region, name, asked))
+                    })
+                    .then_some(shard),
+            );
+        }
+        if concerned.is_empty() {
+            // It has the words for what is wrong.
+            concerned.push(shards.first());
+        }
+        // A reset that one shard refuses must not begin in another.
+        let mut seen = Context::new();
+        let mut after = Context::new();
+        for shard in &concerned {
+            seen = self.enter_as_member(shard, &call.pass, name, session_token.clone()).await?;
+            if let Some(Asked::Reset(start)) = change {
+                after.merge(&self.place(shard, start.clone()).await?);
                 if start.from.is_some() {
-                    shard.state().region(|region| check_kept(region, &name, &after))?;
+                    shard.state().region(|region| check_kept(region, name, &after))?;
                 }
-                after
             }
-            _ => Context::new(),
-        };
-        self.write_record(shard, call, &name, id, |region| record_for(region, &name, asked, after))
-            .await
+        }
+        let asked = required("change", change.as_ref())?;
+        in_each(concerned, |shard| {
+            let mut asked = asked.clone();
+            if let Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) = &mut asked
+                && events.iter().any(|dot| is_in(shard, dot))
+            {
+                events.retain(|dot| is_in(shard, dot));
+            }
+            let after = after.of_shard(shard.id());
+            self.write_record(shard, call, name, id, seen.clone(), move |region| {
+                record_for(region, name, asked, after)
+            })
+        })
+        .await
     }
 
     async fn list(
@@ -97,9 +133,11 @@ impl Groups for Api {
         let pass = self.pass(request.extensions());
         let v1::ListGroupsRequest { after, limit, session_token } = request.into_inner();
         let limit = page_size(limit)?;
-        let shard = self.gateway.shards().only("group", "one list")?;
-        self.await_session(shard, session_token, 0).await?;
-        let groups = shard.state().region(|region| {
+        let shards = self.gateway.shards();
+        for shard in shards.iter() {
+            self.await_session(shard, session_token.clone(), 0).await?;
+        }
+        let mut groups: Vec<_> = shards.first().state().region(|region| {
             let page = region
                 .groups()
                 .iter()
@@ -107,6 +145,16 @@ impl Groups for Api {
                 .take(limit);
             page.map(|(name, group)| summary(name, group)).collect()
         });
+        for shard in shards.iter().skip(1) {
+            shard.state().region(|region| {
+                for listed in &mut groups {
+                    listed.parked += region
+                        .groups()
+                        .named(&listed.group)
+                        .map_or(0, |group| group.parked().count() as u64);
+                }
+            });
+        }
         Ok(Response::new(v1::ListGroupsResponse { groups }))
     }
 
@@ -116,10 +164,15 @@ impl Groups for Api {
     ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
         let pass = self.pass(request.extensions());
         let message = request.into_inner();
-        let shard =
-            self.enter_to_look(&pass, &message.group, message.session_token.clone()).await?.clone();
         let unix_ms = self.gateway.clock().unix_ms();
-        pass.account.long_work(move |_| describe(&shard, message, unix_ms)).await.map(Response::new)
+        let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        for shard in &shards {
+            self.enter_to_look(shard, &pass, &message.group, message.session_token.clone()).await?;
+        }
+        pass.account
+            .long_work(move |_| describe(&shards, &message, unix_ms))
+            .await
+            .map(Response::new)
     }
 
     async fn savepoint(
@@ -163,39 +216,40 @@ impl Api {
     /// Checks the name of a group, and waits until this node holds what the caller has seen.
     pub(super) async fn enter_group(
         &self,
+        shard: &Shard,
         name: &str,
         token: Bytes,
-    ) -> Result<(&Shard, Context), Status> {
+    ) -> Result<Context, Status> {
         check_group("group", name).map_err(Failed::from)?;
-        let shard = self.gateway.shards().only("group", "one group")?;
-        Ok((shard, self.await_session(shard, token, 0).await?))
+        self.await_session(shard, token, 0).await
     }
 
     /// Does the same, and refuses a caller that may not consume all events of the group.
     pub(super) async fn enter_as_member(
         &self,
+        shard: &Shard,
         pass: &Pass,
         name: &str,
         token: Bytes,
-    ) -> Result<(&Shard, Context), Status> {
-        let (shard, seen) = self.enter_group(name, token).await?;
+    ) -> Result<Context, Status> {
+        let seen = self.enter_group(shard, name, token).await?;
         shard.state().region(|region| check_member(pass, named(region, name)?.settings()))?;
-        Ok((shard, seen))
+        Ok(seen)
     }
 
     /// Does the same, but also lets operators in.
     pub(super) async fn enter_to_look(
         &self,
+        shard: &Shard,
         pass: &Pass,
         name: &str,
         token: Bytes,
-    ) -> Result<&Shard, Status> {
-        let entered = if pass.may(&Rule::OPERATE) {
-            self.enter_group(name, token).await
+    ) -> Result<Context, Status> {
+        if pass.may(&Rule::OPERATE) {
+            self.enter_group(shard, name, token).await
         } else {
-            self.enter_as_member(pass, name, token).await
-        };
-        entered.map(|(shard, _)| shard)
+            self.enter_as_member(shard, pass, name, token).await
+        }
     }
 
     fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
@@ -232,8 +286,8 @@ impl Api {
             Some(From::Cursor(bytes)) => {
                 let cursor = Cursor::decode(bytes)
                     .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
-                self.await_session(shard, SessionToken { context: cursor.context }.encode(), 0)
-                    .await
+                let token = SessionToken { context: cursor.context }.encode();
+                Ok(self.await_session(shard, token, 0).await?.of_shard(shard.id()))
             }
         }
     }
@@ -242,32 +296,27 @@ impl Api {
     async fn write_record(
         &self,
         shard: &Shard,
-        call: Call,
+        call: &Call,
         name: &str,
         id: Option<EventId>,
+        mut seen: Context,
         make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
-    ) -> Result<Response<v1::GroupChanged>, Status> {
-        let (record, seen) =
-            shard.state().region(|region| (make(region), region.frontier().clone()));
-        let repeated = || {
-            Response::new(v1::GroupChanged {
-                repeated: true,
-                session_token: SessionToken { context: shard.state().frontier() }.encode(),
-            })
-        };
+    ) -> Result<v1::GroupChanged, Status> {
+        let record = shard.state().region(|region| {
+            seen.merge(region.frontier());
+            make(region)
+        });
+        let repeated =
+            || v1::GroupChanged { repeated: true, session_token: token_of(shard, seen.clone()) };
         let Some(record) = record? else { return Ok(repeated()) };
-        match self
-            .gateway
-            .append(
-                call,
-                Append { seen, ..Submission::from(Event { id, ..record.event(name) }).into() },
-            )
-            .await
-        {
-            Ok(appended) => Ok(Response::new(v1::GroupChanged {
-                repeated: false,
-                session_token: appended.token.encode(),
-            })),
+        let append = Append {
+            seen: seen.clone(),
+            ..Submission::from(Event { id, ..record.event(name) }).into()
+        };
+        match self.gateway.append(call.clone().to(shard), append).await {
+            Ok(appended) => {
+                Ok(v1::GroupChanged { repeated: false, session_token: appended.token.encode() })
+            }
             Err(failed) if is_repeat(&failed.error) => Ok(repeated()),
             Err(failed) => Err(match &*failed.error {
                 // It is this node that is out of date, so the caller may simply ask again.
@@ -280,6 +329,21 @@ impl Api {
                 _ => failed.into(),
             }),
         }
+    }
+}
+
+fn is_in(shard: &Shard, dot: &v1::Dot) -> bool {
+    dot.origin.as_ref().is_some_and(|origin| origin.shard == u32::from(shard.id().0))
+}
+
+/// Returns false if a change of a group has nothing to do in a shard. An earlier attempt may have deleted the group there.
+fn concerns(shard: &Shard, region: &Region, name: &str, asked: &Asked) -> bool {
+    match asked {
+        Asked::Delete(_) => region.groups().named(name).is_ok(),
+        Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) => {
+            events.is_empty() || events.iter().any(|dot| is_in(shard, dot))
+        }
+        Asked::Reset(_) | Asked::HandOver(_) | Asked::TakeOver(_) => true,
     }
 }
 
@@ -364,25 +428,46 @@ fn summary(name: &str, group: &Group) -> v1::GroupSummary {
 }
 
 fn describe(
-    shard: &Shard,
-    asked: v1::DescribeGroupRequest,
+    shards: &[Shard],
+    asked: &v1::DescribeGroupRequest,
     unix_ms: u64,
 ) -> Result<v1::DescribeGroupResponse, Status> {
-    let state = &**shard.state();
-    let group = state.region(|region| named(region, &asked.group).cloned())?;
-    let after = asked.parked_after.map(Dot::try_from).transpose()?;
-    let parked = group.parked().filter(|(dot, _)| Some(*dot) > after.as_ref());
-    let parked: Vec<_> = parked.take(page_size(asked.parked_limit)?).collect();
-    let failing: Vec<_> = group.failing().take(FAILING_SHOWN).collect();
-    let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone()).collect();
-    let names = by_dots(state.store(), dots, |one| {
-        (one.event.stream.to_string(), one.event.kind.to_string())
-    });
-    let mut names = names.map_err(|error| of_read(error.into()))?;
+    let copy = |shard: &Shard| shard.state().region(|region| named(region, &asked.group).cloned());
+    let copies = shards.iter().map(copy).collect::<Result<Vec<_>, _>>()?;
+    let mut answer = v1::DescribeGroupResponse::default();
+    let mut cursor = Cursor::start(ReadOrder::Regional);
+    for (shard, group) in shards.iter().zip(&copies) {
+        let lag =
+            Lag::of(&**shard.state(), group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
+        answer.lag_events += lag.events;
+        answer.lag_bytes += lag.bytes;
+        answer.lag_ms = answer
+            .lag_ms
+            .max(lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())));
+        answer.lag_is_partial |= lag.is_partial;
+        cursor.context.merge(&group.skip(&Context::new()));
+    }
+    let after = asked.parked_after.clone().map(Dot::try_from).transpose()?;
+    let mut parked: Vec<_> = copies.iter().flat_map(Group::parked).collect();
+    answer.summary =
+        Some(v1::GroupSummary { parked: parked.len() as u64, ..summary(&asked.group, &copies[0]) });
+    parked.retain(|(dot, _)| Some(*dot) > after.as_ref());
+    parked.sort_unstable_by_key(|(dot, _)| *dot);
+    parked.truncate(page_size(asked.parked_limit)?);
+    let failing: Vec<_> = copies.iter().flat_map(Group::failing).take(FAILING_SHOWN).collect();
+    let mut names = BTreeMap::new();
+    for shard in shards {
+        let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone());
+        let dots = dots.filter(|dot| dot.origin.shard == shard.id()).collect();
+        let found = by_dots(shard.state().store(), dots, |one| {
+            (one.event.stream.to_string(), one.event.kind.to_string())
+        });
+        names.extend(found.map_err(|error| of_read(error.into()))?);
+    }
     let mut shown = |(dot, failed): (&Dot, &groups::Failed)| {
         let (stream, r#type) = names
             .remove(dot)
-            .filter(|(stream, _)| group.settings().has(stream))
+            .filter(|(stream, _)| copies[0].settings().has(stream))
             .unwrap_or_default();
         v1::ParkedEvent {
             dot: Some(dot.into()),
@@ -393,16 +478,10 @@ fn describe(
             unix_ms: failed.stamp.unix_ms(),
         }
     };
-    let lag = Lag::of(state, &group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
     Ok(v1::DescribeGroupResponse {
-        summary: Some(summary(&asked.group, &group)),
-        lag_events: lag.events,
-        lag_bytes: lag.bytes,
-        lag_ms: lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())),
-        lag_is_partial: lag.is_partial,
-        cursor: Cursor { order: ReadOrder::Regional, context: group.skip(&Context::new()) }
-            .encode(),
+        cursor: cursor.encode(),
         parked: parked.into_iter().map(&mut shown).collect(),
         failing: failing.into_iter().map(shown).collect(),
+        ..answer
     })
 }

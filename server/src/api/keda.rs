@@ -19,6 +19,7 @@ use super::Api;
 use super::groups::{LAG_STEPS, named};
 use super::refusal::of_read;
 use crate::gateway::Pass;
+use crate::shard::Shard;
 use crate::views::read::groups::Lag;
 
 /// Events of lag for each worker, unless the trigger says otherwise.
@@ -97,7 +98,16 @@ impl Api {
     /// Returns the number of events that wait for members in this region.
     async fn lag_here(&self, pass: &Pass, object: &ScaledObjectRef) -> Result<u64, Status> {
         let name = required("group", object.scaler_metadata.get("group"))?;
-        let state = Arc::clone(self.enter_to_look(pass, name, Bytes::new()).await?.state());
+        let mut lag = 0;
+        for shard in self.gateway.shards().iter() {
+            lag += self.lag_in(shard, pass, name).await?;
+        }
+        Ok(lag)
+    }
+
+    async fn lag_in(&self, shard: &Shard, pass: &Pass, name: &str) -> Result<u64, Status> {
+        self.enter_to_look(shard, pass, name, Bytes::new()).await?;
+        let state = Arc::clone(shard.state());
         let (group, members) = state.region(|region| {
             named(region, name).map(|group| (group.clone(), region.membership().clone()))
         })?;

@@ -34,6 +34,7 @@ mod read;
 mod reflection;
 mod refusal;
 mod retention;
+mod rules;
 mod savepoints;
 mod serve;
 mod sources;

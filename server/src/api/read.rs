@@ -7,7 +7,7 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
-use anabranch_core::{Cursor, SessionToken};
+use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_proto::convert::{
     Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
@@ -27,13 +27,13 @@ use super::refusal::{of_read, write_lost};
 use super::sources::sources;
 use super::subjects::reveal;
 use crate::gateway::validate::check_name;
-use crate::gateway::{Failed, wire};
+use crate::gateway::{Failed, Shards, wire};
 use crate::gateway::{Pass, seen_in};
 use crate::keys::names_in;
 use crate::shard::{Shard, ShardState};
 use crate::traces::{Span, TraceParent};
 use crate::views::read::{
-    Content, Delivered, Direction, Filter, Frame, From, Reader, Run, Spec, Target,
+    self, Content, Delivered, Direction, Filter, Frame, From, Reader, Run, Spec, Target,
 };
 
 /// Frames on their way to a caller.
@@ -64,36 +64,39 @@ impl Api {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
-        let shard = self.gateway.shards().of_target(&spec.target)?.clone();
+        // Positions of the global order count the events of all shards.
+        let shards = self.gateway.shards().of_target(match spec.order {
+            ReadOrder::Regional => &spec.target,
+            ReadOrder::Global => &Target::All,
+        });
         // Runs are stored bytes, which may be encrypted.
-        spec.runs &= shard.state().keys().is_none();
-        spec.session = seen_in(&spec.session, &shard).map_err(write_lost)?;
+        spec.runs &= shards[0].state().keys().is_none();
+        let session = spec.session;
+        spec.session = seen_in_all(&session, &shards)?;
         if let From::Cursor(cursor) = &mut spec.from {
-            cursor.context = seen_in(&cursor.context, &shard).map_err(write_lost)?;
+            cursor.context = seen_in_all(&cursor.context, &shards)?;
         }
-        let view = Arc::clone(shard.state());
+        let states: read::Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let tuning = self.gateway.settings().reading.clone();
-        let reader = Reader::open(view, spec, tuning).await.map_err(of_read)?;
-        let extras = Extras { annotating, with_sources };
-        let frames =
-            self.frames(reader.on_account(Arc::clone(&pass.account)), shard.clone(), extras, trace);
+        let reader = Reader::open(states, spec, tuning).await.map_err(of_read)?;
+        let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
+        let frames = self.frames(reader, Extras { annotating, with_sources }, trace);
         let frames = self.while_allowed(pass, quotas, frames);
         if !upcast {
             return Ok(Response::new(frames));
         }
         let api = self.clone();
-        Ok(Response::new(
-            frames.and_then(move |frame| api.clone().upcast_frame(shard.clone(), frame)).boxed(),
-        ))
+        Ok(Response::new(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed()))
     }
 
     async fn upcast_frame(
         self,
-        shard: Shard,
         mut response: v1::ReadResponse,
     ) -> Result<v1::ReadResponse, Status> {
         if let Some(WireFrame::Batch(batch)) = &mut response.frame {
-            batch.events = self.upcast(&shard, std::mem::take(&mut batch.events)).await?;
+            batch.events = self
+                .upcast(self.gateway.shards().first(), std::mem::take(&mut batch.events))
+                .await?;
         }
         Ok(response)
     }
@@ -102,17 +105,14 @@ impl Api {
     fn frames(
         &self,
         reader: Reader<ShardState>,
-        shard: Shard,
         extras: Extras,
         trace: Option<TraceParent>,
     ) -> Frames {
         let api = self.clone();
-        // The shard lives as long as the read.
-        let open = Some((reader, shard));
-        stream::unfold(open, move |open| {
+        stream::unfold(Some(reader), move |open| {
             let api = api.clone();
             async move {
-                let (mut reader, shard) = open?;
+                let mut reader = open?;
                 let next = tokio::select! {
                     biased;
                     status = api.clone().over() => return Some((Err(status), None)),
@@ -123,8 +123,8 @@ impl Api {
                     _ => None,
                 };
                 match next {
-                    Ok(Some(frame)) => match answer(frame, &shard, extras).await {
-                        Ok(answer) => Some((Ok(answer), Some((reader, shard)))),
+                    Ok(Some(frame)) => match answer(frame, api.gateway.shards(), extras).await {
+                        Ok(answer) => Some((Ok(answer), Some(reader))),
                         Err(status) => Some((Err(status), None)),
                     },
                     Ok(None) => None,
@@ -233,6 +233,12 @@ pub(super) fn session_token(token: bytes::Bytes) -> Result<SessionToken, Status>
     Ok(wire::read_token(token).map_err(Failed::from)?)
 }
 
+/// Returns a token of what a caller has seen, and of all that a shard holds now.
+pub(super) fn token_of(shard: &Shard, mut context: Context) -> bytes::Bytes {
+    shard.state().region(|region| context.merge(region.frontier()));
+    SessionToken { context }.encode()
+}
+
 fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
     Ok(match (wire, direction) {
         (None, Direction::Forwards) | (Some(WireFrom::Start(_)), _) => From::Start,
@@ -247,17 +253,32 @@ fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
     })
 }
 
-async fn answer(frame: Frame, shard: &Shard, extras: Extras) -> Result<v1::ReadResponse, Status> {
+/// Returns the part of a session or a cursor that is in these shards.
+fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Status> {
+    let mut all = Context::new();
+    for shard in shards {
+        all.merge(&seen_in(seen, shard).map_err(write_lost)?);
+    }
+    Ok(all)
+}
+
+async fn answer(frame: Frame, shards: &Shards, extras: Extras) -> Result<v1::ReadResponse, Status> {
     let concurrency = match (&frame.content, extras.annotating) {
-        (Content::Batch(events), Some(annotating)) => annotating.concurrency(shard, events).await?,
+        (Content::Batch(events), Some(annotating)) => {
+            annotating.concurrency(shards, events).await?
+        }
         _ => Vec::new(),
     };
     let sources = match &frame.content {
         Content::Batch(events) if extras.with_sources => {
-            sources(events, &shard.state().region(|region| region.membership().places().clone()))
+            let places =
+                |shard: &Shard| shard.state().region(|region| region.membership().places().clone());
+            sources(events, &Vec::from_iter(shards.iter().map(places)))
         }
         _ => Vec::new(),
     };
+    // All shards share the keys, and the count is shown for the node.
+    let shard = shards.first();
     shard.state().tally().read(frame.content.events());
     let mut response = response(frame, shard.state()).map_err(|error| of_read(error.into()))?;
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {

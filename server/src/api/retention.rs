@@ -9,13 +9,11 @@ use anabranch_core::{Context, Stamp};
 use anabranch_proto::convert::{invalid_as, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_server::Retention;
-use bytes::Bytes;
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
 use super::refusal::of_read;
 use crate::gateway::{Append, Call, Failed};
-use crate::shard::Shard;
 use crate::views::retention::{before_revision, rules_in_force};
 
 type Changed = Result<Response<v1::RetentionChanged>, Status>;
@@ -29,7 +27,7 @@ impl Retention for Api {
             required("rule", rule)?.try_into().map_err(Failed::from)?;
         let (Scope::Category(name) | Scope::Stream(name)) = &scope;
         self.name("rule.scope", name.clone())?;
-        let (_, seen) = self.enter_retention(session_token).await?;
+        let seen = self.await_session(self.gateway.shards().first(), session_token, 0).await?;
         self.change_retention(call, seen, &Record::Rule(scope, rule)).await
     }
 
@@ -38,7 +36,8 @@ impl Retention for Api {
         request: Request<v1::ListRulesRequest>,
     ) -> Result<Response<v1::ListRulesResponse>, Status> {
         let pass = self.pass(request.extensions());
-        let (shard, _) = self.enter_retention(request.into_inner().session_token).await?;
+        let shard = self.gateway.shards().first();
+        self.await_session(shard, request.into_inner().session_token, 0).await?;
         let rules = shard.state().region(|region| {
             rules_in_force(region)
                 .filter(|(scope, _)| pass.sees(&Scope::clone(scope).into()))
@@ -62,7 +61,8 @@ impl Retention for Api {
         let v1::TruncateRequest { stream, before, session_token } = request.into_inner();
         let scope = Scope::Stream(self.name("stream", stream.clone())?);
         call.pass.check_on(Verb::Delete, &stream).map_err(refusal_status)?;
-        let (shard, seen) = self.enter_retention(session_token).await?;
+        let shard = self.gateway.shards().of_stream(&stream);
+        let seen = self.await_session(shard, session_token, 0).await?;
         let state = Arc::clone(shard.state());
         let events =
             state.region(|region| region.stream(&stream).map_or(0, |head| head.next_revision));
@@ -79,16 +79,16 @@ impl Retention for Api {
         let cut =
             call.pass.account.long_work(move |_| before_revision(&*state, &stream, before)).await;
         let cuts = vec![(scope, cut.map_err(|error| of_read(error.into()))?)];
-        self.change_retention(call, seen, &Record::Deleted { not_before: Stamp::ZERO, cuts }).await
+        self.change_retention(
+            call.to(shard),
+            seen,
+            &Record::Deleted { not_before: Stamp::ZERO, cuts },
+        )
+        .await
     }
 }
 
 impl Api {
-    async fn enter_retention(&self, token: Bytes) -> Result<(&Shard, Context), Status> {
-        let shard = self.gateway.shards().only("retention", "retention")?;
-        Ok((shard, self.await_session(shard, token, 0).await?))
-    }
-
     async fn change_retention(&self, call: Call, seen: Context, record: &Record) -> Changed {
         let appended = self
             .gateway

@@ -7,9 +7,12 @@ use anabranch_proto::v1;
 
 use crate::views::read::Delivered;
 
-/// Returns the source of each event. Decodes a bundle once for all neighbours that are in it.
-pub(super) fn sources(events: &[Delivered], places: &Places) -> Vec<v1::Source> {
-    let bundle_of = |one: &Delivered| (one.event.source.entry, one.event.source.ordinal);
+/// Returns the source of each event. Decodes a bundle once for all neighbours that are in it. `places` has
+/// those of each shard.
+pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source> {
+    let bundle_of = |one: &Delivered| {
+        (one.event.origin().shard, one.event.source.entry, one.event.source.ordinal)
+    };
     let mut sources = Vec::with_capacity(events.len());
     for neighbours in events.chunk_by(|one, next| bundle_of(one) == bundle_of(next)) {
         let bundle = neighbours[0].event.source.bundle();
@@ -23,7 +26,9 @@ pub(super) fn sources(events: &[Delivered], places: &Places) -> Vec<v1::Source> 
             sources.push(v1::Source {
                 context: Some((&bundle.header().context).into()),
                 identity: identity.to_be_bytes().to_vec().into(),
-                place: places.of(&dot.origin, dot.seq, bundle.stamp()).0,
+                place: places[usize::from(dot.origin.shard.0)]
+                    .of(&dot.origin, dot.seq, bundle.stamp())
+                    .0,
             });
         }
     }

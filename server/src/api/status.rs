@@ -49,6 +49,7 @@ impl Api {
             region: self.gateway.identity().region().to_string(),
             node: self.gateway.identity().node().0,
             shard: shard.id().0.into(),
+            shards: self.gateway.shards().count().into(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leader,
             leader_address: address.unwrap_or_default(),
@@ -88,7 +89,7 @@ impl Api {
             status.remembered_after_unix_ms = remembered.after.map_or(0, |stamp| stamp.unix_ms());
             status.region_changes = region.membership().change();
         });
-        status.blocked_by = waited_for(state).iter().map(ToString::to_string).collect();
+        status.blocked_by = state.waited_for().iter().map(ToString::to_string).collect();
         status
     }
 
@@ -98,7 +99,7 @@ impl Api {
         let links = links.unwrap_or_default();
         let held: BTreeMap<Origin, String> = shard.held().into_iter().collect();
         let mut statuses = shard.state().region(|region| regions(region, &heard, &held));
-        let waited_for = waited_for(shard.state());
+        let waited_for = shard.state().waited_for();
         let own = self.gateway.identity().region().as_str();
         for status in &mut statuses {
             let is_named = |region: &RegionName| region.as_str() == status.region;
@@ -216,15 +217,6 @@ impl Api {
         // Not while the region is looked at, and cannot change.
         made.named.sort_unstable_by(|one, other| one.stream.cmp(&other.stream));
         Ok(made)
-    }
-}
-
-/// Returns the regions that the global order waits for. There are none once all events are final.
-fn waited_for(state: &ShardState) -> Vec<RegionName> {
-    if state.order_position() < state.region(Region::position) {
-        state.finality().blocked_by.clone()
-    } else {
-        Vec::new()
     }
 }
 

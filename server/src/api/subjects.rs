@@ -56,7 +56,7 @@ impl Api {
         request: ErasureRequest,
     ) -> Result<ErasureResponse, Status> {
         let subject = check_group("subject", &request.subject).map_err(Failed::from)?;
-        let shard = self.gateway.shards().only("subject", "a subject")?;
+        let shard = self.gateway.shards().first();
         let asking = Asking { api: self, shard, account, subject };
         Ok(match request.reach() {
             Reach::Unspecified => asking.everywhere().await,

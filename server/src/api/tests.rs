@@ -43,9 +43,9 @@ fn expect(stream: &str, expected: Option<expectation::Expected>) -> v1::Expectat
     v1::Expectation { stream: stream.to_owned(), expected }
 }
 /// Reads a request and checks it, as the first node does that gets it.
-fn check(request: &v1::AppendRequest, limits: &Limits, shards: u16) -> Result<Checked, Status> {
+fn check(request: &v1::AppendRequest, limits: &Limits) -> Result<Checked, Status> {
     let append = wire::read_append(request.clone()).map_err(Failed::from)?;
-    Ok(validate::check(&append, limits, shards).map_err(Failed::from)?)
+    Ok(validate::check(&append, limits).map_err(Failed::from)?)
 }
 fn reason(status: &Status) -> Reason {
     refusal_of(status).unwrap_or_else(|| panic!("{status:?} has a detail")).reason.unwrap()
@@ -123,7 +123,7 @@ fn every_limit_is_refused_with_its_field_its_number_and_what_was_found() {
         (producing(tag(0)), "producer.sequence", 0, 0),
     ];
     for (request, field, limit, actual) in cases {
-        let status = check(&request, &limits, 1).expect_err(field);
+        let status = check(&request, &limits).expect_err(field);
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
         let Reason::Invalid(Invalid { field: named, limit: of, actual: found, .. }) =
             reason(&status)
@@ -139,18 +139,9 @@ fn every_limit_is_refused_with_its_field_its_number_and_what_was_found() {
         ..event("12345678")
     };
     let checked =
-        check(&append_of(vec![limit]), &limits, 1).expect("the limits themselves are allowed");
+        check(&append_of(vec![limit]), &limits).expect("the limits themselves are allowed");
     assert_eq!(checked.bytes, 8 + 8 + 12 + 10);
     assert!(checked.weight > checked.bytes, "memory is more than texts");
-}
-
-#[test]
-fn streams_of_one_append_must_share_a_shard() {
-    let streams: Vec<_> = (0..20).map(|n| event(&format!("s-{n}"))).collect();
-    let limits = Limits::DEFAULT;
-    assert!(check(&append_of(streams.clone()), &limits, 1).is_ok());
-    let refused = check(&append_of(streams), &limits, 7).unwrap_err();
-    assert!(matches!(reason(&refused), Reason::Invalid(invalid) if invalid.field == "events"));
 }
 
 #[test]

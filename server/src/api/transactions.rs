@@ -1,7 +1,7 @@
 //! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
-use anabranch_core::{Context, Dot, SessionToken, prepared};
+use anabranch_core::{Dot, SessionToken, prepared};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status, required};
@@ -29,7 +29,9 @@ impl Transactions for Api {
             request.into_inner();
         let events = wire::read_events(events).map_err(Failed::from)?;
         let id = wire::read_id(&id).map_err(Failed::from)?;
-        let (shard, seen) = self.enter_transactions(session_token).await?;
+        let shard =
+            self.gateway.shards().of_stream(events.first().map_or("", |event| &event.stream));
+        let seen = self.await_session(shard, session_token, 0).await?;
         let appended =
             self.gateway.prepare(shard, call, Prepare { name, events, id, seen }).await?;
         Ok(Response::new(v1::PrepareTransactionResponse {
@@ -53,8 +55,9 @@ impl Transactions for Api {
             ticket.ok_or_else(|| invalid("ticket", "is not the ticket of a transaction", 0, 0))?;
         let mut seen = wire::read_token(session_token).map_err(Failed::from)?;
         seen.context.advance(&ticket.origin, ticket.seq);
-        let (shard, _) = self.enter_transactions(seen.encode()).await?;
-        let context = self.gateway.decide(shard, call, ticket, decision).await?;
+        let shard = self.gateway.shards().get(ticket.origin.shard)?;
+        let seen = self.await_session(shard, seen.encode(), 0).await?;
+        let context = self.gateway.decide(shard, call, ticket, decision, seen).await?;
         Ok(Response::new(v1::DecideTransactionResponse {
             session_token: SessionToken { context }.encode(),
         }))
@@ -69,16 +72,12 @@ impl Transactions for Api {
             pass.check_some(&Verb::Append.on(Streams::ALL)).map_err(refusal_status)?;
         }
         let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
-        let shard = self.enter_transactions(session_token).await?.0.clone();
-        let page = pass.account.long_work(move |_| in_doubt(&shard, &prefix, &after)).await;
+        let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        for shard in &shards {
+            self.await_session(shard, session_token.clone(), 0).await?;
+        }
+        let page = pass.account.long_work(move |_| in_doubt(&shards, &prefix, &after)).await;
         page.map(Response::new).map_err(|error| of_read(error.into()))
-    }
-}
-
-impl Api {
-    async fn enter_transactions(&self, token: Bytes) -> Result<(&Shard, Context), Status> {
-        let shard = self.gateway.shards().only("transaction", "one transaction")?;
-        Ok((shard, self.await_session(shard, token, 0).await?))
     }
 }
 
@@ -86,17 +85,37 @@ fn ticket_of(prepare: &Dot) -> Bytes {
     v1::Dot::from(prepare).encode_to_vec().into()
 }
 
-fn in_doubt(shard: &Shard, prefix: &str, after: &str) -> Result<v1::InDoubtResponse, StoreError> {
-    let state = shard.state();
-    let page = state.region(|region| region.listing()).streams(
-        &[prepared::PREFIX, prefix].concat(),
-        after,
-        PAGE,
-    );
+fn in_doubt(
+    shards: &[Shard],
+    prefix: &str,
+    after: &str,
+) -> Result<v1::InDoubtResponse, StoreError> {
+    let prefix = [prepared::PREFIX, prefix].concat();
+    let page = |shard: &Shard| {
+        shard.state().region(|region| region.listing()).streams(&prefix, after, PAGE)
+    };
+    let pages: Vec<_> = shards.iter().map(page).collect();
+    // All pages end where the shortest one does.
+    let next = pages
+        .iter()
+        .filter(|page| page.more)
+        .filter_map(|page| Some(&page.listed.last()?.name))
+        .min();
+    let listed = shards
+        .iter()
+        .zip(&pages)
+        .flat_map(|(shard, page)| page.listed.iter().map(move |stream| (stream, shard)));
+    let mut open: Vec<_> = listed
+        .filter(|(stream, _)| {
+            prepared::is_in_doubt(stream.events) && next.is_none_or(|next| stream.name <= *next)
+        })
+        .collect();
+    open.sort_by_key(|(stream, _)| &stream.name);
     let mut transactions = Vec::new();
-    for stream in page.listed.iter().filter(|stream| prepared::is_in_doubt(stream.events)) {
+    for (stream, shard) in open {
         let Some((name, region)) = prepared::parts(&stream.name) else { continue };
-        let last = state
+        let last = shard
+            .state()
             .store()
             .read_stream(&stream.name, stream.events - 1, Direction::Forward, 1, 1)?
             .pop();
@@ -107,6 +126,5 @@ fn in_doubt(shard: &Shard, prefix: &str, after: &str) -> Result<v1::InDoubtRespo
             unix_ms: prepare.stamp().unix_ms(),
         }));
     }
-    let next = page.listed.last().filter(|_| page.more).map(|last| last.name.clone());
-    Ok(v1::InDoubtResponse { transactions, next: next.unwrap_or_default() })
+    Ok(v1::InDoubtResponse { transactions, next: next.cloned().unwrap_or_default() })
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anabranch_core::region::REMEMBERED_BYTES;
+use anabranch_core::shard::SHARDS_MAX;
 use anabranch_core::{Limits, NodeId, RegionName};
 use anabranch_gossip::PeerRegion;
 
@@ -45,6 +46,8 @@ pub struct ValidConfig {
     pub(crate) archive: Option<Archive>,
     pub(crate) limits: Limits,
     pub(crate) admission_bytes: usize,
+    /// Number of shards of every region.
+    pub(crate) shards: u16,
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
     pub(crate) remembered: usize,
     pub(crate) log_level: tracing::Level,
@@ -120,6 +123,10 @@ impl ValidConfig {
     pub fn with_disk_keys(self, keys: Vec<Master>) -> Self {
         Self { disk_key: (!keys.is_empty()).then_some(MasterSource::Given(keys)), ..self }
     }
+    /// Returns the number of shards of every region.
+    pub fn shards(&self) -> u16 {
+        self.shards
+    }
     /// Returns the limits on requests.
     pub fn limits(&self) -> &Limits {
         &self.limits
@@ -156,17 +163,14 @@ impl Config {
     /// [`ConfigError::Invalid`] for the first bad value, with the key, the value and what is allowed.
     pub fn validate(mut self) -> Result<ValidConfig, ConfigError> {
         self.tls.api |= self.access.enabled;
-        let cluster = cluster(&self.cluster)?;
+        let cluster = cluster(&self.cluster, self.shards)?;
         let region = region_name("region", &self.region)?;
         if self.node == 0 {
             let allowed =
                 "must be set: the id of this node, 1 or more, never used for another node";
             return Err(ConfigError::invalid("node", self.node, allowed));
         }
-        if self.shards != 1 {
-            let allowed = "must be 1: this version supports one shard in each region";
-            return Err(ConfigError::invalid("shards", self.shards, allowed));
-        }
+        check_shards(&self)?;
         if self.data_dir.as_os_str().is_empty() {
             return Err(ConfigError::invalid("data-dir", "\"\"", "must name a folder"));
         }
@@ -183,6 +187,7 @@ impl Config {
         let api_address = own.api.clone();
         Ok(ValidConfig {
             cluster,
+            shards: self.shards,
             node: NodeId(self.node),
             listen,
             api_address,
@@ -231,9 +236,32 @@ fn key_source(
     }
 }
 
-fn cluster(name: &str) -> Result<String, ConfigError> {
+fn check_shards(config: &Config) -> Result<(), ConfigError> {
+    let refuse = |allowed| Err(ConfigError::invalid("shards", config.shards, allowed));
+    if !(1..=SHARDS_MAX).contains(&config.shards) {
+        return refuse(format!("must be 1 to {SHARDS_MAX}, the same on every node"));
+    }
+    let of_one_shard = [
+        ("listen.kafka", config.listen.kafka.is_some()),
+        ("listen.global", config.listen.global.is_some()),
+        ("master-key-file", config.master_key_file.is_some()),
+        ("master-key-command", !config.master_key_command.is_empty()),
+    ];
+    match of_one_shard.into_iter().find(|(_, is_set)| *is_set && config.shards > 1) {
+        Some((key, _)) => refuse(format!("must be 1 if {key} is set (docs/shards.md)")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the name by which nodes, data folders and backups know their cluster. It includes the number of shards,
+/// so none of them is accepted by a node that would look for a stream in another shard.
+fn cluster(name: &str, shards: u16) -> Result<String, ConfigError> {
     if (1..=63).contains(&name.len()) && name.chars().all(|c| c.is_ascii_graphic()) {
-        return Ok(name.to_owned());
+        return Ok(if shards == 1 {
+            name.to_owned()
+        } else {
+            format!("{name} with {shards} shards")
+        });
     }
     let allowed = "must be 1 to 63 visible ASCII characters, the same on every node";
     Err(ConfigError::invalid("cluster", format!("{name:?}"), allowed))

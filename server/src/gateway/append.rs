@@ -9,7 +9,10 @@ use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, Stamp, groups, prepared};
+use anabranch_core::shard::{Destination, destination};
+use anabranch_core::{
+    Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, groups, prepared,
+};
 use anabranch_proto::convert::TRACEPARENT;
 use tokio::time::Instant;
 
@@ -77,6 +80,8 @@ pub struct Call {
     pub is_forwarded: bool,
     /// Number of regions that the append was carried to before.
     pub hops: u32,
+    /// Shard that the store has chosen for the append, here or on another node.
+    pub shard: Option<ShardId>,
 }
 
 impl Call {
@@ -89,12 +94,18 @@ impl Call {
             within,
             is_forwarded: false,
             hops: 0,
+            shard: None,
         }
     }
 
     /// Marks the permission as checked.
     pub(crate) fn checked(self) -> Self {
         Self { is_checked: true, ..self }
+    }
+
+    /// Chooses the shard. Only the store's own streams need that.
+    pub(crate) fn to(self, shard: &Shard) -> Self {
+        Self { shard: Some(shard.id()), ..self }
     }
 }
 
@@ -139,15 +150,42 @@ impl Gateway {
     /// [`Failed`]; [`AppendError`] tells whether something was written.
     pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
         let span = self.traces().begin("append", append.trace);
-        let result = self.admit(call, append, span.as_ref()).await;
+        let result = match destination(&append.submission, call.shard, self.shards().count()) {
+            Ok(Destination::One(shard)) => self.admit(shard, call, append, span.as_ref()).await,
+            Ok(Destination::Every) => Box::pin(self.append_rule(call, append, span.as_ref())).await,
+            Err(invalid) => Err(invalid.into()),
+        };
         if let Some(span) = &span {
             trace_outcome(span, &result);
         }
         result
     }
 
+    /// Appends a change of a rule to each shard. The first shard checks the expectations, and gives the answer.
+    async fn append_rule(
+        &self,
+        call: Call,
+        mut append: Append,
+        span: Option<&Span>,
+    ) -> Result<Appended, Failed> {
+        let began = Instant::now();
+        let within = call.within.unwrap_or(self.settings().append_within);
+        let mut first = self.admit(ShardId(0), call.clone(), append.clone(), span).await?;
+        append.submission.expectations.clear();
+        for shard in self.shards().of_rules().skip(1).map(Shard::id) {
+            let call =
+                Call { within: Some(within.saturating_sub(began.elapsed())), ..call.clone() };
+            let copy = self.admit(shard, call, append.clone(), span).await.map_err(|failed| {
+                AppendError::lost(in_some_shards(shard, &failed.error.to_string()), began.elapsed())
+            })?;
+            first.token.context.merge(&copy.token.context);
+        }
+        Ok(first)
+    }
+
     async fn admit(
         &self,
+        shard: ShardId,
         call: Call,
         mut append: Append,
         span: Option<&Span>,
@@ -156,11 +194,11 @@ impl Gateway {
         let settings = self.settings();
         let limits = &settings.limits;
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
-        let checked = check(&append, limits, self.shards().count())?;
+        let checked = check(&append, limits)?;
         let held = call.pass.account.take(checked.weight)?;
         keep_trace(&mut append, limits);
         append.trace = span.map(Span::as_parent).or(append.trace);
-        let shard = self.shards().get(checked.shard)?;
+        let shard = self.shards().get(shard)?;
         check_regions(shard, append.regions)?;
         let audited = if call.is_checked {
             Vec::new()
@@ -174,7 +212,12 @@ impl Gateway {
                 let as_leader = async {
                     let _in_flight = call
                         .pass
-                        .charge(shard, &append.submission.request.events, checked.bytes)
+                        .charge(
+                            self.shards(),
+                            shard,
+                            &append.submission.request.events,
+                            checked.bytes,
+                        )
                         .await?;
                     let admitted = Admitted { began, deadline, call: &call, held, span };
                     self.append_here(shard, append, admitted).await
@@ -210,7 +253,7 @@ impl Gateway {
         let Admitted { began, deadline, call, .. } = admitted;
         let account = &call.pass.account;
         let hops = call.hops;
-        self.await_seen(shard, &append, deadline).await?;
+        self.await_seen(&append, deadline).await?;
         self.check_schemas(shard, account, &mut append.submission).await?;
         let mut asked = Vec::new();
         loop {
@@ -255,20 +298,21 @@ impl Gateway {
     /// would count other events than the caller has read (ADR 0013).
     pub(super) async fn await_seen(
         &self,
-        shard: &Shard,
         append: &Append,
         deadline: Instant,
     ) -> Result<(), Refusal> {
-        if shard.state().covers(&append.seen) || planted::is(Bug::AppendSessionIgnored) {
+        if self.shards().hold(&append.seen) || planted::is(Bug::AppendSessionIgnored) {
             return Ok(());
         }
-        let seen = seen_in(&append.seen, shard)?;
         let began = Instant::now();
         // The other half is for the append.
         let left = deadline.saturating_duration_since(began) / 2;
         let until = began + self.session_wait(append.seen_within).min(left);
-        let held = shard.await_context(&seen, until).await;
-        held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })
+        for shard in self.shards().iter() {
+            let held = shard.await_context(&seen_in(&append.seen, shard)?, until).await;
+            held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })?;
+        }
+        Ok(())
     }
 
     async fn sequence_here(
@@ -288,6 +332,7 @@ impl Gateway {
             shard.throttle().check()?;
         }
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
+        self.await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.
         self.check_current(shard, call)?;
         let streams = streams_of(&submission.request.events);
@@ -347,6 +392,13 @@ impl Gateway {
             }
         })
     }
+}
+
+/// Says that a change of a rule has stopped at a shard.
+pub(crate) fn in_some_shards(shard: ShardId, why: &str) -> String {
+    format!(
+        "the change is made in the shards before shard {shard}, but not in all; repeat it. Shard {shard}: {why}"
+    )
 }
 
 /// Returns the address of the shard's leader, as the shard's members know it.

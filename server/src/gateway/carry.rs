@@ -105,8 +105,7 @@ impl Gateway {
         };
         let began = Instant::now();
         let within = deadline.saturating_duration_since(began);
-        // That covers what the caller has seen.
-        append.seen = shard.state().frontier();
+        append.seen.merge(&shard.state().frontier());
         append.seen_within = Some(within);
         let question = CarriedAppend { hops: hops + 1, request: wire::append(append) }.encode();
         let answer = gossip.ask(&home.region, shard.id(), question, within).await;
@@ -125,6 +124,7 @@ impl Gateway {
     async fn handle_carried(
         &self,
         from: &RegionName,
+        shard: &Shard,
         carried: CarriedAppend,
         within: Duration,
     ) -> Result<v1::AppendResponse, Failed> {
@@ -149,7 +149,7 @@ impl Gateway {
         }
         // The region that the client has called has checked and recorded it.
         let pass = self.pass_of_node(Caller::Region(from.clone()), "");
-        let call = Call { hops, ..Call::new(pass, Some(within)).checked() };
+        let call = Call { hops, ..Call::new(pass, Some(within)).checked().to(shard) };
         let appended = self.append(call, wire::read_append(request)?).await?;
         Ok(wire::appended(appended))
     }
@@ -222,8 +222,8 @@ impl Answer for Answerer {
                 {
                     return Err(NotReady);
                 }
-                (Ok(Carried::Append(append)), Ok(_)) => {
-                    let appended = gateway.handle_carried(from, append, within).await;
+                (Ok(Carried::Append(append)), Ok(shard)) => {
+                    let appended = gateway.handle_carried(from, shard, append, within).await;
                     carried::appended(appended.map_err(Into::into))
                 }
                 (Ok(Carried::Call(call)), Ok(_)) => {

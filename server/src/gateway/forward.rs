@@ -8,7 +8,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::Refusal;
+use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::LiveTls;
 use anabranch_proto::convert::{cause, never_sent, refusal_status, sources};
 use anabranch_proto::v1::events_client::EventsClient;
@@ -28,6 +28,8 @@ use crate::shard::Shard;
 pub(crate) const HOPS: &str = "anabranch-hops";
 /// Key of the request metadata that marks a request as passed on.
 pub(crate) const FORWARDED: &str = "anabranch-forwarded";
+/// Key of the request metadata with the shard that a request is passed on for.
+const SHARD: &str = "anabranch-shard";
 /// Key of the request metadata that names the user for whom a node calls.
 pub(crate) const ON_BEHALF: &str = "anabranch-on-behalf";
 /// Key of the request metadata with the version of the access settings by which an append was checked.
@@ -120,6 +122,7 @@ impl Gateway {
         let left = deadline.saturating_duration_since(Instant::now());
         let mut request = passed_on(wire::append(append), left);
         set_hops(request.metadata_mut(), call.hops);
+        set_shard(request.metadata_mut(), shard.id());
         set_on_behalf(request.metadata_mut(), &call.pass.on_behalf());
         if let Some(version) = call.pass.version() {
             request.metadata_mut().insert(ACCESS_VERSION, version.into());
@@ -151,6 +154,19 @@ pub(crate) fn checked_by_version(metadata: &MetadataMap) -> Option<u64> {
 /// Writes the number of regions that a request was carried to.
 pub(crate) fn set_hops(metadata: &mut MetadataMap, hops: u32) {
     metadata.insert(HOPS, hops.into());
+}
+
+/// Names the shard that a request is passed on for. No name stands for the first one.
+pub(crate) fn set_shard(metadata: &mut MetadataMap, shard: ShardId) {
+    if shard != ShardId(0) {
+        metadata.insert(SHARD, shard.0.into());
+    }
+}
+
+/// Returns the shard that a request was passed on for, if it was passed on.
+pub(crate) fn forwarded_for(metadata: &MetadataMap) -> Option<ShardId> {
+    let named = || metadata.get(SHARD)?.to_str().ok()?.parse().ok();
+    was_forwarded(metadata).then(|| ShardId(named().unwrap_or(0)))
 }
 
 /// Names the user for whom a request is passed on, if there is one.

@@ -55,7 +55,7 @@ struct Running {
     reading: tokio::sync::Mutex<()>,
 }
 
-/// Dispatches of this node, each with the time of its last request.
+/// Dispatches of one shard, each with the time of its last request.
 #[derive(Default)]
 pub(super) struct Dispatches {
     running: BTreeMap<String, (Arc<Running>, Instant)>,
@@ -175,7 +175,7 @@ impl Gateway {
             if let Some(why) = region.inactive() {
                 return Err(Refusal::Inactive { region: own.clone(), why });
             }
-            let Dispatches { running, tidied } = &mut *self.inner.dispatches.lock();
+            let Dispatches { running, tidied } = &mut *self.inner.dispatches[&shard.id()].lock();
             if tidied.is_none_or(|tidied| tidied + IDLE <= now) {
                 // Events that are out must still time out, or an event that crashes its member is never parked.
                 running.retain(|name, (one, asked)| {
@@ -218,7 +218,10 @@ impl Gateway {
                 return Ok(refused);
             }
             let record = Submission::from(Record::Settled(batch.clone()).event(name));
-            match self.append(call.clone(), Append { seen: seen.clone(), ..record.into() }).await {
+            match self
+                .append(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })
+                .await
+            {
                 Ok(appended) => seen.merge(&appended.token.context),
                 Err(failed) => {
                     let AppendError::Refused(Refusal::Group(one)) = &*failed.error else {

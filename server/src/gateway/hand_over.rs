@@ -43,15 +43,20 @@ impl Gateway {
                 let context = shard.state().frontier();
                 return Ok(SessionToken { context }.encode());
             }
-            context = self.append_all(appends, within).await?;
+            context = self.append_all(shard, appends, within).await?;
         }
     }
 
-    async fn append_all(&self, appends: Vec<Append>, within: Duration) -> Result<Context, Failed> {
+    async fn append_all(
+        &self,
+        shard: &Shard,
+        appends: Vec<Append>,
+        within: Duration,
+    ) -> Result<Context, Failed> {
         // As after the last hop: a gift is this region's own, so it is never carried to another home.
         let call = Call {
             hops: super::carry::HOPS_MAX,
-            ..Call::new(self.own_pass(), Some(within)).checked()
+            ..Call::new(self.own_pass(), Some(within)).checked().to(shard)
         };
         let mut appending =
             stream::iter(appends).map(|append| self.append(call.clone(), append)).buffered(AT_ONCE);

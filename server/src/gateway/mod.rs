@@ -43,8 +43,8 @@ pub(crate) mod validate;
 pub(crate) mod wire;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
-pub(crate) use append::with_margin;
 pub use append::{Append, Appended, Call};
+pub(crate) use append::{in_some_shards, with_margin};
 pub use carry::{AnswerCall, Coordinate};
 pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
@@ -116,7 +116,7 @@ struct Inner {
     leaders: Leaders,
     admission: Admission,
     carried: Tally,
-    dispatches: parking_lot::Mutex<groups::Dispatches>,
+    dispatches: BTreeMap<ShardId, parking_lot::Mutex<groups::Dispatches>>,
     coordinator: OnceLock<Arc<dyn Coordinate>>,
     schemas: Schemas,
     stopping: CancellationToken,
@@ -152,7 +152,7 @@ impl Gateway {
             seeds,
             door: Default::default(),
             carried: Tally::default(),
-            dispatches: Default::default(),
+            dispatches: shards.keys().map(|shard| (*shard, Default::default())).collect(),
             coordinator: OnceLock::new(),
             schemas: Schemas::default(),
             stopping: CancellationToken::new(),

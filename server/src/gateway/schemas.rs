@@ -112,7 +112,7 @@ impl Gateway {
         else {
             return Ok(());
         };
-        self.shards().only("schema", "one schema").map_err(Invalid::from)?;
+
         let invalid = |problem| Invalid::new("schema", problem, 0, 0);
         if events.len() > 1 || event.kind != EVENT_TYPE || category.contains('-') {
             return Err(invalid(format!("must be the only event of its append, of type {EVENT_TYPE}, for a category without a '-'")).into());

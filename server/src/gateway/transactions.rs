@@ -69,7 +69,7 @@ impl Gateway {
             home.as_ref().unwrap_or(self.identity().region()),
         );
         let limits = &self.settings().limits;
-        check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits, 1)?;
+        check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
         self.check_payloads(shard, &call.pass.account, &events).await?;
         // With these, the sequencer checks that its region may write all the streams.
         let streams: BTreeSet<_> = events.iter().map(|event| event.stream.clone()).collect();
@@ -90,7 +90,7 @@ impl Gateway {
         self.append(call.checked(), Append { seen, ..submission.into() }).await
     }
 
-    /// Ends a transaction whose prepare this node holds. Returns events that include the decision.
+    /// Ends a transaction whose prepare this node holds. Returns `seen` with events that include the decision.
     ///
     /// # Errors
     /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
@@ -100,6 +100,7 @@ impl Gateway {
         call: Call,
         ticket: Dot,
         decision: Decision,
+        mut seen: Context,
     ) -> Result<Context, Failed> {
         let store = shard.state().store().clone();
         let found = call.pass.account.append_work(move |_| find(&store, ticket)).await;
@@ -126,7 +127,7 @@ impl Gateway {
             Decision::Commit => (COMMITTED, "aborted"),
             Decision::Abort => (ABORTED, "committed"),
         };
-        let seen = shard.state().frontier();
+        seen.merge(&shard.state().frontier());
         if let Some(before) = before {
             let refusal = || {
                 Refusal::NotNow(Invalid::new(
@@ -154,7 +155,7 @@ impl Gateway {
         }
         match self
             .append(
-                call.checked(),
+                call.checked().to(shard),
                 Append { seen, ..decided(stream, prepare.revision, kind, events).into() },
             )
             .await

@@ -9,15 +9,13 @@ use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
-use anabranch_core::{Limits, ShardId, groups};
+use anabranch_core::{Limits, groups};
 
-use super::{Append, shards, subjects};
+use super::{Append, subjects};
 
 /// Facts about an append that may be let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// The shard of all its streams.
-    pub(crate) shard: ShardId,
     /// Bytes of its events.
     pub(crate) bytes: usize,
     /// Bytes of memory that it takes, about.
@@ -33,7 +31,7 @@ const ENTRY_WEIGHT: usize = 160;
 
 /// Checks an append against the limits. Every refusal names the field, the limit and what was found. Fields
 /// are named as in `anabranch.v1`.
-pub(crate) fn check(append: &Append, limits: &Limits, shards: u16) -> Result<Checked, Invalid> {
+pub(crate) fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
     let Submission { request, expectations, .. } = &append.submission;
     let events = &request.events;
     if events.is_empty() {
@@ -56,10 +54,10 @@ pub(crate) fn check(append: &Append, limits: &Limits, shards: u16) -> Result<Che
     if request.producer.is_some_and(|producer| producer.sequence == 0) {
         return Err(Invalid::new("producer.sequence", "is 0, the first is 1", 0, 0));
     }
-    let shard = check_streams(&append.submission, limits, shards)?;
+    check_streams(&append.submission, limits)?;
     let entries: usize = events.iter().map(|event| event.metadata.len()).sum();
     let weight = bytes + EVENT_WEIGHT * events.len() + ENTRY_WEIGHT * entries;
-    Ok(Checked { shard, bytes, weight })
+    Ok(Checked { bytes, weight })
 }
 
 /// Checks the name of something that is asked for.
@@ -151,23 +149,16 @@ fn check_expectations(expectations: &[Expectation], limits: &Limits) -> Result<(
     Ok(())
 }
 
-/// Returns the shard of all streams that the append names.
-fn check_streams(
-    submission: &Submission,
-    limits: &Limits,
-    shards: u16,
-) -> Result<ShardId, Invalid> {
+/// Checks the number of streams that the append names.
+fn check_streams(submission: &Submission, limits: &Limits) -> Result<(), Invalid> {
     // Sorting a thousand names is costly, and here no name can matter.
-    if shards == 1
-        && submission.request.events.len() + submission.expectations.len() <= limits.append_streams
-    {
-        return Ok(ShardId(0));
+    if submission.request.events.len() + submission.expectations.len() <= limits.append_streams {
+        return Ok(());
     }
     // Most events of an append are of the stream of the one before.
     let written = submission.request.events.chunk_by(|a, b| a.stream == b.stream);
     let written = written.map(|events| &*events[0].stream);
     let expected = submission.expectations.iter().map(|expectation| &*expectation.stream);
     let streams: BTreeSet<&str> = written.chain(expected).collect();
-    at_most("events", "streams", limits.append_streams, streams.len())?;
-    shards::of_all(&streams, shards)
+    at_most("events", "streams", limits.append_streams, streams.len())
 }

@@ -159,6 +159,8 @@ pub(crate) fn appended(appended: Appended) -> v1::AppendResponse {
         repeated: appended.repeated,
         regions: appended.regions,
         leader: appended.leader,
+        // The service tells its callers.
+        shards: 0,
     }
 }
 

@@ -107,7 +107,7 @@ impl Session {
             return Err(Refusal::Tombstoned { stream: stream.clone() });
         }
         gateway.check_payloads(gateway.shard_of_access(), &self.pass.account, &events).await?;
-        check(&submission(None, events).into(), &gateway.settings().limits, 1)?;
+        check(&submission(None, events).into(), &gateway.settings().limits)?;
         Ok(())
     }
 }

@@ -127,3 +127,10 @@ pub(super) fn rich(code: Code, message: String, kind: &str, facts: &impl Message
     let status = wire::Status { code: code.into(), message: message.clone(), details };
     Status::with_details(code, message, status.encode_to_vec().into())
 }
+
+/// Explains why a region with several shards has none of KurrentDB's services.
+pub(super) fn needs_one_shard(path: &str, _: Status) -> Option<Status> {
+    let why = "KurrentDB's protocol needs a region with one shard (docs/shards.md)";
+    (path.starts_with("/event_store.") || path.starts_with("/kurrentdb."))
+        .then(|| Status::unimplemented(why))
+}

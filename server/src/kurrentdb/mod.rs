@@ -64,6 +64,9 @@ impl KurrentDb {
     /// Returns the services, to be served beside those of `api`.
     pub fn beside(api: &Api, port: Port) -> Beside {
         let all = Self { api: api.clone(), port, hubs: Default::default() };
+        if api.gateway().shards().count() > 1 {
+            return Beside { reword: error::needs_one_shard, ..Beside::default() };
+        }
         let bytes_max = api.gateway().settings().limits.message_bytes();
         let routes =
             Routes::new(StreamsServer::new(all.clone()).max_decoding_message_size(bytes_max))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::{Node, Serving};
@@ -53,8 +54,11 @@ impl Node {
     }
 
     async fn hand_over(&self) {
-        for shard in self.inner.shards.values() {
-            match shard.raft().transfer_leadership(None, TRANSFER_WAIT).await {
+        let shards = self.inner.shards.values();
+        let transfers =
+            shards.clone().map(|shard| shard.raft().transfer_leadership(None, TRANSFER_WAIT));
+        for (shard, transfer) in shards.zip(join_all(transfers).await) {
+            match transfer {
                 Ok(to) => {
                     tracing::info!(
                         shard = %shard.id(),

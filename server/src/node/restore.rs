@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
+use anabranch_log::disk::Disk;
 use anabranch_log::{Done, Log, LogError, OpenError, Record, RecordKind};
 use tokio::sync::oneshot;
 
-use super::{SHARDS, shard_config};
+use super::shard_config;
 use crate::config::ValidConfig;
 use crate::env::{OsSeeds, RealStorage, Seeds, Storage};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{hard_state, nodes_in, take_over};
 
-const SHARD: ShardId = ShardId(0);
-const _: () = assert!(SHARDS == 1, "a backup holds one log");
-/// Name of the shard's folder until its log is whole.
+/// Folder of the shards' folders until all their logs are whole.
 const UNFINISHED: &str = "restoring";
 
 /// Part of an installation that is restored.
@@ -91,6 +90,9 @@ pub enum RestoreError {
 pub struct Restore {
     config: ValidConfig,
     scope: Scope,
+    disk: Arc<dyn Disk>,
+    /// Shard that is being restored, and its log.
+    shard: ShardId,
     log: Log,
     /// Outcome of the newest write. The caller fetches more entries meanwhile.
     written: Option<oneshot::Receiver<Result<(), LogError>>>,
@@ -121,11 +123,17 @@ impl Restore {
         let at_rest =
             AtRest::of_node(disk.clone(), config.disk_key.as_ref(), Arc::new(OsSeeds)).await?;
         let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
-        let options = shard_config(&config, SHARD).log;
-        let (log, writer, _) = Log::open(disk, &Path::new(UNFINISHED).join("log"), options)?;
-        RealStorage.drive(writer)?;
-        log.refuse_when_full();
-        Ok(Self { config, scope, log, written: None, claim })
+        let shard = ShardId(0);
+        let log = open_log(&config, &disk, shard)?;
+        Ok(Self { config, scope, disk, shard, log, written: None, claim })
+    }
+
+    /// Ends the log of a shard, and begins that of the next one.
+    pub async fn next_shard(&mut self) -> Result<(), RestoreError> {
+        self.end_log().await?;
+        self.shard.0 += 1;
+        self.log = open_log(&self.config, &self.disk, self.shard)?;
+        Ok(())
     }
 
     /// Adds the next entries of the backup.
@@ -137,17 +145,31 @@ impl Restore {
             }
         }
         if let Some(first) = of_kind(RecordKind::Command).next()
-            && self.claim.folder.incarnation(SHARD)?.is_none()
+            && self.claim.folder.incarnation(self.shard)?.is_none()
             && let Command::Genesis { origin, .. } = Command::decode(first.payload.clone())?
         {
-            self.claim.folder.record(SHARD, origin.incarnation)?;
+            self.claim.folder.record(self.shard, origin.incarnation)?;
         }
         self.write(|log, done| log.append(records, done)).await
     }
 
-    /// Ends the log, and makes the folder durable. A node can start with it then.
+    /// Ends the log of the last shard, and makes the folder durable. A node can start with it then.
     pub async fn finish(mut self) -> Result<(), RestoreError> {
-        self.claim.folder.incarnation(SHARD)?.ok_or(RestoreError::Unborn)?;
+        assert_eq!(self.shard.0 + 1, self.config.shards, "every shard is restored");
+        self.end_log().await?;
+        let disk = RealStorage.disk(&self.config.data_dir);
+        // From here on, a node finds the identity of a shard whose log is missing, and does not start.
+        self.claim.is_kept = true;
+        for shard in (0..self.config.shards).map(ShardId) {
+            let dir = shard_config(&self.config, shard).dir;
+            disk.rename(&Path::new(UNFINISHED).join(&dir), &dir)?;
+        }
+        fs::remove_dir(self.claim.folder.path().join(UNFINISHED))?;
+        Ok(disk.sync_dir(Path::new(""))?)
+    }
+
+    async fn end_log(&mut self) -> Result<(), RestoreError> {
+        self.claim.folder.incarnation(self.shard)?.ok_or(RestoreError::Unborn)?;
         let last = |log: &Log| log.last().ok_or(RestoreError::Unborn);
         if let Some(incarnation) = self.new_life() {
             let id = self.config.node.0;
@@ -162,10 +184,7 @@ impl Restore {
         self.write(|log, done| log.save_vote(state.vote, done)).await?;
         self.await_written().await?;
         self.log.close();
-        let disk = RealStorage.disk(&self.config.data_dir);
-        disk.rename(Path::new(UNFINISHED), &shard_config(&self.config, SHARD).dir)?;
-        self.claim.is_kept = true;
-        Ok(disk.sync_dir(Path::new(""))?)
+        Ok(())
     }
 
     fn is_new_node(&self, id: u64) -> bool {
@@ -218,6 +237,19 @@ impl Drop for Claim {
         }
         let _ = self.folder.disown();
     }
+}
+
+fn open_log(
+    config: &ValidConfig,
+    disk: &Arc<dyn Disk>,
+    shard: ShardId,
+) -> Result<Log, RestoreError> {
+    let shard = shard_config(config, shard);
+    let dir = Path::new(UNFINISHED).join(shard.dir).join("log");
+    let (log, writer, _) = Log::open(Arc::clone(disk), &dir, shard.log)?;
+    RealStorage.drive(writer)?;
+    log.refuse_when_full();
+    Ok(log)
 }
 
 fn check(config: &ValidConfig, scope: Scope) -> Result<(), RestoreError> {

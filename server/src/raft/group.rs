@@ -279,6 +279,11 @@ impl RaftGroup {
         GroupStatus::of(&metrics)
     }
 
+    /// Returns the last entry that a leader has called committed. A node that catches up may not have it yet.
+    pub fn committed_by_quorum(&self) -> u64 {
+        self.inner.raft.metrics().borrow_watched().cluster_committed.as_ref().map_or(0, index_of)
+    }
+
     /// Returns the index up to which the log must be applied before a read, so that the read sees every write
     /// that was acknowledged before this call, on any node.
     ///

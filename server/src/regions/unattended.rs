@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
-use anabranch_core::order::Finality;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName};
 use anabranch_gossip::Gossip;
@@ -31,7 +30,8 @@ pub(crate) async fn park_after(after: Duration, shard: Shard, gossip: Gossip) {
             continue;
         }
         let links = Links(gossip.links(shard.id()));
-        let due = shard.state().region(|state| watch.due(after, state, &links));
+        let waited_for = shard.state().waited_for();
+        let due = shard.state().region(|state| watch.due(after, state, &links, waited_for));
         let Some((region, goal)) = due else { continue };
         let error =
             change(&shard, &gossip, &region, &goal, Instant::now() + CHANGE_WITHIN).await.err();
@@ -56,12 +56,12 @@ impl Watch {
         after: Duration,
         state: &Region,
         links: &Links,
+        waited_for: Vec<RegionName>,
     ) -> Option<(RegionName, Goal)> {
         let now = Instant::now();
         let is_other =
             |region: &RegionName| state.origin().is_some_and(|own| own.region != *region);
-        let silent = Finality::of(state)
-            .blocked_by
+        let silent = waited_for
             .into_iter()
             .filter(|region| is_other(region) && !links.is_alive(state, region));
         self.waits = silent

@@ -244,7 +244,11 @@ impl Lead {
     fn look(&self) -> Look {
         let position = self.state.region(Region::position);
         let unfinal = self.state.order_position() < position;
-        Look { position, room: self.log.room(), unfinal, importing: self.inlet.waits() }
+        let is_behind = self.state.holds_siblings_back()
+            && self.state.region(Region::last_stamp) < self.state.siblings().newest();
+        // Events may wait for import in any shard, and that shard's leader may be another node.
+        let importing = self.inlet.waits() || self.state.siblings().exist();
+        Look { position, room: self.log.room(), unfinal, is_behind, importing }
     }
 
     /// Returns true if the log should take in what other regions say about themselves. This is so if someone
@@ -252,6 +256,7 @@ impl Lead {
     fn wants_statements(&self) -> bool {
         let events = self.state.region(Region::position);
         self.state.order_position() < events
+            || self.state.holds_siblings_back()
             || self.state.region(|region| {
                 region.awaits_confirmation() || self.inlet.hears_a_stranger(region)
             })
@@ -323,6 +328,8 @@ impl Reign {
             let waits = fitness == Fitness::Waits || self.sequencer.awaits_votes();
             let now = Instant::now();
             let gathers = self.turns.gathers_until(now);
+            let newest = lead.state.siblings().newest();
+            let is_idle = !lead.state.holds_siblings_back();
             let look = self.turns.deadline(now, &fitness, || lead.wants_statements());
             self.hand_over(lead, &fitness);
             tokio::select! {
@@ -347,6 +354,7 @@ impl Reign {
                 // Events may need the statements of other regions after an import was applied.
                 moved = applied.changed() => if moved.is_err() { return },
                 () = until(look) => self.close(lead),
+                () = lead.state.siblings().pass(newest), if is_idle && look.is_some() => {}
             }
         }
     }
@@ -412,6 +420,7 @@ impl Reign {
         if submissions.iter().any(changes_class) {
             self.sequencer.set_silent(lead.silent(Instant::now() < self.sessions_open));
         }
+        self.sequencer.set_floor(lead.state.siblings().newest());
         let state = Arc::clone(&lead.state);
         let sequenced =
             state.region(|region| self.sequencer.sequence(unix_ms, region, submissions));

@@ -21,6 +21,7 @@ use super::fitness::Watch;
 use super::inlet::Inlet;
 use super::lead::Lead;
 use super::machine::{Checkpointer, Loaded, RegionMachine, load};
+use super::siblings::Siblings;
 use super::state::ShardState;
 use super::upkeep::Upkeep;
 use super::wishes::Wishes;
@@ -89,6 +90,8 @@ pub struct ShardParts {
     pub seeds: Arc<dyn Seeds>,
     /// Algorithm of signatures between regions.
     pub scheme: Arc<dyn Scheme>,
+    /// The other shards of the node.
+    pub siblings: Siblings,
     /// Gossip of the node, once it runs. It starts after the shards.
     pub gossip: watch::Receiver<Option<Gossip>>,
 }
@@ -177,7 +180,8 @@ impl Shard {
         let loaded = loaded.filter(|loaded| loaded.index < opened.range.end);
         let (state, resume) = open_state(&config, &parts, &log, loaded)
             .map_err(|source| OpenError::Store { shard, source })?;
-        let state = Arc::new(state.with_keys(parts.keys.clone()));
+        let state =
+            Arc::new(state.with_keys(parts.keys.clone()).with_siblings(parts.siblings.clone()));
         let checkpoints = Arc::clone(&parts.checkpoints);
         let machine = Arc::new(Checkpointer::new(shard, Arc::clone(&state), checkpoints));
         let group = GroupConfig {
@@ -245,12 +249,8 @@ impl Shard {
             stop: stop.subscribe(),
         };
         let states = parts.states;
-        let (aggregates, folding) = Aggregates::open(
-            Arc::clone(&state),
-            config.shard,
-            Arc::clone(&states) as _,
-            stop.subscribe(),
-        );
+        let (aggregates, folding) =
+            Aggregates::open(Arc::clone(&state), config.shard, states.share(), stop.subscribe());
         let (conflicts, finding) =
             Conflicts::open(Arc::clone(&state), config.shard, &states, &stop.subscribe());
         let mut tasks = JoinSet::new();

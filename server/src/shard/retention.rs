@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Refusal;
+use anabranch_core::retention::{Rule, Scope};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +19,9 @@ const APPEND_WITHIN: Duration = Duration::from_secs(5);
 
 impl Shard {
     /// Deletes what the rules no longer keep, while this node leads. Never returns.
-    pub(crate) async fn enforce_retention(self) {
+    ///
+    /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
+    pub(crate) async fn enforce_retention(self, first: Shard) {
         let mut sweeper = Sweeper::default();
         loop {
             sleep(SWEEP_EVERY).await;
@@ -26,7 +29,7 @@ impl Shard {
                 region.inactive().is_none() && region.retention().rules().next().is_some()
             });
             if has_work && self.raft().leadership().borrow().ready {
-                sweeper = self.sweep(sweeper).await.unwrap_or_else(|error| {
+                sweeper = self.sweep(sweeper, &first).await.unwrap_or_else(|error| {
                     tracing::warn!(
                         error = format!("{error:#}"),
                         "retention could not delete old events, and will try again"
@@ -37,17 +40,32 @@ impl Shard {
         }
     }
 
-    async fn sweep(&self, sweeper: Sweeper) -> anyhow::Result<Sweeper> {
+    fn rules_of(&self, category: &str) -> Vec<(Scope, Rule)> {
+        self.state().region(|region| {
+            let rules =
+                region.retention().rules().filter(|(scope, _)| scope.category() == category);
+            rules.map(|(scope, rule)| (scope.clone(), rule)).collect()
+        })
+    }
+
+    async fn sweep(&self, sweeper: Sweeper, first: &Shard) -> anyhow::Result<Sweeper> {
         let state = Arc::clone(self.state());
         let now_ms = self.inner.clock.unix_ms();
         let (mut sweeper, (), mut work) =
             step(sweeper, move |sweeper| sweeper.begin(&*state, now_ms)).await;
+        let mut differs = false;
         while !sweeper.is_done() {
             sleep(rest::usual(work)).await;
             let state = Arc::clone(self.state());
             let found;
             (sweeper, found, work) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
             let Some(record) = found else { continue };
+            let category = record.scope().category();
+            if first.id() != self.id() && first.rules_of(category) != self.rules_of(category) {
+                tracing::warn!(shard = %self.id(), category, "nothing is deleted, because shard 0 has other rules of retention; if that stays so, set them again");
+                differs = true;
+                continue;
+            }
             // A rule that has just been lifted must delete nothing more. So no other record may come between.
             loop {
                 let stream = record.scope().records();
@@ -75,6 +93,7 @@ impl Shard {
             let error = format!("{:#}", anyhow::Error::from(error));
             tracing::warn!(%scope, error, "retention cannot read some events, so they stay for now");
         }
-        Ok(sweeper)
+        // A sweeper takes what it has found for deleted.
+        Ok(if differs { Sweeper::default() } else { sweeper })
     }
 }

@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
-use anabranch_core::order::{Finality, Mark};
+use anabranch_core::order::{Finality, Mark, blocked_by};
+use anabranch_core::planted::Bug;
 use anabranch_core::region::Outcome;
 use anabranch_core::region::Region;
-use anabranch_core::{Command, Context, Stamp};
+use anabranch_core::{Command, Context, RegionName, Stamp, planted};
 use anabranch_log::store::{Sealing, Store};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::order::{Follower, OrderBoard, OrderView, Pass};
+use super::siblings::Siblings;
 use super::tally::Tally;
 use crate::keys::Keys;
 use crate::views::read::View;
@@ -37,6 +39,7 @@ pub struct ShardState {
     order_stopped: Mutex<Option<String>>,
     tally: Tally,
     keys: Option<Arc<Keys>>,
+    siblings: Siblings,
 }
 
 impl ShardState {
@@ -57,6 +60,7 @@ impl ShardState {
             order_stopped: Mutex::default(),
             tally: Tally::default(),
             keys: None,
+            siblings: Siblings::default(),
         }
     }
 
@@ -66,6 +70,30 @@ impl ShardState {
             keys.forget(self.region(Region::listing).iter().map(|(stream, _)| stream));
         }
         Self { keys, ..self }
+    }
+
+    /// Adds the other shards of the node.
+    pub(super) fn with_siblings(self, siblings: Siblings) -> Self {
+        siblings.note(self.region(Region::newest_stamp));
+        Self { siblings, ..self }
+    }
+    pub(super) fn siblings(&self) -> &Siblings {
+        &self.siblings
+    }
+
+    /// Returns true if the global order cannot pass an event of this node yet, because this shard could bring an earlier one.
+    pub(super) fn holds_siblings_back(&self) -> bool {
+        self.region(Region::watermark) < self.siblings.newest()
+            && !planted::is(Bug::IdleShardSilent)
+    }
+
+    /// Returns the regions that the global order waits for in this shard. There are none once all events are final.
+    pub fn waited_for(&self) -> Vec<RegionName> {
+        if self.order_position() < self.region(Region::position) || self.holds_siblings_back() {
+            View::waited_for(self)
+        } else {
+            Vec::new()
+        }
     }
     /// Returns the keys of subjects, if the node has a master key.
     pub fn keys(&self) -> Option<&Arc<Keys>> {
@@ -186,6 +214,8 @@ impl ShardState {
         self.store.passed(index);
         *self.finality.write() = Arc::new(Finality::of(&region));
         let applied = Applied { index, position: region.position() };
+        // Before any reader sees these events, and appends their effects to another shard.
+        self.siblings.note(region.newest_stamp());
         drop(region);
         self.applied.send_replace(applied);
         (outcomes, sealing)
@@ -228,6 +258,9 @@ impl View for ShardState {
     }
     fn keys(&self) -> Option<&Arc<Keys>> {
         Self::keys(self)
+    }
+    fn waited_for(&self) -> Vec<RegionName> {
+        self.region(|region| blocked_by(region, self.siblings.newest()))
     }
     fn final_position(&self) -> u64 {
         self.order_position()

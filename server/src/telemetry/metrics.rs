@@ -1,14 +1,14 @@
 //! All metrics of a node, one function each: its name, its type and its meaning. docs/metrics.md lists them.
 //!
 //! A metric that only the leader knows has no values on the other nodes. No label has more values than there
-//! are regions, nodes, methods, groups or quotas: never a stream or a producer.
+//! are regions, nodes, shards, methods, groups or quotas: never a stream or a producer.
 
 use std::fmt;
 use std::time::Duration;
 
-use anabranch_core::Durations;
+use anabranch_core::{Durations, ShardId};
 use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, NoLabelSet,
+    DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, MetricEncoder, NoLabelSet,
 };
 use prometheus_client::metrics::MetricType;
 
@@ -20,148 +20,164 @@ use crate::shard::Tally;
 type Labels<const N: usize> = [(&'static str, String); N];
 
 /// The page that a scrape gets. Metrics of Anabranch have the prefix `anabranch_`, which the registry adds.
-pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
+#[derive(Default)]
+pub(super) struct Page {
+    /// Label of the next values, if they are about one of several shards.
+    pub(super) shard: Option<ShardId>,
+    /// The metrics so far. The text must have all values of a metric in one place.
+    metrics: Vec<Metric>,
+}
+
+struct Metric {
+    name: &'static str,
+    meaning: &'static str,
+    kind: MetricType,
+    values: Vec<(Vec<(&'static str, String)>, Value)>,
+}
+
+/// Function that writes a value.
+type Value = Box<dyn Fn(&mut MetricEncoder<'_>) -> fmt::Result>;
 
 #[rustfmt::skip]
-impl Page<'_> {
-    pub(super) fn build(&mut self, version: &str) -> fmt::Result {
+impl Page {
+    pub(super) fn build(&mut self, version: &str) {
         self.gauge("build_info", "Version of the node. The value is always 1", [([("version", version.to_owned())], 1u64)])
     }
-    pub(super) fn healthy(&mut self, healthy: bool) -> fmt::Result {
+    pub(super) fn healthy(&mut self, healthy: bool) {
         self.gauge("healthy", "1 if clients can append and read here, as /readyz says; otherwise 0", [([], u64::from(healthy))])
     }
-    pub(super) fn certificate_end(&mut self, unix_s: Option<u64>) -> fmt::Result {
+    pub(super) fn certificate_end(&mut self, unix_s: Option<u64>) {
         self.gauge("certificate_end_timestamp_seconds", "Time at which the certificate of this node expires, in Unix seconds", unix_s.map(|at| ([], at)))
     }
 
-    pub(super) fn rpc_durations(&mut self, calls: &Calls) -> fmt::Result {
+    pub(super) fn rpc_durations(&mut self, calls: &Calls) {
         let all = calls.all().map(|(method, outcome, durations)| {
             let named = |name: &'static str, value: &str| (name, value.to_owned());
             ([named("service", method.service()), named("method", method.name()), named("outcome", outcome.name())], durations)
         });
         self.histogram("rpc_duration_seconds", "Time from a client's call until the answer begins. Each call counts on the node that the client called", all)
     }
-    pub(super) fn commit_durations(&mut self, tally: &Tally) -> fmt::Result {
+    pub(super) fn commit_durations(&mut self, tally: &Tally) {
         self.histogram("commit_duration_seconds", "Time from proposing a command until a quorum has it on disk, and this leader has applied it", [([], &tally.commits)])
     }
-    pub(super) fn sync_durations(&mut self, durations: &Durations) -> fmt::Result {
+    pub(super) fn sync_durations(&mut self, durations: &Durations) {
         self.histogram("sync_duration_seconds", "Time that the disk of this node takes to sync the log", [([], durations)])
     }
 
-    pub(super) fn events_appended(&mut self, tally: &Tally) -> fmt::Result {
+    pub(super) fn events_appended(&mut self, tally: &Tally) {
         self.counter("events_appended", "Events that this node wrote to the region's log as the leader, from clients or by import from other regions", by_source(tally.appended.events(), tally.imported.events()))
     }
-    pub(super) fn bytes_appended(&mut self, tally: &Tally) -> fmt::Result {
+    pub(super) fn bytes_appended(&mut self, tally: &Tally) {
         self.counter("bytes_appended", "Bytes that these events take in the log", by_source(tally.appended.bytes(), tally.imported.bytes()))
     }
-    pub(super) fn events_read(&mut self, tally: &Tally) -> fmt::Result {
-        self.counter("events_read", "Events that this node sent to readers", [([], tally.events_read())])
+    pub(super) fn events_read(&mut self, events: u64) {
+        self.counter("events_read", "Events that this node sent to readers", [([], events)])
     }
 
-    pub(super) fn forgeries(&mut self, tally: &Tally) -> fmt::Result {
+    pub(super) fn forgeries(&mut self, tally: &Tally) {
         self.counter("forgeries", "Events, digests and claims with a wrong signature that other regions sent to this node", [([], tally.forgeries())])
     }
-    pub(super) fn replication_lag(&mut self, to: impl IntoIterator<Item = (String, Duration)>) -> fmt::Result {
+    pub(super) fn replication_lag(&mut self, to: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("replication_lag_seconds", "Age of the oldest event of this region that region `to` is not known to hold; 0 if it holds all. Known to the leader", to.into_iter().map(|(to, lag)| ([("to", to)], lag.as_secs_f64())))
     }
-    pub(super) fn replication_behind(&mut self, from: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    pub(super) fn replication_behind(&mut self, from: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("replication_behind_events", "Events of region `from` that are known to exist, and that this region does not hold yet. Known to the leader", from.into_iter().map(|(from, events)| ([("from", from)], events)))
     }
-    pub(super) fn link(&mut self, to: impl IntoIterator<Item = (String, &'static str, bool)>) -> fmt::Result {
+    pub(super) fn link(&mut self, to: impl IntoIterator<Item = (String, &'static str, bool)>) {
         self.gauge("link", "1 for the state of the link to region `to`: direct, relayed through a third region, or down. Known to the leader", to.into_iter().map(|(to, state, is)| ([("to", to), ("state", state.to_owned())], u64::from(is))))
     }
-    pub(super) fn link_rtt(&mut self, to: impl IntoIterator<Item = (String, Duration)>) -> fmt::Result {
+    pub(super) fn link_rtt(&mut self, to: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("link_rtt_seconds", "Round trip to region `to`. Known to the leader while it has a session with that region", to.into_iter().map(|(to, rtt)| ([("to", to)], rtt.as_secs_f64())))
     }
-    pub(super) fn clock_offset(&mut self, to: impl IntoIterator<Item = (String, f64)>) -> fmt::Result {
+    pub(super) fn clock_offset(&mut self, to: impl IntoIterator<Item = (String, f64)>) {
         self.gauge("clock_offset_seconds", "Time by which the clock of region `to` is ahead of this node's clock, as estimated. Known to the leader while it has a session with that region", to.into_iter().map(|(to, offset)| ([("to", to)], offset)))
     }
 
-    pub(super) fn global_order_lag(&mut self, lag: Duration) -> fmt::Result {
+    pub(super) fn global_order_lag(&mut self, lag: Duration) {
         self.gauge("global_order_lag_seconds", "Age of the oldest event that has no place in the global order yet; 0 if there is none", [([], lag.as_secs_f64())])
     }
-    pub(super) fn global_order_waits_for(&mut self, to: impl IntoIterator<Item = (String, bool)>) -> fmt::Result {
+    pub(super) fn global_order_waits_for(&mut self, to: impl IntoIterator<Item = (String, bool)>) {
         self.gauge("global_order_waits_for", "1 if the global order waits for region `to`; otherwise 0", to.into_iter().map(|(to, waits)| ([("to", to)], u64::from(waits))))
     }
-    pub(super) fn conflicts(&mut self, found: u64) -> fmt::Result {
+    pub(super) fn conflicts(&mut self, found: u64) {
         self.counter("conflicts", "Conflicts in the region's log. All nodes of a region find the same ones", [([], found)])
     }
-    pub(super) fn concurrent_pairs(&mut self, found: u64) -> fmt::Result {
+    pub(super) fn concurrent_pairs(&mut self, found: u64) {
         self.counter("concurrent_pairs", "Pairs of concurrent events in these conflicts", [([], found)])
     }
 
-    pub(super) fn group_lag_events(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    pub(super) fn group_lag_events(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_lag_events", "Events that a consumer group has neither done nor parked. The count stops after about 10,000 events of the log", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }
-    pub(super) fn group_lag_bytes(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    pub(super) fn group_lag_bytes(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_lag_bytes", "Size of these events", groups.into_iter().map(|(group, bytes)| ([("group", group)], bytes)))
     }
-    pub(super) fn group_lag(&mut self, groups: impl IntoIterator<Item = (String, Duration)>) -> fmt::Result {
+    pub(super) fn group_lag(&mut self, groups: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("group_lag_seconds", "Age of the oldest of these events", groups.into_iter().map(|(group, age)| ([("group", group)], age.as_secs_f64())))
     }
-    pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    pub(super) fn group_parked(&mut self, groups: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("group_parked_events", "Events that a consumer group has parked", groups.into_iter().map(|(group, events)| ([("group", group)], events)))
     }
 
-    pub(super) fn leader(&mut self, leads: bool) -> fmt::Result {
+    pub(super) fn leader(&mut self, leads: bool) {
         self.gauge("leader", "1 if this node is the leader of its region; otherwise 0", [([], u64::from(leads))])
     }
-    pub(super) fn elections(&mut self, term: u64) -> fmt::Result {
+    pub(super) fn elections(&mut self, term: u64) {
         self.counter("elections", "Elections in the region since it was created, by the number of its newest term that this node knows", [([], term)])
     }
-    pub(super) fn follower_behind(&mut self, to: impl IntoIterator<Item = (String, u64)>) -> fmt::Result {
+    pub(super) fn follower_behind(&mut self, to: impl IntoIterator<Item = (String, u64)>) {
         self.gauge("follower_behind_entries", "Log entries that node `to` of the region lacks. Known to the leader", to.into_iter().map(|(to, entries)| ([("to", to)], entries)))
     }
 
-    pub(super) fn admission_bytes(&mut self, held: usize) -> fmt::Result {
+    pub(super) fn admission_bytes(&mut self, held: usize) {
         self.gauge("admission_bytes", "Memory that this node holds for callers. The limit is `admission.bytes`", [([], held)])
     }
-    pub(super) fn admission_refused(&mut self, refused: u64) -> fmt::Result {
+    pub(super) fn admission_refused(&mut self, refused: u64) {
         self.counter("admission_refused", "Requests and connections that were refused because callers held or queued too much", [([], refused)])
     }
-    pub(super) fn access_enabled(&mut self, enabled: bool) -> fmt::Result {
+    pub(super) fn access_enabled(&mut self, enabled: bool) {
         self.gauge("access_enabled", "1 if callers must log in; 0 if every caller may do everything", [([], u64::from(enabled))])
     }
-    pub(super) fn access_refused(&mut self, refused: [(&str, u64); 2]) -> fmt::Result {
+    pub(super) fn access_refused(&mut self, refused: [(&str, u64); 2]) {
         self.counter("access_refused", "Calls that were refused because the caller was not logged in, or lacked a permission", refused.map(|(why, calls)| ([("why", why.to_owned())], calls)))
     }
-    pub(super) fn access_time_left(&mut self, left: Option<Duration>) -> fmt::Result {
+    pub(super) fn access_time_left(&mut self, left: Option<Duration>) {
         self.gauge("access_time_left_seconds", "Time for which this node still serves users if it hears from no majority of the regions", left.map(|left| ([], left.as_secs_f64())))
     }
-    pub(super) fn quotas(&mut self, all: &[Usage]) -> fmt::Result {
-        self.gauge("quota_limit", "Quota of a user or a role", by_quota(all, |one| Some(one.most)))?;
-        self.gauge("quota_used", "Part of a quota that is in use on this node. Not for rates", by_quota(all, |one| (!one.limit.is_rate()).then_some(one.used)))?;
-        self.counter("quota_passed", "Events or bytes that this node has counted for the quota of a rate", by_quota(all, |one| one.limit.is_rate().then_some(one.used)))?;
+    pub(super) fn quotas(&mut self, all: &[Usage]) {
+        self.gauge("quota_limit", "Quota of a user or a role", by_quota(all, |one| Some(one.most)));
+        self.gauge("quota_used", "Part of a quota that is in use on this node. Not for rates", by_quota(all, |one| (!one.limit.is_rate()).then_some(one.used)));
+        self.counter("quota_passed", "Events or bytes that this node has counted for the quota of a rate", by_quota(all, |one| one.limit.is_rate().then_some(one.used)));
         self.counter("quota_refused", "Requests that this node has refused because a quota was used up", by_quota(all, |one| Some(one.refused)))
     }
-    pub(super) fn log_bytes(&mut self, bytes: u64) -> fmt::Result {
+    pub(super) fn log_bytes(&mut self, bytes: u64) {
         self.gauge("log_bytes", "Size of the log on the disk of this node", [([], bytes)])
     }
 
-    pub(super) fn deleted_bytes(&mut self, bytes: u64) -> fmt::Result {
+    pub(super) fn deleted_bytes(&mut self, bytes: u64) {
         self.gauge("log_deleted_bytes", "Deleted events that compaction has found in the log, and has yet to free", [([], bytes)])
     }
-    pub(super) fn disk_free(&mut self, bytes: Option<u64>) -> fmt::Result {
+    pub(super) fn disk_free(&mut self, bytes: Option<u64>) {
         self.gauge("disk_free_bytes", "Free space on the disk with the data folder of this node", bytes.map(|bytes| ([], bytes)))
     }
 }
 
 /// The metrics that every process has, under the names that Prometheus gives them.
 #[rustfmt::skip]
-impl Page<'_> {
-    pub(super) fn process_cpu(&mut self, seconds: f64) -> fmt::Result {
+impl Page {
+    pub(super) fn process_cpu(&mut self, seconds: f64) {
         self.counter("process_cpu_seconds", "Processor time that the process has used", [([], seconds)])
     }
-    pub(super) fn process_memory(&mut self, bytes: u64) -> fmt::Result {
+    pub(super) fn process_memory(&mut self, bytes: u64) {
         self.gauge("process_resident_memory_bytes", "Memory that the process has in use", [([], bytes)])
     }
-    pub(super) fn process_files(&mut self, open: u64) -> fmt::Result {
+    pub(super) fn process_files(&mut self, open: u64) {
         self.gauge("process_open_fds", "Files and connections that the process has open", [([], open)])
     }
-    pub(super) fn process_files_max(&mut self, most: u64) -> fmt::Result {
+    pub(super) fn process_files_max(&mut self, most: u64) {
         self.gauge("process_max_fds", "Largest number of files and connections that the process may have open", [([], most)])
     }
-    pub(super) fn process_start(&mut self, unix_s: f64) -> fmt::Result {
+    pub(super) fn process_start(&mut self, unix_s: f64) {
         self.gauge("process_start_time_seconds", "Time at which the process started, in Unix seconds", [([], unix_s)])
     }
 }
@@ -179,45 +195,74 @@ fn by_source(client: u64, import: u64) -> [(Labels<1>, u64); 2] {
     [([("from", "client".to_owned())], client), ([("from", "import".to_owned())], import)]
 }
 
-impl Page<'_> {
-    fn gauge<const N: usize, V: EncodeGaugeValue>(
-        &mut self,
-        name: &str,
-        meaning: &str,
-        values: impl IntoIterator<Item = (Labels<N>, V)>,
-    ) -> fmt::Result {
-        let mut metric = self.0.encode_descriptor(name, meaning, None, MetricType::Gauge)?;
-        for (labels, value) in values {
-            metric.encode_family(&labels)?.encode_gauge(&value)?;
+impl Page {
+    /// Writes all metrics.
+    pub(super) fn encode(self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for Metric { name, meaning, kind, values } in self.metrics {
+            let mut metric = encoder.encode_descriptor(name, meaning, None, kind)?;
+            for (labels, value) in values {
+                value(&mut metric.encode_family(&labels)?)?;
+            }
         }
         Ok(())
     }
 
-    /// Writes a counter. The suffix `_total` is added to its name.
-    fn counter<const N: usize, V: EncodeCounterValue>(
+    fn add<const N: usize>(
         &mut self,
-        name: &str,
-        meaning: &str,
-        values: impl IntoIterator<Item = (Labels<N>, V)>,
-    ) -> fmt::Result {
-        let mut metric = self.0.encode_descriptor(name, meaning, None, MetricType::Counter)?;
-        for (labels, value) in values {
-            metric.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&value, None)?;
+        name: &'static str,
+        meaning: &'static str,
+        kind: MetricType,
+        values: impl Iterator<Item = (Labels<N>, Value)>,
+    ) {
+        let shard = self.shard.map(|shard| ("shard", shard.to_string()));
+        let values =
+            values.map(|(labels, value)| (shard.iter().cloned().chain(labels).collect(), value));
+        match self.metrics.iter_mut().find(|metric| metric.name == name) {
+            Some(metric) => metric.values.extend(values),
+            None => self.metrics.push(Metric { name, meaning, kind, values: values.collect() }),
         }
-        Ok(())
+    }
+
+    fn gauge<const N: usize, V: EncodeGaugeValue + 'static>(
+        &mut self,
+        name: &'static str,
+        meaning: &'static str,
+        values: impl IntoIterator<Item = (Labels<N>, V)>,
+    ) {
+        let write = |value: V| -> Value { Box::new(move |to| to.encode_gauge(&value)) };
+        self.add(
+            name,
+            meaning,
+            MetricType::Gauge,
+            values.into_iter().map(|(labels, value)| (labels, write(value))),
+        );
+    }
+
+    /// Adds a counter. Its name gets the suffix `_total`.
+    fn counter<const N: usize, V: EncodeCounterValue + 'static>(
+        &mut self,
+        name: &'static str,
+        meaning: &'static str,
+        values: impl IntoIterator<Item = (Labels<N>, V)>,
+    ) {
+        let write = |value: V| -> Value {
+            Box::new(move |to| to.encode_counter::<NoLabelSet, _, f64>(&value, None))
+        };
+        self.add(
+            name,
+            meaning,
+            MetricType::Counter,
+            values.into_iter().map(|(labels, value)| (labels, write(value))),
+        );
     }
 
     fn histogram<'d, const N: usize>(
         &mut self,
-        name: &str,
-        meaning: &str,
+        name: &'static str,
+        meaning: &'static str,
         values: impl IntoIterator<Item = (Labels<N>, &'d Durations)>,
-    ) -> fmt::Result
-    where
-        Labels<N>: EncodeLabelSet,
-    {
-        let mut metric = self.0.encode_descriptor(name, meaning, None, MetricType::Histogram)?;
-        for (labels, durations) in values {
+    ) {
+        let write = |durations: &Durations| -> Value {
             let seconds =
                 |bound: Option<Duration>| bound.map_or(f64::INFINITY, |at| at.as_secs_f64());
             let buckets = durations.buckets().map(|(bound, count)| (seconds(bound), count));
@@ -225,9 +270,13 @@ impl Page<'_> {
             // Not read again: more durations may have been counted since.
             let count = buckets.iter().map(|(_, count)| count).sum();
             let sum = durations.sum().as_secs_f64();
-            let mut metric = metric.encode_family(&labels)?;
-            metric.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
-        }
-        Ok(())
+            Box::new(move |to| to.encode_histogram::<NoLabelSet>(sum, count, &buckets, None))
+        };
+        self.add(
+            name,
+            meaning,
+            MetricType::Histogram,
+            values.into_iter().map(|(labels, value)| (labels, write(value))),
+        );
     }
 }

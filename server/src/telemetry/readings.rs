@@ -32,13 +32,12 @@ const GROUPS_SHOWN: usize = 200;
 /// States of a link, as metrics show them.
 const LINK_STATES: [&str; 3] = ["direct", "relayed", "down"];
 
-/// Parts of a node that are read. A node has one shard; with several, metrics of a shard need a label for it.
+/// Parts of a node that are read.
 #[derive(Clone)]
 pub struct ReadingParts {
     /// This node.
     pub identity: Arc<Identity>,
-    /// Its shard.
-    pub shard: Shard,
+
     /// Its sessions with other regions.
     pub gossip: Gossip,
     /// Its interface for clients.
@@ -68,7 +67,7 @@ impl Readings {
         if self.0.stopping.is_cancelled() {
             return Some("the node is stopping");
         }
-        self.0.shard.why_not_healthy()
+        self.0.api.gateway().shards().iter().find_map(Shard::why_not_healthy)
     }
 
     /// Waits until the node begins to stop. Answers of the console that have no end of their own end then:
@@ -99,8 +98,8 @@ impl Readings {
     }
 
     /// Returns the age of the oldest event that has no place in the global order yet.
-    fn global_order_lag(&self) -> Duration {
-        let state = self.0.shard.state();
+    fn global_order_lag(&self, shard: &Shard) -> Duration {
+        let state = shard.state();
         let held = state.frontier();
         let ordered = state.order().cut;
         let waiting = held.iter().filter_map(|(origin, seq)| {
@@ -127,54 +126,61 @@ impl Debug for Readings {
 
 impl Collector for Readings {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
-        let ReadingParts { shard, api, .. } = &*self.0;
-        let status = api.status_of(shard);
-        let leads = shard.raft().leadership().borrow().mine;
-        let tally = shard.state().tally();
-        let admission = api.admission();
-        let mut page = Page(encoder);
-
-        page.build(&status.version)?;
-        page.healthy(self.why_not_ready().is_none())?;
-        page.certificate_end(self.0.tls.now().expires_unix_s())?;
-        page.rpc_durations(admission.calls())?;
-        page.commit_durations(tally)?;
-        page.sync_durations(shard.sync_durations())?;
-        page.events_appended(tally)?;
-        page.bytes_appended(tally)?;
-        page.events_read(tally)?;
-        page.forgeries(tally)?;
-        self.regions(&mut page, &status, leads)?;
-        page.global_order_lag(self.global_order_lag())?;
-        let waits_for = |region: &str| status.blocked_by.iter().any(|waited| waited == region);
-        let regions = status.regions.iter().map(|region| &region.region);
-        page.global_order_waits_for(regions.map(|name| (name.clone(), waits_for(name))))?;
-        page.conflicts(status.conflicts)?;
-        page.concurrent_pairs(status.concurrent_pairs)?;
-        self.groups(&mut page, leads)?;
-        page.leader(leads)?;
-        page.elections(status.term)?;
-        let followers = status.nodes.iter().filter(|_| leads);
-        page.follower_behind(
-            followers.filter_map(|node| Some((node.node.to_string(), node.lag_entries?))),
-        )?;
-        page.admission_bytes(admission.held())?;
-        page.admission_refused(admission.refused())?;
-        let gateway = api.gateway();
-        page.access_enabled(gateway.settings().access.is_some())?;
-        page.access_refused(gateway.access_refused())?;
-        page.access_time_left(gateway.time_left_for_users())?;
-        page.quotas(&gateway.quotas())?;
-        page.log_bytes(status.log_bytes)?;
-        page.deleted_bytes(status.deleted_bytes)?;
-        page.disk_free(process::disk_free(&self.0.data_dir))
+        let admission = self.0.api.admission();
+        let gateway = self.0.api.gateway();
+        let shards = gateway.shards();
+        let mut page = Page::default();
+        page.build(env!("CARGO_PKG_VERSION"));
+        page.healthy(self.why_not_ready().is_none());
+        page.certificate_end(self.0.tls.now().expires_unix_s());
+        page.rpc_durations(admission.calls());
+        page.events_read(shards.iter().map(|shard| shard.state().tally().events_read()).sum());
+        page.admission_bytes(admission.held());
+        page.admission_refused(admission.refused());
+        page.access_enabled(gateway.settings().access.is_some());
+        page.access_refused(gateway.access_refused());
+        page.access_time_left(gateway.time_left_for_users());
+        page.quotas(&gateway.quotas());
+        page.disk_free(process::disk_free(&self.0.data_dir));
+        for shard in shards.iter() {
+            page.shard = (shards.count() > 1).then(|| shard.id());
+            self.shard(&mut page, shard);
+        }
+        page.encode(encoder)
     }
 }
 
 impl Readings {
+    fn shard(&self, page: &mut Page, shard: &Shard) {
+        let status = self.0.api.status_of(shard);
+        let leads = shard.raft().leadership().borrow().mine;
+        let tally = shard.state().tally();
+        page.commit_durations(tally);
+        page.sync_durations(shard.sync_durations());
+        page.events_appended(tally);
+        page.bytes_appended(tally);
+        page.forgeries(tally);
+        self.regions(page, shard, &status, leads);
+        page.global_order_lag(self.global_order_lag(shard));
+        let waits_for = |region: &str| status.blocked_by.iter().any(|waited| waited == region);
+        let regions = status.regions.iter().map(|region| &region.region);
+        page.global_order_waits_for(regions.map(|name| (name.clone(), waits_for(name))));
+        page.conflicts(status.conflicts);
+        page.concurrent_pairs(status.concurrent_pairs);
+        self.groups(page, shard, leads);
+        page.leader(leads);
+        page.elections(status.term);
+        let followers = status.nodes.iter().filter(|_| leads);
+        page.follower_behind(
+            followers.filter_map(|node| Some((node.node.to_string(), node.lag_entries?))),
+        );
+        page.log_bytes(status.log_bytes);
+        page.deleted_bytes(status.deleted_bytes);
+    }
+
     /// Writes the consumer groups. Counting reads the log, so only the leader in a group's home does it.
-    fn groups(&self, page: &mut Page<'_>, leads: bool) -> fmt::Result {
-        let state = &**self.0.shard.state();
+    fn groups(&self, page: &mut Page, shard: &Shard, leads: bool) {
+        let state = &**shard.state();
         let groups: Vec<_> = state.region(|region| {
             let own = region
                 .groups()
@@ -187,35 +193,35 @@ impl Readings {
             .filter_map(|(name, group)| Some((name, Lag::of(state, group, LAG_STEPS).ok()?)))
             .collect();
         let lags = || lags.iter().map(|(name, lag)| ((*name).clone(), lag));
-        page.group_lag_events(lags().map(|(name, lag)| (name, lag.events)))?;
-        page.group_lag_bytes(lags().map(|(name, lag)| (name, lag.bytes)))?;
+        page.group_lag_events(lags().map(|(name, lag)| (name, lag.events)));
+        page.group_lag_bytes(lags().map(|(name, lag)| (name, lag.bytes)));
         page.group_lag(lags().map(|(name, lag)| {
             (name, lag.oldest.map_or(Duration::ZERO, |oldest| self.age(oldest)))
-        }))?;
+        }));
         page.group_parked(
             groups.iter().map(|(name, group)| (name.clone(), group.parked().count() as u64)),
         )
     }
 
     /// Writes what only a leader knows of the other regions. Other nodes write no values.
-    fn regions(&self, page: &mut Page<'_>, status: &StatusResponse, leads: bool) -> fmt::Result {
+    fn regions(&self, page: &mut Page, shard: &Shard, status: &StatusResponse, leads: bool) {
         let others = || status.regions.iter().filter(|region| leads && region.link != "own");
-        let links = if leads { self.0.gossip.links(self.0.shard.id()) } else { Vec::new() };
+        let links = if leads { self.0.gossip.links(shard.id()) } else { Vec::new() };
         page.replication_lag(
             others().map(|to| (to.region.clone(), Duration::from_millis(to.lag_ms))),
-        )?;
+        );
         page.replication_behind(others().map(|from| {
             let behind = from.known_seq.saturating_sub(from.seq);
             (from.region.clone(), behind)
-        }))?;
+        }));
         page.link(
             others().flat_map(|to| {
                 LINK_STATES.map(|state| (to.region.clone(), state, to.link == state))
             }),
-        )?;
+        );
         let connected = || links.iter().filter(|link| link.connected);
         let name = |link: &LinkStatus| link.region.to_string();
-        page.link_rtt(connected().filter_map(|link| Some((name(link), link.rtt?))))?;
+        page.link_rtt(connected().filter_map(|link| Some((name(link), link.rtt?))));
         let offset_s = |link: &LinkStatus| Some(link.clock_offset_ms? as f64 / 1000.0);
         page.clock_offset(connected().filter_map(|link| Some((name(link), offset_s(link)?))))
     }
@@ -228,11 +234,12 @@ struct OfProcess;
 impl Collector for OfProcess {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         let Some(process) = Process::read() else { return Ok(()) };
-        let mut page = Page(encoder);
-        page.process_cpu(process.cpu_s)?;
-        page.process_memory(process.memory_bytes)?;
-        page.process_files(process.files)?;
-        page.process_files_max(process.files_max)?;
-        page.process_start(process.started_unix_s)
+        let mut page = Page::default();
+        page.process_cpu(process.cpu_s);
+        page.process_memory(process.memory_bytes);
+        page.process_files(process.files);
+        page.process_files_max(process.files_max);
+        page.process_start(process.started_unix_s);
+        page.encode(encoder)
     }
 }

@@ -7,6 +7,7 @@ pub mod aggregates;
 mod board;
 pub mod conflicts;
 mod follow;
+pub mod moved;
 pub mod offsets;
 pub(crate) mod pace;
 pub mod read;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
-use anabranch_core::event::{category, shard_of};
+use anabranch_core::event::{category, part_of};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, kafka};
 use anabranch_log::derived::states::{CHANGES_MAX, Change, StateError, States};
@@ -292,7 +292,7 @@ impl<V: View> Follower<V> {
                 recent.categories.insert(name.to_owned(), runs);
             }
             if let Some(runs) = recent.categories.get_mut(name) {
-                runs[usize::from(shard_of(event.stream, PARTITIONS as u16).0)]
+                runs[usize::from(part_of(event.stream, PARTITIONS as u16))]
                     .positions
                     .push(position);
                 recent.events += 1;
@@ -402,8 +402,7 @@ mod tests {
                 found.extend(positions.into_iter().map(|position| &known[position as usize].dot));
             }
             let wanted = order.iter().filter(|one| {
-                category(&one.stream) == name
-                    && usize::from(shard_of(&one.stream, 8).0) == partition
+                category(&one.stream) == name && usize::from(part_of(&one.stream, 8)) == partition
             });
             assert!(wanted.map(|one| &one.dot).eq(found), "partition {partition} of {name}");
             assert_eq!(follower.offsets.positions(name, partition, end), Ok(Vec::new()));

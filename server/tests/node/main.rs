@@ -9,6 +9,7 @@ mod ports;
 mod race;
 mod recorded;
 mod routes;
+mod shards;
 
 use std::io;
 use std::path::Path;

@@ -114,6 +114,19 @@ async fn answers(config: &Config, path: &str, wanted: u16) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_of_several_shards_name_their_shard() {
+    let (_dir, mut configs) = region(1);
+    let config = &mut configs[0];
+    config.shards = 2;
+    config.listen.console = Some(free_address().to_string());
+    let _node = start(config).await;
+    becomes(config, "leader{shard=1}", |leads| leads == 1.0).await;
+    let scrape = Scrape::of(config).await;
+    assert!(scrape.value("log_bytes{shard=0}").is_some() && scrape.value("healthy").is_some());
+    assert_eq!(scrape.text.matches("# TYPE anabranch_leader ").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_metric_moves_when_its_thing_happens() {
     let (_dir, eu, us) = two_regions();
     let mut nodes = start_all(&eu).await;

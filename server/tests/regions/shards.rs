@@ -43,6 +43,7 @@ fn parts(disk: &MemoryDisk) -> ShardParts {
     let disk = Arc::new(disk.clone());
     let states = Arc::new(MemoryStates::new());
     ShardParts {
+        siblings: Default::default(),
         scheme: Arc::new(anabranch_server::env::Ed25519),
         keys: None,
         identity: Arc::new(Identity::new(eu(), NodeId(1))),

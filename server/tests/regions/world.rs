@@ -139,6 +139,7 @@ impl World {
         let on_disk = Arc::new(disk.clone());
         let beside = Arc::new(states.clone());
         let parts = ShardParts {
+            siblings: Default::default(),
             scheme: Arc::new(anabranch_server::env::Ed25519),
             keys: None,
             identity: Arc::new(Identity::new(name.clone(), NodeId(1))),

@@ -404,7 +404,7 @@ impl Dispatch {
 
 /// Returns true if the event has one attempt left, and may have crashed its member. It then goes out alone.
 /// Otherwise all events that a member holds with it would be parked too.
-fn is_suspect(group: &Group, dot: &Dot) -> bool {
+pub fn is_suspect(group: &Group, dot: &Dot) -> bool {
     group.failed.get(dot).is_some_and(|failed| {
         failed.attempts == group.settings.attempts.saturating_sub(1)
             && failed.reason.starts_with(SILENT)

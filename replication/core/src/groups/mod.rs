@@ -19,7 +19,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use dispatch::{Dispatch, Found, Request};
+pub use dispatch::{Dispatch, Found, Request, is_suspect};
 pub(crate) use record::Attempt;
 pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in};
 

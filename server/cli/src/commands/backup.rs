@@ -4,14 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy};
-use anabranch_core::Stamp;
+use anabranch_core::{Command as LogCommand, Stamp};
 use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_client::BackupClient;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{BeginRequest, BeginResponse, EntriesRequest, Entry};
 use anabranch_server::utc::utc;
 use anyhow::{Result, ensure};
-use futures_util::StreamExt;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
 use tonic::transport::Channel;
 
@@ -58,21 +59,53 @@ pub enum Command {
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::Create { place, config, from_node } => create(&place, &config, from_node).await?,
-        Command::Verify { place } => verify(&Place::open(&place)?).await?,
+        Command::Verify { place } => {
+            let first = Place::open(&place)?;
+            let manifest = verify(&first).await?;
+            for shard in 1..shards_in(&first, &manifest).await? {
+                verify(&Place::open(&of_shard(&place, shard))?).await?;
+            }
+        }
     }
     Ok(Exit::Done)
 }
 
 async fn create(place: &str, config: &Path, from_node: Option<u64>) -> Result<()> {
-    let log = RemoteLog::open(&Region::read(config)?, from_node).await?;
-    ensure!(log.end > 1, "the node has applied no entry of the log yet");
-    let Copied { manifest, bytes } = copy(&log, &Place::create(place)?).await?;
-    println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
+    let region = Region::read(config)?;
+    // All ends are taken first, so that the shards are of nearly the same moment.
+    let logs =
+        try_join_all((0..region.shards).map(|shard| RemoteLog::open(&region, shard, from_node)))
+            .await?;
+    for log in logs {
+        ensure!(log.end > 1, "the node has applied no entry of the log yet");
+        let Copied { manifest, bytes } =
+            copy(&log, &Place::create(&of_shard(place, log.shard))?).await?;
+        println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
+    }
     Ok(())
 }
 
+/// Returns the place of a shard's backup. Those of further shards are inside that of the first one.
+pub(super) fn of_shard(place: &str, shard: u16) -> String {
+    if shard == 0 {
+        place.to_owned()
+    } else {
+        format!("{}/shard-{shard}", place.trim_end_matches('/'))
+    }
+}
+
+/// Returns the number of shards that the region of a backup was born with.
+async fn shards_in(place: &Place, manifest: &Manifest) -> Result<u16> {
+    let records = place.read(&manifest.chunks[..manifest.chunks.len().min(1)]).try_concat().await?;
+    let first = records.into_iter().find(|record| record.kind == RecordKind::Command);
+    match first.map(|record| LogCommand::decode(record.payload)).transpose()? {
+        Some(LogCommand::Genesis { shards, .. }) => Ok(shards),
+        _ => Ok(1),
+    }
+}
+
 /// Names every chunk that is missing or damaged.
-async fn verify(place: &Place) -> Result<()> {
+async fn verify(place: &Place) -> Result<Manifest> {
     let manifest = place.manifest().await?;
     let mut chunks = place.read(&manifest.chunks);
     let mut bad = 0;
@@ -88,7 +121,8 @@ async fn verify(place: &Place) -> Result<()> {
     }
     ensure!(bad == 0, "{bad} of {} chunks cannot be restored", manifest.chunks.len());
     println!("whole: the backup holds {}", describe(&manifest));
-    Ok(())
+    drop(chunks);
+    Ok(manifest)
 }
 
 fn describe(manifest: &Manifest) -> String {
@@ -108,29 +142,26 @@ pub(super) fn content(owner: &Owner, newest: Stamp) -> String {
 /// Log of a running node.
 pub(super) struct RemoteLog {
     at: String,
+    shard: u16,
     client: BackupClient<Channel>,
     owner: Owner,
     end: u64,
 }
 
 impl RemoteLog {
-    /// Connects to the leader of the region, unless a node is named.
-    async fn open(region: &Region, node: Option<u64>) -> Result<Self> {
+    /// Connects to the leader of the shard, unless a node is named.
+    pub(super) async fn open(region: &Region, shard: u16, node: Option<u64>) -> Result<Self> {
         let at = match node {
             Some(id) => region.address_of(id)?,
-            None => region.leader().await?.0,
+            None => region.leader(shard).await?.0,
         };
         let channel = region.channel(&at, ANSWER_WITHIN).await?;
         let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let begun = client.begin(BeginRequest { shard: 0, confirmed: node.is_none() }).await;
+        let begun =
+            client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
         let BeginResponse { cluster, region, end } =
             begun.map_err(|status| answered(&at, status))?.into_inner();
-        Ok(Self { at, client, owner: Owner { cluster, region: region.parse()? }, end })
-    }
-
-    /// Connects to the leader of the region.
-    pub(super) async fn of_leader(region: &Region) -> Result<Self> {
-        Self::open(region, None).await
+        Ok(Self { at, shard, client, owner: Owner { cluster, region: region.parse()? }, end })
     }
 
     async fn ask(&self, request: EntriesRequest) -> Result<Vec<Record>> {
@@ -149,7 +180,8 @@ impl Source for RemoteLog {
         self.end
     }
     async fn read(&self, first: u64, max_bytes: usize) -> Result<Vec<Record>, Error> {
-        let request = EntriesRequest { shard: 0, first, max_bytes: max_bytes as u64 };
+        let request =
+            EntriesRequest { shard: self.shard.into(), first, max_bytes: max_bytes as u64 };
         self.ask(request).await.map_err(|error| Error::Source(error.into()))
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::wire::StatusResponse;
+use anabranch_proto::convert::whole_status;
 use anyhow::Result;
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -63,12 +64,10 @@ async fn why_not(connect: &Connect, at: &str) -> Result<Option<String>> {
         return Ok(None);
     }
     let status = ask(at, connect.cluster(at)).await;
-    Ok(Some(
-        status.map_or_else(
-            |error| format!("it does not say why: {error:#}"),
-            |status| reason(&status),
-        ),
-    ))
+    Ok(Some(status.map_or_else(
+        |error| format!("it does not say why: {error:#}"),
+        |shards| reason(&whole_status(shards)),
+    )))
 }
 
 /// Returns the most likely reason, by what the node says of itself.

@@ -16,6 +16,7 @@ use crate::screen::Progress;
 use anabranch_client::{AppendError, Client, EventId, ProducerId};
 use anabranch_core::RegionName;
 use anabranch_core::event::category;
+use anabranch_core::shard::SHARDS_MAX;
 use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
@@ -174,7 +175,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     let fingerprint = fingerprint(path)?;
     let client = args.connect.client().await?;
     let file = Checked::read(path, |entry| own.note(entry))?;
-    let mut sender = Sender::new(client.clone(), producer_id(&fingerprint, &args));
+    let shards = client.status().await?.shards.clamp(1, SHARDS_MAX.into()) as u16;
+    let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
     let imported = import(&args, &client, &file, &own, &mut sender).await;
     sender.tally.print(args.json);
     match imported {

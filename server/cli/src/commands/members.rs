@@ -1,5 +1,6 @@
 //! `anabranch members`.
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use anabranch_client::wire::{ChangeMembershipRequest, Member, StatusResponse};
 use anabranch_core::RegionName;
 use anabranch_gossip::region_server_name;
 use anabranch_server::config::{self, Config};
-use anyhow::{Context, Result, bail};
-use futures_util::future::join_all;
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
@@ -51,39 +52,46 @@ const ASK_AGAIN: Duration = Duration::from_millis(300);
 
 /// Shows the members, after a change if one was requested.
 pub async fn run(args: Args) -> Result<Exit> {
-    let status = match &args.config {
+    let shards = match &args.config {
         Some(config) => Region::read(config)?.members(&args).await?,
         None => {
             let answers = status::ask_all(&args.connect).await.into_iter();
             newest(answers.map(|(_, answer)| answer).collect())?
         }
     };
-    let StatusResponse { node, region, nodes, .. } = &status;
-    if !nodes.is_empty() && !nodes.iter().any(|member| member.node == *node) {
-        bail!("node {node} is not a member of region {region}; ask another node");
-    }
-    if args.json {
-        println!("{}", status::nodes_json(&status));
-        return Ok(Exit::Done);
-    }
-    println!("{}", status::nodes(&status.nodes, status.leader));
-    if let Some(hint) = status::ask_the_leader(&status) {
-        println!("{hint}");
+    for status in shards {
+        let StatusResponse { node, region, nodes, .. } = &status;
+        if !nodes.is_empty() && !nodes.iter().any(|member| member.node == *node) {
+            bail!("node {node} is not a member of region {region}; ask another node");
+        }
+        if args.json {
+            println!("{}", status::nodes_json(&status));
+            continue;
+        }
+        let table = status::nodes(&status.nodes, status.leader).to_string();
+        for line in [status::of_shard(&status), Some(table), status::ask_the_leader(&status)]
+            .into_iter()
+            .flatten()
+        {
+            println!("{line}");
+        }
     }
     Ok(Exit::Done)
 }
 
-/// Returns the answer with the most information: the leader's, or else the newest. Ignores nodes that do
-/// not answer.
-fn newest(answers: Vec<Result<StatusResponse>>) -> Result<StatusResponse> {
+/// Returns the answer with the most information for each shard: the leader's, or else the newest. Ignores nodes
+/// that do not answer.
+fn newest(answers: Vec<Result<Vec<StatusResponse>>>) -> Result<Vec<StatusResponse>> {
     let (found, mut failed): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    let best =
-        found.into_iter().flatten().max_by_key(|s| (s.term, s.leader == s.node, s.applied_index));
-    best.map_or_else(|| failed.remove(0), Ok)
+    let mut found: Vec<_> = found.into_iter().flatten().flatten().collect();
+    found.sort_by_key(|s| (s.shard, Reverse((s.term, s.leader == s.node, s.applied_index))));
+    found.dedup_by_key(|status| status.shard);
+    if found.is_empty() { failed.remove(0) } else { Ok(found) }
 }
 
 /// Region as a configuration file describes it.
 pub(super) struct Region {
+    pub(super) shards: u16,
     nodes: Vec<config::Member>,
     routes: Vec<config::Route>,
     tls: ClientTlsConfig,
@@ -101,31 +109,58 @@ impl Region {
             .ca_certificate(Certificate::from_pem(read(&config.tls.ca)?))
             .identity(Identity::from_pem(read(&config.tls.cert)?, read(&config.tls.key)?))
             .domain_name(region_server_name(&region));
-        Ok(Self { nodes: config.nodes, routes: config.routes, tls })
+        Ok(Self { shards: config.shards, nodes: config.nodes, routes: config.routes, tls })
     }
 
-    async fn members(&self, args: &Args) -> Result<StatusResponse> {
-        let (at, status) = self.leader().await?;
-        if args.voters.is_empty() {
-            return Ok(status);
+    async fn members(&self, args: &Args) -> Result<Vec<StatusResponse>> {
+        if !args.voters.is_empty() {
+            let voters: Vec<_> =
+                args.voters.iter().map(|id| member(*id, &self.nodes)).collect::<Result<_>>()?;
+            let within = Duration::from_secs(args.within);
+            self.at_each_leader(within, async |mut cluster, shard| {
+                let mut request =
+                    tonic::Request::new(ChangeMembershipRequest { shard, voters: voters.clone() });
+                request.set_timeout(within);
+                cluster.change_membership(request).await
+            })
+            .await?;
         }
-        let voters =
-            args.voters.iter().map(|id| member(*id, &self.nodes)).collect::<Result<_>>()?;
-        let within = Duration::from_secs(args.within);
-        let mut request = tonic::Request::new(ChangeMembershipRequest { shard: 0, voters });
-        request.set_timeout(within);
-        let mut cluster = self.connect(&at, within).await?;
-        let changed = cluster.change_membership(request).await;
-        changed.map_err(|status| answered(&at, status))?;
-        Ok(self.leader().await?.1)
+        self.statuses().await
     }
 
-    /// Returns the address and status of the leader. Any node of the configuration may be down, hang, or
+    /// Makes a change at the leaders of all shards at the same time. A shard that fails does not stop the others.
+    pub(super) async fn at_each_leader<T>(
+        &self,
+        within: Duration,
+        change: impl AsyncFn(ClusterClient<Channel>, u32) -> Result<tonic::Response<T>, tonic::Status>,
+    ) -> Result<Vec<T>> {
+        let at_leader = async |shard: u16| {
+            let (at, _) = self.leader(shard).await?;
+            let changed = change(self.connect(&at, within).await?, shard.into()).await;
+            Ok(changed.map_err(|status| answered(&at, status))?.into_inner())
+        };
+        let answers: Vec<Result<T>> = join_all((0..self.shards).map(at_leader)).await;
+        let is_partial = answers.iter().any(Result::is_ok);
+        let explain = |(shard, answer): (u16, Result<T>)| match answer {
+            Err(error) if is_partial => Err(error.context(format!(
+                "other shards have the change, but not shard {shard}; run the command again"
+            ))),
+            answer => answer,
+        };
+        (0..).zip(answers).map(explain).collect()
+    }
+
+    /// Returns the status of each shard, from its leader.
+    pub(super) async fn statuses(&self) -> Result<Vec<StatusResponse>> {
+        try_join_all((0..self.shards).map(async |shard| Ok(self.leader(shard).await?.1))).await
+    }
+
+    /// Returns the address and status of a shard's leader. Any node of the configuration may be down, hang, or
     /// have left the region.
-    pub(super) async fn leader(&self) -> Result<(String, StatusResponse)> {
+    pub(super) async fn leader(&self, shard: u16) -> Result<(String, StatusResponse)> {
         let until = Instant::now() + LEADER_WITHIN;
         loop {
-            let answers = join_all(self.nodes.iter().map(|node| self.ask(node))).await;
+            let answers = join_all(self.nodes.iter().map(|node| self.ask(node, shard))).await;
             let terms = answers.iter().flatten().map(|(_, status)| status.term);
             let newest = terms.max().unwrap_or_default();
             let leads = |status: &StatusResponse| {
@@ -145,10 +180,16 @@ impl Region {
     }
 
     /// Returns the address and status of a node.
-    async fn ask(&self, node: &config::Member) -> Result<(String, StatusResponse)> {
+    async fn ask(&self, node: &config::Member, shard: u16) -> Result<(String, StatusResponse)> {
         let at = self.url(node);
-        let status = status::ask(&at, self.connect(&at, LEADER_WITHIN)).await?;
-        Ok((at, status))
+        let mut shards = status::ask(&at, self.connect(&at, LEADER_WITHIN)).await?;
+        ensure!(
+            shards.len() == usize::from(self.shards),
+            "{at} has {} shards, but the configuration says {}",
+            shards.len(),
+            self.shards
+        );
+        Ok((at, shards.swap_remove(shard.into())))
     }
 
     /// Describes the answer of a node that is not the leader.
@@ -219,6 +260,7 @@ mod tests {
         };
         let moved = config::Route { to: "b:1".to_owned(), via: "c:1".to_owned() };
         let region = Region {
+            shards: 1,
             nodes: vec![node(1, "a:1"), node(2, "b:1")],
             routes: vec![moved],
             tls: ClientTlsConfig::new(),

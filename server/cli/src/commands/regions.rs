@@ -6,14 +6,17 @@ pub(super) mod say;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anabranch_client::Channel;
 use anabranch_client::wire::change_region_request::Goal;
 use anabranch_client::wire::{ChangeRegionRequest, RegionStatus};
+use anabranch_proto::convert::whole_status;
+use anabranch_proto::v1::ChangeRegionResponse;
+use anabranch_proto::v1::cluster_client::ClusterClient;
 use anyhow::{Context, Result};
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
 use super::Exit;
-use super::connect::answered;
 use super::members::Region;
 
 /// Seconds that a change may take by default.
@@ -166,7 +169,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             (change, ChangeRegionRequest { from: from.unwrap_or_default(), ..to(Goal::Lift) })
         }
         Command::Sign(reach) => {
-            let (_, status) = Region::read(&reach.config)?.leader().await?;
+            let (_, status) = Region::read(&reach.config)?.leader(0).await?;
             (
                 Change { region: status.region, dry_run: false, within: WITHIN_S, reach },
                 to(Goal::Sign),
@@ -177,7 +180,7 @@ pub async fn run(command: Command) -> Result<Exit> {
 }
 
 async fn list(reach: &Reach) -> Result<Exit> {
-    let (_, status) = Region::read(&reach.config)?.leader().await?;
+    let status = whole_status(Region::read(&reach.config)?.statuses().await?);
     if reach.json {
         println!("{}", say::as_json(&status));
     } else {
@@ -190,8 +193,8 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
     let region = &change.region;
     let goal = message.goal();
     let asked = Region::read(&change.reach.config)?;
-    let (at, before) = asked.leader().await?;
     if change.dry_run {
+        let before = whole_status(asked.statuses().await?);
         let new = RegionStatus { region: region.clone(), ..Default::default() };
         let known = say::find(&before, region).or((goal == Goal::Join).then_some(&new));
         let known =
@@ -200,13 +203,21 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         return Ok(Exit::Done);
     }
     let within = Duration::from_secs(change.within.into());
-    let mut request =
-        tonic::Request::new(ChangeRegionRequest { region: region.clone(), ..message });
-    request.set_timeout(within);
-    let changed = asked.connect(&at, within).await?.change_region(request).await;
-    let changed = changed.map_err(|status| answered(&at, status))?.into_inner();
-    let (_, after) =
-        asked.leader().await.context("the change is made, but its result cannot be shown")?;
+    let at_leader = async |mut cluster: ClusterClient<Channel>, shard| {
+        let mut request = tonic::Request::new(ChangeRegionRequest {
+            shard,
+            region: region.clone(),
+            ..message.clone()
+        });
+        request.set_timeout(within);
+        cluster.change_region(request).await
+    };
+    let shards = asked.at_each_leader(within, at_leader).await?;
+    let changed =
+        ChangeRegionResponse { was_so: shards.iter().all(|shard| shard.was_so), ..shards[0] };
+    let after = whole_status(
+        asked.statuses().await.context("the change is made, but its result cannot be shown")?,
+    );
     if change.reach.json {
         let now = say::find(&after, region);
         let json = json!({

@@ -10,7 +10,7 @@ use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
 
-use super::backup::{RemoteLog, content};
+use super::backup::{RemoteLog, content, of_shard};
 use super::members::Region;
 use super::{Exit, WrongUsage};
 
@@ -47,17 +47,38 @@ pub async fn run(args: Args) -> Result<Exit> {
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
-    let place = Place::open(&args.place)?;
-    let manifest = place.manifest().await?;
-    manifest
-        .check_owner(&Owner { cluster: config.cluster().to_owned(), region: region.clone() })?;
-    if args.scope == Scope::Node {
-        check_may_join(&args.config, node, &manifest).await?;
+    let owner = Owner { cluster: config.cluster().to_owned(), region: region.clone() };
+    let mut backups = Vec::new();
+    for shard in 0..config.shards() {
+        let place = Place::open(&of_shard(&args.place, shard))?;
+        let manifest = place.manifest().await?;
+        manifest.check_owner(&owner)?;
+        if args.scope == Scope::Node {
+            check_may_join(&args.config, node, shard, &manifest).await?;
+        }
+        backups.push((place, manifest));
     }
+
     let mut restore = Restore::begin(config, args.scope).await?;
-    let newest = fill(&mut restore, &place, &manifest, args.until_ms.unwrap_or(u64::MAX)).await?;
+    let until_ms = args.until_ms.unwrap_or(u64::MAX);
+    let mut newest = Stamp::ZERO;
+    let mut left_out = None;
+    for (shard, (place, manifest)) in backups.iter().enumerate() {
+        if shard > 0 {
+            restore.next_shard().await?;
+        }
+        let next = fill(&mut restore, place, manifest, until_ms, &mut newest).await?;
+        left_out = left_out.into_iter().chain(next).min();
+    }
+    if let Some(first) = left_out {
+        ensure!(
+            newest > Stamp::ZERO,
+            "the events of the backup begin later, at {}",
+            utc(first.unix_ms())
+        );
+    }
     restore.finish().await?;
-    println!("restored {}", content(&manifest.owner, newest));
+    println!("restored {}", content(&owner, newest));
     if has_keys {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }
@@ -74,39 +95,40 @@ pub async fn run(args: Args) -> Result<Exit> {
 }
 
 /// Checks the backup against the running region. Raft compares terms only, so it could miss another history.
-async fn check_may_join(config: &Path, NodeId(node): NodeId, manifest: &Manifest) -> Result<()> {
+async fn check_may_join(
+    config: &Path,
+    NodeId(node): NodeId,
+    shard: u16,
+    manifest: &Manifest,
+) -> Result<()> {
     let region = Region::read(config)?;
-    let (_, status) = region.leader().await.context("`--as node` needs a region that runs")?;
+    let (_, status) = region.leader(shard).await.context("`--as node` needs a region that runs")?;
     // The backup does not know the nodes that have joined since.
     ensure!(status.nodes.iter().all(|member| member.node != node), RestoreError::UsedId { node });
-    Ok(check_continues(&RemoteLog::of_leader(&region).await?, manifest).await?)
+    Ok(check_continues(&RemoteLog::open(&region, shard, None).await?, manifest).await?)
 }
 
-/// Writes all entries before the first one with an event after `until_ms`. Returns the stamp of the newest event.
+/// Writes all entries before the first one with an event after `until_ms`. Raises `newest` to the stamp of the newest
+/// event. Returns the stamp of the first entry that is left out.
 async fn fill(
     restore: &mut Restore,
     place: &Place,
     manifest: &Manifest,
     until_ms: u64,
-) -> Result<Stamp> {
-    let mut newest = Stamp::ZERO;
+    newest: &mut Stamp,
+) -> Result<Option<Stamp>> {
     let mut chunks = place.read(&manifest.chunks);
     while let Some(mut records) = chunks.try_next().await? {
         for (nth, record) in records.iter().enumerate() {
             let Some(stamp) = newest_stamp(record) else { continue };
             if stamp.unix_ms() > until_ms {
-                ensure!(
-                    newest > Stamp::ZERO,
-                    "the events of the backup begin later, at {}",
-                    utc(stamp.unix_ms())
-                );
                 records.truncate(nth);
                 restore.append(records).await?;
-                return Ok(newest);
+                return Ok(Some(stamp));
             }
-            newest = newest.max(stamp);
+            *newest = stamp.max(*newest);
         }
         restore.append(records).await?;
     }
-    Ok(newest)
+    Ok(None)
 }

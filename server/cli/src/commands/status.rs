@@ -6,9 +6,8 @@ use std::time::Duration;
 use anabranch_client::Channel;
 use anabranch_client::Stamp;
 use anabranch_client::wire::cluster_client::ClusterClient;
-use anabranch_client::wire::{
-    Context, Dot, NodeStatus, RegionStatus, StatusRequest, StatusResponse,
-};
+use anabranch_client::wire::{Context, Dot, NodeStatus, RegionStatus, StatusResponse};
+use anabranch_proto::convert::status_of_all;
 use anyhow::Result;
 use comfy_table::{Table, presets};
 use futures_util::future::join_all;
@@ -43,7 +42,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut exit = Exit::Done;
     for (endpoint, answer) in ask_all(&args.connect).await {
         match answer {
-            Ok(status) => found.push((endpoint, status)),
+            Ok(shards) => found.extend(shards.into_iter().map(|shard| (endpoint.clone(), shard))),
             Err(error) => {
                 eprintln!("error: {error:#}");
                 exit = Exit::Failed;
@@ -59,21 +58,24 @@ pub async fn run(args: Args) -> Result<Exit> {
 }
 
 /// Asks all addresses at the same time, so that a node that hangs does not delay the others.
-pub async fn ask_all(connect: &Connect) -> Vec<(String, Result<StatusResponse>)> {
+pub async fn ask_all(connect: &Connect) -> Vec<(String, Result<Vec<StatusResponse>>)> {
     let asking = connect.endpoints().iter().map(|endpoint| async move {
         (endpoint.clone(), ask(endpoint, connect.cluster(endpoint)).await)
     });
     join_all(asking).await
 }
 
-/// Connects to a node and asks for its status. Returns after [`ANSWER_WITHIN`] at the latest.
+/// Connects to a node and asks for the status of each shard. Returns after [`ANSWER_WITHIN`] at the latest.
 pub async fn ask(
     at: &str,
     connecting: impl Future<Output = Result<ClusterClient<Channel>>>,
-) -> Result<StatusResponse> {
+) -> Result<Vec<StatusResponse>> {
     let asking = async {
-        let status = connecting.await?.status(StatusRequest { shard: 0 }).await;
-        Ok(status.map_err(|status| answered(at, status))?.into_inner())
+        let cluster = &connecting.await?;
+        let ask = |request| async move {
+            cluster.clone().status(request).await.map(tonic::Response::into_inner)
+        };
+        status_of_all(ask).await.map_err(|status| answered(at, status))
     };
     let answer = timeout(ANSWER_WITHIN, asking).await;
     answer.unwrap_or_else(|_| Err(anyhow::anyhow!("{at}: no answer within {ANSWER_WITHIN:?}")))
@@ -87,8 +89,10 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         leader if leader == *node => "leader".to_owned(),
         leader => format!("leader is node {leader}"),
     };
-    let mut text =
-        format!("{region}, node {node} at {endpoint}: {leader}, term {term}, version {version}\n");
+    let shard = of_shard(status).map(|shard| format!(", {shard}")).unwrap_or_default();
+    let mut text = format!(
+        "{region}, node {node} at {endpoint}{shard}: {leader}, term {term}, version {version}\n"
+    );
     text += &format!(
         "  {} events in {} streams, {} of log, applied {} of {} entries\n",
         HumanCount(status.position),
@@ -136,6 +140,11 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         text += &format!("  {hint}\n");
     }
     text
+}
+
+/// Names the shard of a status, if there are several.
+pub fn of_shard(status: &StatusResponse) -> Option<String> {
+    (status.shards > 1).then(|| format!("shard {}", status.shard))
 }
 
 /// Returns the line that says how far back retries are recognised. Nodes of older versions do not tell.
@@ -218,6 +227,7 @@ pub fn table(head: &[&str]) -> Table {
 pub fn nodes_json(status: &StatusResponse) -> Value {
     json!({
         "region": status.region,
+        "shard": status.shard,
         "asked": status.node,
         "leader": status.leader,
         "leader_address": status.leader_address,
@@ -257,6 +267,7 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "endpoint": endpoint,
         "region": status.region,
         "node": status.node,
+        "shard": status.shard,
         "incarnation": to_hex(&status.incarnation),
         "version": status.version,
         "leader": status.leader,

@@ -9,6 +9,7 @@ use anabranch_client::Channel;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{FingerprintRequest, StatusRequest};
 use anabranch_core::compare::{Agreement, Difference, Held, compare, differing_streams};
+use anabranch_core::shard::SHARDS_MAX;
 use anabranch_proto::convert;
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
@@ -65,12 +66,12 @@ impl Asked {
     }
 
     /// Returns what the region holds now, with details for the streams of `buckets`.
-    async fn look(&self, buckets: &[u32]) -> Result<Held> {
+    async fn look(&self, shard: u32, buckets: &[u32]) -> Result<Held> {
         let mut cluster = self.cluster.clone();
         let failed = |status| answered(&self.endpoint, status);
-        let request = FingerprintRequest { shard: 0, buckets: buckets.to_vec() };
+        let request = FingerprintRequest { shard, buckets: buckets.to_vec() };
         let answer = cluster.fingerprint(self.request(request)).await.map_err(failed)?;
-        let request = self.request(StatusRequest { shard: 0 });
+        let request = self.request(StatusRequest { shard });
         let status = cluster.status(request).await.map_err(failed)?;
         let held = convert::held(&self.endpoint, answer.into_inner(), status.into_inner());
         held.with_context(|| format!("{} sent an answer that cannot be read", self.endpoint))
@@ -82,10 +83,22 @@ pub async fn run(args: Args) -> Result<Exit> {
     if let Some(from) = &args.from {
         return kurrentdb::verify(from, &args.connect.client().await?, args.json).await;
     }
-    let asked = asked(&args.connect).await?;
+    let (asked, shards) = asked(&args.connect).await?;
     let deadline = Instant::now() + Duration::from_secs(args.wait);
-    let report = loop {
-        let held = match look(&asked, &[]).await {
+    let reports =
+        try_join_all((0..shards).map(|shard| compare_shard(&asked, shard, deadline))).await?;
+    let report = reports.into_iter().reduce(Report::and).expect("there is a shard");
+    if args.json {
+        println!("{}", report.as_json())
+    } else {
+        print!("{}", clean_lines(&report.as_text()))
+    }
+    Ok(if report.holds() { Exit::Done } else { Exit::Failed })
+}
+
+async fn compare_shard(asked: &[Asked], shard: u32, deadline: Instant) -> Result<Report> {
+    loop {
+        let held = match look(asked, shard, &[]).await {
             // A link between regions may be about to come back.
             Err(_) if asked[0].region.is_some() && Instant::now() < deadline => {
                 sleep(LOOK_EVERY).await;
@@ -95,34 +108,32 @@ pub async fn run(args: Args) -> Result<Exit> {
         };
         match compare(&held) {
             Ok(Agreement::Partial { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
-            Ok(agreement) => break Report::agree(&held, agreement),
-            Err(difference) => break differ(&asked, difference).await?,
+            Ok(agreement) => return Ok(Report::agree(&held, agreement)),
+            Err(difference) => return differ(asked, shard, difference).await,
         }
-    };
-    if args.json {
-        println!("{}", report.as_json())
-    } else {
-        print!("{}", clean_lines(&report.as_text()))
     }
-    Ok(if report.holds() { Exit::Done } else { Exit::Failed })
 }
 
 fn clean_lines(text: &str) -> String {
     text.lines().map(|line| clean(line) + "\n").collect()
 }
 
-/// Returns the regions to compare: those of the given nodes, or all regions that a single node knows.
-async fn asked(connect: &Connect) -> Result<Vec<Asked>> {
+/// Returns the regions to compare: those of the given nodes, or all regions that a single node knows. Also returns
+/// the number of shards.
+async fn asked(connect: &Connect) -> Result<(Vec<Asked>, u32)> {
     let endpoints: BTreeSet<&String> = connect.endpoints().iter().collect();
     let mut asked = Vec::new();
     for endpoint in endpoints {
         let cluster = connect.cluster(endpoint).await?;
         asked.push(Asked { endpoint: endpoint.clone(), cluster, region: None });
     }
-    let [single] = &asked[..] else { return Ok(asked) };
-    let Asked { endpoint, cluster, .. } = single;
+    let Asked { endpoint, cluster, .. } = &asked[0];
     let status = cluster.clone().status(StatusRequest { shard: 0 }).await;
     let status = status.map_err(|status| answered(endpoint, status))?.into_inner();
+    let shards = status.shards.clamp(1, SHARDS_MAX.into());
+    if asked.len() > 1 {
+        return Ok((asked, shards));
+    }
     if status.regions.len() < 2 {
         let problem = format!("{endpoint} knows no other region, so there is nothing to compare");
         return Err(WrongUsage(problem).into());
@@ -132,17 +143,22 @@ async fn asked(connect: &Connect) -> Result<Vec<Asked>> {
         let endpoint = endpoint.clone();
         Ok(Asked { endpoint, cluster: cluster.clone(), region: Some(region) })
     };
-    status.regions.into_iter().map(|region| through(region.region)).collect()
+    Ok((
+        status.regions.into_iter().map(|region| through(region.region)).collect::<Result<_>>()?,
+        shards,
+    ))
 }
 
 /// Returns what each region holds now, with details for the streams of `buckets`.
-async fn look(asked: &[Asked], buckets: &[u32]) -> Result<Vec<Held>> {
-    try_join_all(asked.iter().map(|asked| asked.look(buckets))).await
+async fn look(asked: &[Asked], shard: u32, buckets: &[u32]) -> Result<Vec<Held>> {
+    try_join_all(asked.iter().map(|asked| asked.look(shard, buckets))).await
 }
 
-async fn differ(asked: &[Asked], difference: Difference) -> Result<Report> {
+async fn differ(asked: &[Asked], shard: u32, difference: Difference) -> Result<Report> {
     let streams = match &difference {
-        Difference::Buckets { buckets, .. } => differing_streams(&look(asked, buckets).await?),
+        Difference::Buckets { buckets, .. } => {
+            differing_streams(&look(asked, shard, buckets).await?)
+        }
         _ => BTreeMap::new(),
     };
     Ok(Report::Differ { difference, streams })

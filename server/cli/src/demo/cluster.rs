@@ -37,6 +37,8 @@ pub struct Plan {
     pub map: Map,
     /// Number of nodes in each region, at most 9.
     pub nodes: u16,
+    /// Number of shards of each region.
+    pub shards: u16,
     /// Folder for all data of the nodes.
     pub folder: PathBuf,
     /// First port of the cluster.
@@ -382,6 +384,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
             let console = Some(ports.at(at, Kind::Console, place).to_string());
             let config = Config {
                 cluster: "demo".to_owned(),
+                shards: plan.shards,
                 region: region.to_string(),
                 node: u64::from(place) + 1,
                 data_dir: PathBuf::from(&node),
@@ -414,8 +417,8 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
     }
     let kept = Config::read(file)?;
     ensure!(
-        kept.nodes == planned.nodes,
-        "{} lists other nodes; give the same --regions and --port as at the first start, or name a new folder. \
+        kept.nodes == planned.nodes && kept.shards == planned.shards,
+        "{} lists other nodes or shards; give the same --regions, --shards and --port as at the first start, or name a new folder. \
          A restored node starts with `anabranch serve`",
         file.display()
     );

@@ -31,6 +31,9 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value = "1")]
     #[arg(value_parser = PossibleValuesParser::new(["1", "3"]).try_map(|n| n.parse::<usize>()))]
     regions: usize,
+    /// Number of shards of each region
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "kafka")]
+    shards: u16,
     /// Folder that keeps the events for the next start; without it, they are removed at the end
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -59,7 +62,14 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut map = Map::of_profile(args.wan);
     map.regions.truncate(args.regions);
     let nodes = if args.regions == 1 { 1 } else { NODES };
-    let plan = Plan { map, nodes, folder: folder.path(), port: args.port, has_kafka: args.kafka };
+    let plan = Plan {
+        map,
+        nodes,
+        shards: args.shards,
+        folder: folder.path(),
+        port: args.port,
+        has_kafka: args.kafka,
+    };
     let cluster = tokio::select! {
         biased;
         () = interrupted() => bail!("interrupted"),

@@ -169,7 +169,7 @@ pub async fn perform(args: &DemoArgs, folder: PathBuf) -> anyhow::Result<(Report
         Some(history) => Map::of_regions(history.regions.clone(), args.wan)?,
         None => Map::of_profile(args.wan),
     };
-    let plan = Plan { map, nodes: NODES, folder, port: args.port, has_kafka: false };
+    let plan = Plan { map, nodes: NODES, shards: 1, folder, port: args.port, has_kafka: false };
     let mut cluster = Cluster::start(&plan).await?;
     let seed = args.seed.unwrap_or_else(|| OsSeeds.next_u64());
     let act = Act::new(&cluster, seed, Duration::from_secs(args.seconds));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_client::event;
 use anabranch_core::RegionName;
-use anabranch_core::event::shard_of;
+use anabranch_core::event::part_of;
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +59,7 @@ impl History {
             *counts.regions.entry(region.clone()).or_default() += 1;
             *counts.streams.entry(entry.stream.clone()).or_default() += 1;
             counts.folds.add(&entry.stream, &entry.kind, &entry.payload);
-            lanes.entry((region, shard_of(&entry.stream, LANES).0)).or_default().push(entry);
+            lanes.entry((region, part_of(&entry.stream, LANES))).or_default().push(entry);
             events += 1;
         }
         ensure!(events > 0, "{} holds no events", path.display());

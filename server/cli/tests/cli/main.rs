@@ -28,6 +28,7 @@ mod region;
 mod rules;
 mod schemas;
 mod session;
+mod shards;
 mod traces;
 mod transactions;
 mod usage;

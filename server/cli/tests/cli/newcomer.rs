@@ -134,7 +134,7 @@ fn one_node_keeps_its_events_in_a_folder_and_says_what_is_in_its_way() {
     refused(&["dev", "cut", "eu", "--port", "20600"], "one region has no links");
     assert_eq!(dev.stop(), Some(0));
 
-    refused(&["dev", "--port", "20700", "--data", data], "the same --regions and --port");
+    refused(&["dev", "--port", "20700", "--data", data], "the same --regions, --shards and --port");
     let dev = Dev::start(&args);
     run_block("$ anabranch read --stream order-1\n…tea…", &dev.exports);
 }

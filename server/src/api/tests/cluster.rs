@@ -122,6 +122,7 @@ impl Cluster {
         let disk = Arc::new(MemoryDisk::new(identity.node().0));
         let states = Arc::new(MemoryStates::new());
         let parts = ShardParts {
+            siblings: Default::default(),
             scheme: Arc::new(crate::env::Ed25519),
             keys: None,
             identity: Arc::clone(&identity),

@@ -5,7 +5,7 @@ use anabranch_proto::v1::read_request::{All, End, From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{
     Concurrency, ConflictStanding, Direction, Dot, EventRun, ListStreamsRequest, Order,
-    ReadRequest, RecordedEvent,
+    ReadRequest, RecordedEvent, StatusRequest,
 };
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -42,6 +42,10 @@ pub(super) async fn events(data: Data, asked: Asked) -> Answer {
         _ => Target::All(All {}),
     };
     let is_global = asked.is("order", "global");
+    // Regional positions count within one shard.
+    let has_pages = is_global
+        || matches!(target, Target::Stream(_))
+        || data.cluster().status(StatusRequest { shard: 0 }).await?.into_inner().shards == 1;
     let from = asked.number("before")?.map_or(From::End(End {}), From::Position);
     let request = ReadRequest {
         target: Some(target),
@@ -58,7 +62,7 @@ pub(super) async fn events(data: Data, asked: Asked) -> Answer {
     let position = |event: &RecordedEvent| event.global_position.unwrap_or(event.position);
     Ok(Json(json!({
         "events": found.iter().map(event).collect::<Vec<_>>(),
-        "older": older.as_ref().map(position),
+        "older": older.as_ref().filter(|_| has_pages).map(position),
     })))
 }
 

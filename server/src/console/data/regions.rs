@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::Stamp;
+use anabranch_proto::convert::{status_of_all, whole_status};
 use anabranch_proto::v1::{RegionStatus, StatusRequest, StatusResponse};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -26,8 +27,10 @@ pub(super) async fn overview(data: &Data) -> Result<Value, Failure> {
 }
 
 async fn status_of(data: &Data, region: &str) -> Result<StatusResponse, Status> {
-    let request = of_region(region, StatusRequest { shard: 0 })?;
-    data.cluster().status(request).await.map(tonic::Response::into_inner)
+    let ask = |request| async move {
+        Ok(data.cluster().status(of_region(region, request)?).await?.into_inner())
+    };
+    status_of_all(ask).await.map(whole_status)
 }
 
 fn summary(

@@ -8,7 +8,7 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Refusal, groups, retention};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
 use super::audit::Outcome;
@@ -41,7 +41,7 @@ impl Gateway {
                 continue;
             }
             if groups::name_in(&event.stream).is_some() {
-                self.await_seen(shard, append, deadline).await?;
+                self.await_seen(append, deadline).await?;
             }
             let Need { rules, audit } = shard.state().region(|region| Need::of(region, event))?;
             rules.iter().try_for_each(|rule| call.pass.check(rule))?;
@@ -64,6 +64,28 @@ impl Gateway {
                 })?;
         }
         Ok(actions)
+    }
+
+    /// Waits, at the leader of a shard, until this node has the changes of users that it has heard of. It may not lead their shard.
+    pub(in crate::gateway) async fn await_users(
+        &self,
+        shard: &Shard,
+        call: &Call,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let users = self.shard_of_access();
+        if shard.id() == users.id() || call.pass.version().is_none() {
+            return Ok(());
+        }
+        let committed = users.raft().committed_by_quorum();
+        let mut applied = users.state().applied();
+        let waited =
+            timeout_at(deadline, applied.wait_for(|applied| applied.index >= committed)).await;
+        if waited.is_ok_and(|applied| applied.is_ok()) && users.raft().is_in_touch() {
+            Ok(())
+        } else {
+            Err(Refusal::no_leader("this node is behind in shard 0, which holds the permissions"))
+        }
     }
 
     /// Refuses, at the leader, an append that was permitted by old settings. A follower may be far behind, and a new leader

@@ -26,7 +26,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::atlas::access::STREAM;
 use anabranch_login::Tokens;
 
 use super::Gateway;
@@ -62,7 +61,7 @@ pub(super) struct Door {
 impl Gateway {
     /// Returns the shard that holds users and roles.
     pub fn shard_of_access(&self) -> &Shard {
-        self.shards().of_stream(STREAM).expect("a node holds all shards")
+        self.shards().first()
     }
 
     /// Writes the audit log and the heartbeats. Returns only if access control is off.

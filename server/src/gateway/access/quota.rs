@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::Pass;
 use crate::env::Kept;
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, Shards};
 use crate::shard::Shard;
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
@@ -52,22 +52,25 @@ struct Level {
     refused: u64,
 }
 
-/// Number of streams that `permissions` allow appends to, among the first `seen` streams of the region.
+/// Number of streams that `permissions` allow appends to, among the first `seen` streams of each shard.
 #[derive(Default)]
 struct StreamCount {
     permissions: Permissions,
-    seen: usize,
+    seen: Vec<usize>,
     own: u64,
 }
 
 impl StreamCount {
-    fn update(&mut self, permissions: Permissions, listing: &Listing) -> u64 {
+    fn update(&mut self, permissions: Permissions, listings: &[Listing]) -> u64 {
         if self.permissions != permissions {
             *self = Self { permissions, ..Self::default() };
         }
-        for stream in listing.names_after(self.seen) {
-            self.seen += 1;
-            self.own += u64::from(counts(&self.permissions, stream));
+        self.seen.resize(listings.len(), 0);
+        for (listing, seen) in listings.iter().zip(&mut self.seen) {
+            for stream in listing.names_after(*seen) {
+                *seen += 1;
+                self.own += u64::from(counts(&self.permissions, stream));
+            }
         }
         self.own
     }
@@ -148,22 +151,22 @@ impl Quota {
     /// Takes room for the streams that the events would begin.
     async fn take_streams(
         &self,
+        shards: &Shards,
         shard: &Shard,
         pass: &Pass,
         events: &[Event],
     ) -> Result<Option<Taken>, Refusal> {
-        let (permissions, new) = shard.state().region(|region| {
-            let permissions = match &self.holder {
-                Holder::Role(role) => region.access().permissions([role]),
-                Holder::User(_) => {
-                    pass.permissions().map(|all| (**all).clone()).unwrap_or_default()
-                }
-            };
+        let permissions = match &self.holder {
+            Holder::Role(role) => {
+                shards.first().state().region(|region| region.access().permissions([role]))
+            }
+            Holder::User(_) => pass.permissions().map(|all| (**all).clone()).unwrap_or_default(),
+        };
+        let new = shard.state().region(|region| {
             let streams = events.iter().map(|event| &event.stream);
-            let new: BTreeSet<_> = streams
-                .filter(|stream| region.stream(stream).is_none() && counts(&permissions, stream))
-                .collect();
-            (permissions, new.len() as u64)
+            let new = streams
+                .filter(|stream| region.stream(stream).is_none() && counts(&permissions, stream));
+            new.collect::<BTreeSet<_>>().len() as u64
         });
         if new == 0 {
             return Ok(None);
@@ -171,11 +174,15 @@ impl Quota {
         // Taken before the count. So a stream that another append begins meanwhile is in one of the two.
         let taken = self.take(new)?;
         let gauge = Arc::clone(&self.gauge);
-        let state = Arc::clone(shard.state());
+        let states: Vec<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let own = pass
             .account
             .append_work(move |_| {
-                gauge.streams.lock().update(permissions, &state.region(Region::listing))
+                let mut count = gauge.streams.lock();
+                count.update(
+                    permissions,
+                    &Vec::from_iter(states.iter().map(|state| state.region(Region::listing))),
+                )
             })
             .await;
         let fits = own + taken.ahead + new <= self.most;
@@ -212,6 +219,7 @@ impl Pass {
     /// Charges an append to all quotas of the caller, or to none. Keep the result until the append is answered.
     pub(in crate::gateway) async fn charge(
         &self,
+        shards: &Shards,
         shard: &Shard,
         events: &[Event],
         bytes: usize,
@@ -223,7 +231,9 @@ impl Pass {
                 Limit::EventsPerSecond => rates.push(quota.take(events.len() as u64)?),
                 Limit::BytesPerSecond => rates.push(quota.take(bytes as u64)?),
                 Limit::BytesInFlight => held.push(quota.take(bytes as u64)?),
-                Limit::Streams => held.extend(quota.take_streams(shard, self, events).await?),
+                Limit::Streams => {
+                    held.extend(quota.take_streams(shards, shard, self, events).await?)
+                }
                 Limit::Connections | Limit::Subscriptions => {}
             }
         }

@@ -68,7 +68,9 @@ pub(super) struct Look {
     pub(super) room: Room,
     /// Some applied events are not final yet.
     pub(super) unfinal: bool,
-    /// Other regions sent events that are not in the log yet.
+    /// Another shard has events above the time that this one has promised.
+    pub(super) is_behind: bool,
+    /// Other regions may have sent events that are not in the log yet.
     pub(super) importing: bool,
 }
 
@@ -183,7 +185,7 @@ impl Turns {
         let every = if look.room == Room::Ok { CLOSE_EVERY } else { CLOSE_EVERY_WHEN_FULL };
         self.next_close = now + every;
         match look.room {
-            Room::Ok => now < self.flows_until && look.unfinal,
+            Room::Ok => look.is_behind || (now < self.flows_until && look.unfinal),
             Room::Low => look.importing,
             Room::None => false,
         }

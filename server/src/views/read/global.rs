@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use anabranch_core::order::{Finality, Merge, Mergeable, Next};
-use anabranch_core::{Context, Stamp};
+use anabranch_core::{Context, Origin, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 
+use super::span::Span;
 use super::view::View;
 use super::walk::{Batch, Coverage, Step, Walk};
 
@@ -40,8 +41,17 @@ impl Order {
         store: &Store,
         finality: &Finality,
     ) -> Result<Option<Next<BundleSlice>>, StoreError> {
+        self.next_of(|_| store, finality)
+    }
+
+    /// Does the same, with the store of each origin.
+    pub(super) fn next_of<'a>(
+        &mut self,
+        store: impl Fn(&Origin) -> &'a Store,
+        finality: &Finality,
+    ) -> Result<Option<Next<BundleSlice>>, StoreError> {
         for (origin, from) in self.merge.needs(finality) {
-            let slices = store.read_origin(&origin, from, READ_BYTES)?;
+            let slices = store(&origin).read_origin(&origin, from, READ_BYTES)?;
             self.merge.push(&origin, slices.into_iter().map(mergeable));
         }
         Ok(self.merge.next(finality))
@@ -85,6 +95,8 @@ pub(super) struct Ordered {
     bound: Option<Arc<Finality>>,
     /// True if the next events are not final yet.
     blocked: bool,
+    /// True if the last step reached the end of the final part.
+    has_ended: bool,
     coverage: Coverage,
 }
 
@@ -98,7 +110,7 @@ impl Ordered {
     ) -> Self {
         let order = Order::after(cut);
         let pending = VecDeque::new();
-        Self { order, pending, begin, bound, blocked: false, coverage }
+        Self { order, pending, begin, bound, blocked: false, has_ended: false, coverage }
     }
 
     fn begun(&mut self, event: &PlacedEvent, position: u64) -> bool {
@@ -120,13 +132,15 @@ impl Ordered {
     }
 }
 
-impl<V: View> Walk<V> for Ordered {
-    fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
-        let finality = self.bound.clone().unwrap_or_else(|| view.finality());
+impl<V: View> Walk<Span<V>> for Ordered {
+    fn step(&mut self, span: &Span<V>, batch: &mut Batch) -> Result<Step, StoreError> {
+        let finality = self.bound.clone().unwrap_or_else(|| span.finality());
+        self.has_ended = false;
         let mut looked_at = 0;
         loop {
             while let Some((event, position)) = self.pending.pop_front() {
                 let wanted = self.begun(&event, position);
+                let view = span.of(event.origin());
                 if let Some(event) = self.coverage.pass(view, event, Some(position), wanted, batch)
                 {
                     self.pending.push_front((event, position));
@@ -137,11 +151,12 @@ impl<V: View> Walk<V> for Ordered {
             if looked_at >= STEP_EVENTS {
                 return Ok(Step::More);
             }
-            match self.order.next(view.store(), &finality)? {
+            match self.order.next_of(|origin| span.store(origin), &finality)? {
                 Some(next) => self.pending = placed(&next),
                 None => break,
             }
         }
+        self.has_ended = true;
         self.blocked = finality.frontier().events() > self.order.position();
         if self.begin == Begin::End {
             self.begin = Begin::Here;
@@ -152,10 +167,14 @@ impl<V: View> Walk<V> for Ordered {
     fn covered(&self) -> Option<&Context> {
         Some(&self.coverage.covered)
     }
-    fn behind(&self, view: &V) -> u64 {
-        view.final_position().saturating_sub(self.position())
+    fn behind(&self, span: &Span<V>) -> u64 {
+        // Events that are final in their own shard may still wait for another one.
+        if self.has_ended && span.one().is_none() {
+            return 0;
+        }
+        span.iter().map(V::final_position).sum::<u64>().saturating_sub(self.position())
     }
-    fn blocked(&self, _view: &V) -> bool {
+    fn blocked(&self, _span: &Span<V>) -> bool {
         self.blocked
     }
 }

@@ -13,6 +13,7 @@ use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
 use super::filter::Selection;
 use super::global::{Order, placed};
+use super::span::Span;
 use super::view::View;
 use super::walk::{Batch, Step, Walk, pass_back};
 
@@ -59,21 +60,22 @@ impl OrderedBack {
     }
 
     /// Begins the block that ends at the walk's place. Returns None at the start of the order.
-    fn begin_block(&self, view: &impl View) -> Option<Block> {
-        let mark = match self.before {
-            Before::End => view.seek_global(u64::MAX),
-            Before::Position(end) => view.seek_global(end.checked_sub(1)?),
-            Before::Stamp(stamp) => view.mark_before(stamp),
+    fn begin_block(&self, span: &Span<impl View>) -> Result<Option<Block>, StoreError> {
+        let cut = match self.before {
+            Before::End => span.seek(&self.finality, u64::MAX)?,
+            Before::Position(0) => return Ok(None),
+            Before::Position(end) => span.seek(&self.finality, end - 1)?,
+            Before::Stamp(stamp) => span.seek_before(&self.finality, stamp)?,
         };
-        let cut = mark.map_or_else(Context::new, |mark| mark.cut);
         let order = Order::after(cut);
         let start = order.position();
-        Some(Block { start, order, bundles: VecDeque::new(), bytes: 0, walked: false })
+        Ok(Some(Block { start, order, bundles: VecDeque::new(), bytes: 0, walked: false }))
     }
 
     /// Delivers the pending events. Returns false if the frame is full before all are delivered.
-    fn deliver(&mut self, view: &impl View, batch: &mut Batch) -> bool {
+    fn deliver(&mut self, span: &Span<impl View>, batch: &mut Batch) -> bool {
         while let Some((event, position)) = self.pending.pop_back() {
+            let view = span.of(event.origin());
             if let Some(event) = pass_back(view, &self.selection, event, Some(position), batch) {
                 self.pending.push_back((event, position));
                 return false;
@@ -88,13 +90,17 @@ impl Block {
     /// Walks on by one step, and not beyond `before`.
     fn walk(
         &mut self,
-        view: &impl View,
+        span: &Span<impl View>,
         finality: &Finality,
         before: Before,
     ) -> Result<(), StoreError> {
         for _ in 0..STEP_BUNDLES {
             let reached = matches!(before, Before::Position(end) if self.order.position() >= end);
-            let next = if reached { None } else { self.order.next(view.store(), finality)? };
+            let next = if reached {
+                None
+            } else {
+                self.order.next_of(|origin| span.store(origin), finality)?
+            };
             let beyond = |next: &Next<BundleSlice>| matches!(before, Before::Stamp(stamp) if stamp <= next.bundle.stamp);
             let Some(next) = next.filter(|next| !beyond(next)) else {
                 self.walked = true;
@@ -111,21 +117,21 @@ impl Block {
     }
 }
 
-impl<V: View> Walk<V> for OrderedBack {
-    fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
+impl<V: View> Walk<Span<V>> for OrderedBack {
+    fn step(&mut self, span: &Span<V>, batch: &mut Batch) -> Result<Step, StoreError> {
         loop {
-            if !self.deliver(view, batch) {
+            if !self.deliver(span, batch) {
                 return Ok(Step::More);
             }
             let mut block = match self.block.take() {
                 Some(block) => block,
-                None => match self.begin_block(view) {
+                None => match self.begin_block(span)? {
                     Some(block) => block,
                     None => return Ok(Step::End),
                 },
             };
             if !block.walked {
-                block.walk(view, &self.finality, self.before)?;
+                block.walk(span, &self.finality, self.before)?;
                 if block.walked && block.bundles.is_empty() {
                     // The mark lies exactly at the walk's place, so the next block is the one before it.
                     self.before = Before::Position(block.start);
@@ -147,7 +153,7 @@ impl<V: View> Walk<V> for OrderedBack {
     fn covered(&self) -> Option<&Context> {
         None
     }
-    fn behind(&self, _view: &V) -> u64 {
+    fn behind(&self, _span: &Span<V>) -> u64 {
         0
     }
 }

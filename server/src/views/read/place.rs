@@ -9,6 +9,7 @@ use anabranch_core::{Context, Origin, Seq, Stamp};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreError};
 
+use super::span::Span;
 use super::view::View;
 
 /// The log at one moment.
@@ -30,15 +31,19 @@ impl Snapshot {
 }
 
 /// A bundle as the index knows it.
-struct BundleAt {
+pub(super) struct BundleAt {
     entry: u64,
     first: Seq,
-    last: Seq,
-    stamp: Stamp,
+    pub(super) last: Seq,
+    pub(super) stamp: Stamp,
 }
 
 /// Returns the bundle of `origin` that holds `seq`.
-fn bundle_at(store: &Store, origin: &Origin, seq: Seq) -> Result<Option<BundleAt>, StoreError> {
+pub(super) fn bundle_at(
+    store: &Store,
+    origin: &Origin,
+    seq: Seq,
+) -> Result<Option<BundleAt>, StoreError> {
     if let Ok(places) = store.index().bundles_of(origin, seq, 1) {
         return Ok(places.first().map(|place| BundleAt {
             entry: place.entry,
@@ -65,7 +70,18 @@ fn last_before(
     held: Seq,
     before: impl Fn(&BundleAt) -> bool,
 ) -> Result<Seq, StoreError> {
-    let mut low = 0;
+    last_between(store, origin, Seq(0), held, before)
+}
+
+/// Does the same, if the test is known to hold up to `known`.
+pub(super) fn last_between(
+    store: &Store,
+    origin: &Origin,
+    known: Seq,
+    held: Seq,
+    before: impl Fn(&BundleAt) -> bool,
+) -> Result<Seq, StoreError> {
+    let mut low = known.0;
     let mut high = held.0;
     while low < high {
         let middle = low + (high - low).div_ceil(2);
@@ -179,34 +195,33 @@ pub(super) fn first_at_time(
 /// `watermark`, this node holds every event of every region. So a cut of the global order consists of the
 /// events that are covered, stamped at or below `watermark`, and before the first event that is not covered.
 pub(super) fn order_prefix(
-    store: &Store,
+    span: &Span<impl View>,
     finality: &Finality,
     covered: &Context,
 ) -> Result<Context, StoreError> {
     let frontier = finality.frontier();
     let key = |bundle: &BundleAt, origin: &Origin| {
-        let place = finality.places().of(origin, bundle.last, bundle.stamp);
+        let place = finality.place_of(origin, bundle.last, bundle.stamp);
         (place, bundle.stamp, origin.clone())
     };
     let mut first: Option<(Stamp, Stamp, Origin)> = None;
     for (origin, held) in frontier.iter() {
         let next = covered.seq(origin).next();
         if next <= held
-            && let Some(bundle) = bundle_at(store, origin, next)?
+            && let Some(bundle) = bundle_at(span.store(origin), origin, next)?
         {
             let key = key(&bundle, origin);
             first = Some(first.map_or(key.clone(), |known| known.min(key)));
         }
     }
     let mut prefix = Context::new();
-    for (origin, held) in covered.iter() {
-        let held = held.min(frontier.seq(origin));
+    for (origin, held) in covered.meet(frontier).iter() {
         let before = |bundle: &BundleAt| {
             let key = key(bundle, origin);
             // `<=` and not `<`: the first bundle with an event that is not covered may be covered in part.
             key.0 <= finality.watermark && first.as_ref().is_none_or(|first| key <= *first)
         };
-        prefix.advance(origin, last_before(store, origin, held, before)?);
+        prefix.advance(origin, last_before(span.store(origin), origin, held, before)?);
     }
     Ok(prefix)
 }

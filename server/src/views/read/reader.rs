@@ -1,11 +1,11 @@
 //! The reader: opens a walk and turns its steps into frames.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, Stamp};
 use anabranch_log::store::StoreError;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::deleted::first_kept;
@@ -13,17 +13,20 @@ use super::error::ReadError;
 use super::filter::Selection;
 use super::global::{Begin, Ordered};
 use super::global_back::{Before, OrderedBack};
+use super::interleave::{Alone, Interleaved};
 use super::place::{
     Snapshot, cut_at, first_at_time, first_revision_from, first_uncovered, order_prefix,
 };
 use super::regional::{Scan, ScanBack};
 use super::runs::{RunOrder, RunScan};
+use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
 use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions};
 use super::view::{NotCovered, View, await_covered};
 use super::walk::{Batch, Coverage, Delivered, Run, Step, Walk};
 use crate::admission::{Account, Held};
 use crate::env::blocking;
+use crate::views::moved::Moved;
 
 /// Content of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,12 +71,12 @@ impl Content {
 
 /// A read in progress.
 pub struct Reader<V: View> {
-    view: Arc<V>,
+    span: Arc<Span<V>>,
     spec: Spec,
     tuning: Tuning,
-    applied: watch::Receiver<V::Applied>,
+    applied: Moved<V::Applied>,
     /// Walk through the events. None while a step is running.
-    walk: Option<Box<dyn Walk<V>>>,
+    walk: Option<Box<dyn Walk<Span<V>>>>,
     token: Context,
     /// Number of events that may still be delivered.
     left: Option<u64>,
@@ -100,24 +103,39 @@ impl<V: View> Reader<V> {
     /// # Errors
     /// [`ReadError::Invalid`], [`ReadError::NotCaughtUp`] when `spec.session_wait` is over, or
     /// [`ReadError::Store`].
-    pub async fn open(view: Arc<V>, spec: Spec, tuning: Tuning) -> Result<Self, ReadError> {
+    pub async fn open(
+        span: impl Into<Span<V>>,
+        mut spec: Spec,
+        tuning: Tuning,
+    ) -> Result<Self, ReadError> {
         spec.check()?;
-        let applied = view.applied();
+        let span = Arc::new(span.into());
+        if span.one().is_none() {
+            spec.runs = false;
+            if spec.order == ReadOrder::Regional && matches!(spec.from, From::Position(_)) {
+                let problem =
+                    "counts within one shard; begin at a cursor or a time, or read in global order";
+                return Err(ReadError::Invalid { field: "position", problem });
+            }
+        }
+        let applied = span.iter().map(V::applied).collect();
         let mut wanted =
             if planted::is(Bug::SessionIgnored) { Context::new() } else { spec.session.clone() };
         if let From::Cursor(cursor) = &spec.from {
             wanted.merge(&cursor.context);
         }
         let began = Instant::now();
-        match await_covered(&*view, &wanted, began + spec.session_wait).await {
-            Ok(()) => {}
-            Err(NotCovered::Closed) => return Err(ReadError::Closed),
-            Err(NotCovered::Missing(missing)) => {
-                return Err(ReadError::NotCaughtUp { missing, waited: began.elapsed() });
+        for (view, wanted) in Vec::from_iter(span.parts(&wanted)) {
+            match await_covered(view, &wanted, began + spec.session_wait).await {
+                Ok(()) => {}
+                Err(NotCovered::Closed) => return Err(ReadError::Closed),
+                Err(NotCovered::Missing(missing)) => {
+                    return Err(ReadError::NotCaughtUp { missing, waited: began.elapsed() });
+                }
             }
         }
-        let opened = (Arc::clone(&view), spec.clone());
-        let walk = blocking(move || open(&*opened.0, &opened.1)).await?;
+        let opened = (Arc::clone(&span), spec.clone());
+        let walk = blocking(move || open(&opened.0, &opened.1)).await?;
         let token = spec.session.clone();
         let told = Context::new();
         let left = spec.max_events;
@@ -127,7 +145,7 @@ impl<V: View> Reader<V> {
         let account = None;
         let held = None;
         Ok(Self {
-            view,
+            span,
             spec,
             tuning,
             applied,
@@ -146,6 +164,12 @@ impl<V: View> Reader<V> {
     /// caller has used up its share.
     pub fn on_account(mut self, account: Arc<Account>) -> Self {
         self.account = Some(account);
+        self
+    }
+
+    /// Adds events to the session token that the read need not wait for, because they are in other shards.
+    pub fn having_seen(mut self, seen: &Context) -> Self {
+        self.token.merge(seen);
         self
     }
 
@@ -170,7 +194,7 @@ impl<V: View> Reader<V> {
         loop {
             // Marked as seen before the step, so that the wait below ends for every event that the step
             // misses.
-            self.applied.borrow_and_update();
+            self.applied.mark_seen();
             let (step, batch) = self.step().await?;
             if !batch.events.is_empty() {
                 return Ok(Some(self.batch(batch.events)));
@@ -212,9 +236,9 @@ impl<V: View> Reader<V> {
         let frame = if self.spec.sends_runs() { usize::MAX } else { self.tuning.batch_events };
         let events_max = frame.min(room.unwrap_or(usize::MAX)).max(1);
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
-        let view = Arc::clone(&self.view);
+        let span = Arc::clone(&self.span);
         let (walk, held, result) = blocking(move || {
-            let result = walk.step(&*view, &mut batch);
+            let result = walk.step(&span, &mut batch);
             let held = turn.map(|turn| turn.end(batch.bytes()));
             (walk, held, result.map(|step| (step, batch)))
         })
@@ -238,12 +262,16 @@ impl<V: View> Reader<V> {
     /// Adds the events to the session token that the delivered revisions count. An append that expects such a
     /// revision then means the same events in every region (ADR 0013).
     ///
-    /// A walk in regional order covers these events itself. For all other walks, the region's frontier holds
-    /// them.
+    /// A walk through one shard in regional order covers these events itself. For all other walks, the region's
+    /// frontier holds them.
     fn see_revisions(&mut self) {
-        let is_covered = self.spec.order == ReadOrder::Regional && self.covered().is_some();
+        let is_covered = self.spec.order == ReadOrder::Regional
+            && self.covered().is_some()
+            && self.span.one().is_some();
         if !is_covered && !planted::is(Bug::RevisionsNotInToken) {
-            self.view.region(|region| self.token.merge(region.frontier()));
+            self.span
+                .iter()
+                .for_each(|view| view.region(|region| self.token.merge(region.frontier())));
         }
     }
 
@@ -264,11 +292,9 @@ impl<V: View> Reader<V> {
 
     fn heartbeat(&mut self) -> Frame {
         let walk = self.walk.as_ref().expect("no step is under way");
-        let blocked_by = if walk.blocked(&self.view) {
-            self.view.finality().blocked_by.iter().map(ToString::to_string).collect()
-        } else {
-            Vec::new()
-        };
+        let blocked = self.span.iter().filter(|_| walk.blocked(&self.span));
+        let regions: BTreeSet<_> = blocked.flat_map(V::waited_for).collect();
+        let blocked_by = regions.iter().map(ToString::to_string).collect();
         self.frame(Content::Heartbeat { blocked_by })
     }
 
@@ -280,11 +306,13 @@ impl<V: View> Reader<V> {
             self.told.clone_from(covered);
         }
         // The read may have passed over deleted events. They must not come back at a node that is behind.
-        self.view.region(|region| {
-            if !region.retention().deleted().is_empty() {
-                self.token.merge(region.frontier());
-            }
-        });
+        for view in self.span.iter() {
+            view.region(|region| {
+                if !region.retention().deleted().is_empty() {
+                    self.token.merge(region.frontier());
+                }
+            });
+        }
         let order = self.spec.order;
         let cursor = covered.map(|context| Cursor { order, context });
         Frame { content, cursor, token: SessionToken { context: self.token.clone() } }
@@ -294,7 +322,7 @@ impl<V: View> Reader<V> {
         self.walk.as_ref().and_then(|walk| walk.covered())
     }
     fn behind(&self) -> u64 {
-        self.walk.as_ref().map_or(0, |walk| walk.behind(&self.view))
+        self.walk.as_ref().map_or(0, |walk| walk.behind(&self.span))
     }
     fn heartbeat_due(&self) -> bool {
         self.spoke.elapsed() >= self.spec.heartbeat
@@ -303,7 +331,7 @@ impl<V: View> Reader<V> {
 
 /// Returns the stamp of the first event of a target, in regional order, that is not deleted.
 pub(crate) fn oldest<V: View>(view: &V, target: Target) -> Result<Option<Stamp>, StoreError> {
-    let mut walk = open(view, &Spec::of(target))?;
+    let mut walk = open_regional(view, &Spec::of(target))?;
     let mut batch = Batch::new(1, Tuning::DEFAULT.batch_bytes);
     while walk.step(view, &mut batch)? == Step::More && batch.events.is_empty() {}
     Ok(batch.events.first().map(|first| first.event.stamp()))
@@ -311,21 +339,9 @@ pub(crate) fn oldest<V: View>(view: &V, target: Target) -> Result<Option<Stamp>,
 
 type Opened<V> = Result<Box<dyn Walk<V>>, StoreError>;
 
-fn open<V: View>(view: &V, spec: &Spec) -> Opened<V> {
-    let selection = Selection { target: spec.target.clone(), filter: spec.filter.clone() };
-    match (spec.order, spec.direction, &spec.target) {
-        (ReadOrder::Regional, Direction::Forwards, Target::Stream(stream)) => {
-            open_stream(view, spec, stream, selection)
-        }
-        (ReadOrder::Regional, Direction::Forwards, _) => open_scan(view, spec, selection),
-        (ReadOrder::Regional, Direction::Backwards, Target::Stream(stream)) => {
-            open_stream_back(view, spec, stream, selection)
-        }
-        (ReadOrder::Regional, Direction::Backwards, _) => {
-            let end = position_end(view, &spec.from)?;
-            Ok(Box::new(ScanBack::new(end, selection)))
-        }
-        (ReadOrder::Global, Direction::Forwards, _) => open_ordered(view, spec, selection),
+fn open<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
+    match (spec.order, spec.direction, span.one()) {
+        (ReadOrder::Global, Direction::Forwards, _) => open_ordered(span, spec),
         (ReadOrder::Global, Direction::Backwards, _) => {
             let before = match spec.from {
                 From::Start => Before::Position(0),
@@ -333,7 +349,31 @@ fn open<V: View>(view: &V, spec: &Spec) -> Opened<V> {
                 From::UnixMs(time) => Before::Stamp(Stamp::from_unix_ms(time.saturating_add(1))),
                 From::End | From::Revision(_) | From::Cursor(_) => Before::End,
             };
-            Ok(Box::new(OrderedBack::new(before, view.finality(), selection)))
+            Ok(Box::new(OrderedBack::new(before, span.finality(), selection(spec))))
+        }
+        (ReadOrder::Regional, _, Some(view)) => Ok(Box::new(Alone(open_regional(view, spec)?))),
+        // The walk through one shard carries the other shards' parts of a cursor along, and never changes them.
+        (ReadOrder::Regional, direction, None) => {
+            let walks = span.iter().map(|view| open_regional(view, spec));
+            Ok(Box::new(Interleaved::new(walks.collect::<Result<_, _>>()?, direction)))
+        }
+    }
+}
+
+fn selection(spec: &Spec) -> Selection {
+    Selection { target: spec.target.clone(), filter: spec.filter.clone() }
+}
+
+fn open_regional<V: View>(view: &V, spec: &Spec) -> Opened<V> {
+    let selection = selection(spec);
+    match (spec.direction, &spec.target) {
+        (Direction::Forwards, Target::Stream(stream)) => open_stream(view, spec, stream, selection),
+        (Direction::Forwards, _) => open_scan(view, spec, selection),
+        (Direction::Backwards, Target::Stream(stream)) => {
+            open_stream_back(view, spec, stream, selection)
+        }
+        (Direction::Backwards, _) => {
+            Ok(Box::new(ScanBack::new(position_end(view, &spec.from)?, selection)))
         }
     }
 }
@@ -435,31 +475,25 @@ fn position_end(view: &impl View, from: &From) -> Result<u64, StoreError> {
     }
 }
 
-fn open_ordered<V: View>(view: &V, spec: &Spec, selection: Selection) -> Opened<V> {
-    let finality = view.finality();
+fn open_ordered<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
+    let finality = span.finality();
     let (cut, begin, covered) = match &spec.from {
         From::Cursor(cursor) => {
-            let cut = order_prefix(view.store(), &finality, &cursor.context)?;
+            let cut = order_prefix(span, &finality, &cursor.context)?;
             (cut, Begin::Here, Some(cursor.context.clone()))
         }
         From::Start | From::Revision(_) => (Context::new(), Begin::Here, None),
-        From::End => (mark_cut(view.seek_global(u64::MAX)), Begin::End, None),
-        From::Position(first) => {
-            (mark_cut(view.seek_global(*first)), Begin::Position(*first), None)
-        }
+        From::End => (span.seek(&finality, u64::MAX)?, Begin::End, None),
+        From::Position(first) => (span.seek(&finality, *first)?, Begin::Position(*first), None),
         From::UnixMs(time) => {
-            let mark = view.mark_before(Stamp::from_unix_ms(*time));
-            (mark_cut(mark), Begin::Stamp(Stamp::from_unix_ms(*time)), None)
+            let stamp = Stamp::from_unix_ms(*time);
+            (span.seek_before(&finality, stamp)?, Begin::Stamp(stamp), None)
         }
     };
     let covered = covered.unwrap_or_else(|| cut.clone());
     let bound = (!spec.follow).then_some(finality);
     if spec.sends_runs() {
-        return Ok(Box::new(RunOrder::new(cut, begin, bound, covered)));
+        return Ok(Box::new(Alone(Box::new(RunOrder::new(cut, begin, bound, covered)))));
     }
-    Ok(Box::new(Ordered::new(cut, begin, bound, Coverage { covered, selection })))
-}
-
-fn mark_cut(mark: Option<anabranch_core::order::Mark>) -> Context {
-    mark.map_or_else(Context::new, |mark| mark.cut)
+    Ok(Box::new(Ordered::new(cut, begin, bound, Coverage { covered, selection: selection(spec) })))
 }

@@ -112,6 +112,10 @@ impl Site {
     /// Creates one of the regions `members`, whose log holds the genesis. Segments, caches and marks are
     /// small.
     pub(crate) fn new(region: &str, members: &[&str], mark_every: u64) -> Arc<Self> {
+        Self::of(origin(region), members, mark_every)
+    }
+
+    fn of(origin: Origin, members: &[&str], mark_every: u64) -> Arc<Self> {
         let memory = MemoryDisk::new(1);
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
         let options = LogOptions {
@@ -138,7 +142,7 @@ impl Site {
         };
         let mut members: Vec<_> = members.iter().map(|m| RegionName::new(m).unwrap()).collect();
         members.sort();
-        site.commit(Command::Genesis { origin: origin(region), members, shards: 1, secret: None });
+        site.commit(Command::Genesis { origin, members, shards: 1, secret: None });
         let sequencer = site.state.region(|r| Sequencer::new(r, Duration::from_secs(3600)));
         site.inner.lock().sequencer = sequencer;
         Arc::new(site)
@@ -318,9 +322,16 @@ pub(crate) const KINDS: [&str; 2] = ["Added", "Removed"];
 
 /// Returns three regions after a random history. Each holds all events, and all are final.
 pub(crate) fn world(seed: u64, steps: u64) -> Vec<Arc<Site>> {
+    world_of(ShardId(0), seed, steps)
+}
+
+/// Does the same for any shard.
+pub(crate) fn world_of(shard: ShardId, seed: u64, steps: u64) -> Vec<Arc<Site>> {
     let mut rng = Rng(seed);
-    let sites: Vec<_> =
-        REGIONS.iter().map(|region| Site::new(region, &REGIONS, 1 + rng.below(20))).collect();
+    let sites: Vec<_> = REGIONS
+        .iter()
+        .map(|region| Site::of(Origin { shard, ..origin(region) }, &REGIONS, 1 + rng.below(20)))
+        .collect();
     let mut ms = 1_000;
     for _ in 0..steps {
         ms += rng.below(3);

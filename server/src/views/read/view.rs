@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Stamp};
+use anabranch_core::{Context, RegionName, Stamp};
 use anabranch_log::store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -28,6 +28,10 @@ pub trait View: Send + Sync + 'static {
     fn applied(&self) -> watch::Receiver<Self::Applied>;
     /// Returns the end of the final part of the global order. The store holds every event before it.
     fn finality(&self) -> Arc<Finality>;
+    /// Returns the regions that the global order waits for.
+    fn waited_for(&self) -> Vec<RegionName> {
+        self.finality().blocked_by.clone()
+    }
     /// Returns the number of events known to be final. May lag behind [`finality`](Self::finality).
     fn final_position(&self) -> u64;
     /// Returns the last mark of the global order at or before `position`. None stands for the start.

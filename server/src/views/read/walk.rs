@@ -87,7 +87,7 @@ impl Batch {
         self.runs.push(run);
     }
     /// Adds an event, unless it is deleted. Returns it if the frame is full; one event always fits.
-    fn push(
+    pub(super) fn push(
         &mut self,
         view: &impl View,
         event: PlacedEvent,
@@ -115,8 +115,8 @@ pub(super) enum Step {
     End,
 }
 
-/// A walk through a shard's events in bounded steps. Each step may wait for the disk.
-pub(super) trait Walk<V: View>: Send + 'static {
+/// A walk through the events of a [`View`] or a [`Span`](super::Span), in bounded steps. Each step may wait for the disk.
+pub(super) trait Walk<V>: Send + 'static {
     /// Walks on, and adds matching events to `batch`.
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError>;
     /// Returns the covered events. None in walks that no cursor continues.

@@ -16,6 +16,7 @@ use anabranch_core::atlas::{access, members};
 use anabranch_core::class::{Change, Homes, is_of_classes};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::event::category;
+use anabranch_core::shard::is_of_rules;
 use anabranch_core::{
     Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared,
     retention, rights, subject,
@@ -52,6 +53,13 @@ impl Fate {
                 Self::Dropped
             }
             stream if is_of_classes(stream) => Self::Home,
+            // The first shard's copy stands for all.
+            stream
+                if is_of_rules(stream)
+                    && entry.origin().is_some_and(|origin| origin.shard != ShardId(0)) =>
+            {
+                Self::Dropped
+            }
             stream if stream.starts_with(anabranch_schema::STREAM_PREFIX) => Self::Schema,
             stream if stream.starts_with(prepared::PREFIX) => Self::Progress,
             stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,

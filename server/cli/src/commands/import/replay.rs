@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anabranch_core::{Context, Dot, EventId, Origin, Seq, rights};
 
 use super::{event_id, own};
-use crate::history::{Entry, HistoryError, HistoryFile, Source};
+use crate::history::{Entry, HistoryError, HistoryFile};
 
 /// Most origins in a file. Each needs an open file.
 const ORIGINS_MAX: usize = 256;
@@ -146,7 +146,9 @@ impl Replay {
         let Entry { source: Some(source), stream, kind, .. } = &step.entry else { return };
         let held = source.held();
         let before = self.newest.insert(stream.clone(), source.dot.clone());
-        step.is_concurrent = before.is_some_and(|before| !held.covers_dot(&before));
+        step.is_concurrent = before.is_some_and(|before| {
+            before.origin.shard == source.dot.origin.shard && !held.covers_dot(&before)
+        });
         let content = super::content(kind, &step.entry.payload);
         let twin =
             self.recent.insert((stream.clone(), source.identity), (source.dot.clone(), content));
@@ -161,8 +163,17 @@ impl Replay {
     }
 
     fn forget(&mut self) {
-        let held = self.lanes.iter().filter_map(|lane| lane.head.source.as_ref()).map(Source::held);
-        self.stable = held.reduce(|all, one| all.meet(&one)).unwrap_or_default();
+        // A source holds only events of its own shard.
+        let mut of_shard = BTreeMap::<_, Context>::new();
+        for source in self.lanes.iter().filter_map(|lane| lane.head.source.as_ref()) {
+            let held = source.held();
+            of_shard
+                .entry(source.dot.origin.shard)
+                .and_modify(|all| *all = all.meet(&held))
+                .or_insert(held);
+        }
+        self.stable = Context::new();
+        of_shard.values().for_each(|held| self.stable.merge(held));
         self.newest.retain(|_, dot| !self.stable.covers_dot(dot));
         self.recent.retain(|_, (dot, _)| !self.stable.covers_dot(dot));
         self.forget_at = RECENT_MIN.max(2 * self.recent.len());

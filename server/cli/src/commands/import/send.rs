@@ -7,7 +7,8 @@ use anabranch_client::{
     Append, AppendError, Client, EventId, NewEvent, Producer, ProducerId, Refusal, event,
 };
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
-use anabranch_core::{Limits, Origin};
+use anabranch_core::shard::{is_of_rules, shard_of};
+use anabranch_core::{Limits, Origin, ShardId};
 use anyhow::{Context, Result};
 
 use super::replay::Step;
@@ -60,19 +61,21 @@ fn try_label(entry: &mut Entry) -> bool {
 pub struct Sender {
     client: Client,
     producer: Producer,
+    shards: u16,
     pub tally: Tally,
     pub remarks: Remarks,
     /// Origins that had an event in a batch of which nothing existed. The events of an origin are imported in
-    /// order, so none of its later events exists either.
-    new: BTreeSet<Option<Origin>>,
+    /// order, so none of its later events exists in that shard either.
+    new: BTreeSet<(ShardId, Option<Origin>)>,
 }
 
 impl Sender {
-    pub fn new(client: Client, id: ProducerId) -> Self {
+    pub fn new(client: Client, shards: u16, id: ProducerId) -> Self {
         let producer = client.producer_with(id, 1, 1);
         Self {
             client,
             producer,
+            shards,
             tally: Tally::default(),
             remarks: Remarks::default(),
             new: BTreeSet::new(),
@@ -84,8 +87,10 @@ impl Sender {
     pub async fn send(&mut self, batch: Batch, last_line: u64) -> Result<()> {
         let lines = batch.events.iter().map(|step| step.entry.line);
         if let Some((first, last)) = lines.clone().min().zip(lines.max()) {
-            let sent = self.append(&Vec::from_iter(&batch.events)).await;
-            sent.with_context(|| format!("append the events of lines {first} to {last}"))?;
+            for part in by_shard(&batch.events, self.shards) {
+                let sent = self.append(&part).await;
+                sent.with_context(|| format!("append the events of lines {first} to {last}"))?;
+            }
         }
         self.tally.bare += batch.bare;
         self.tally.last_line = last_line;
@@ -101,7 +106,8 @@ impl Sender {
 
     async fn append(&mut self, events: &[&Step]) -> Result<()> {
         let (first, rest) = events.split_first().expect("there is an event to send");
-        let origins = events.iter().map(|step| step.entry.origin().cloned()).collect();
+        let shard = shard_of(&first.entry.stream, self.shards);
+        let origins = events.iter().map(|step| (shard, step.entry.origin().cloned())).collect();
         let known = self.tally.known;
         let append = self.producer.append(first.entry.stream.clone(), new_event(first));
         // An earlier attempt may have been at any time.
@@ -180,6 +186,20 @@ impl Sender {
         }
         Ok(there)
     }
+}
+
+/// Splits a batch into appends that each go to one shard. A rule goes to all, so it is sent alone, in its place.
+fn by_shard(events: &[Step], shards: u16) -> Vec<Vec<&Step>> {
+    let is_alone = |step: &Step| shards > 1 && is_of_rules(&step.entry.stream);
+    let mut parts = Vec::new();
+    for run in events.chunk_by(|one, next| !is_alone(one) && !is_alone(next)) {
+        let mut of_shard = BTreeMap::<_, Vec<_>>::new();
+        run.iter().for_each(|step| {
+            of_shard.entry(shard_of(&step.entry.stream, shards)).or_default().push(step)
+        });
+        parts.extend(of_shard.into_values());
+    }
+    parts
 }
 
 fn new_event(Step { entry, id, .. }: &Step) -> NewEvent {

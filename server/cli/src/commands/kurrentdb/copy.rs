@@ -14,7 +14,7 @@ use anabranch_proto::convert::incarnation;
 use anabranch_proto::kurrentdb as wire;
 use anabranch_server::kurrentdb::event::{IMPORTED_FROM, STREAM_DELETED, imported};
 use anabranch_server::kurrentdb::settings::{StreamSettings, deletion, every_event_of};
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::select_ok;
 use serde_json::json;
 
@@ -91,6 +91,10 @@ impl Copy {
     /// Finds the place where an earlier import has stopped.
     pub async fn resume(source: Source, to: &Connect, batch: usize) -> Result<Self> {
         let client = to.client().await?;
+        ensure!(
+            client.status().await?.shards <= 1,
+            "a copy of KurrentDB needs a region with one shard (docs/shards.md)"
+        );
         Ok(Self {
             everything: every_event_of(&origins(to).await?),
             revisions: revisions(&client).await?,

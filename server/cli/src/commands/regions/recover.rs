@@ -50,17 +50,23 @@ pub async fn run(args: Args) -> Result<Exit> {
     );
     ensure!(there.leader != 0, "{region} has no leader yet; start a majority of its nodes");
     let mut context: Context = required("frontier", there.frontier.clone())?.try_into()?;
-    let Some(lost) = first_loss(&member, &context, region).await? else {
+    // Each shard has an origin of its own.
+    let mut origins = BTreeSet::new();
+    while let Some(lost) = first_loss(&member, &context, region).await?
+        && origins.insert(lost.first.origin.clone())
+    {
+        lost.remove_from(&mut context);
+    }
+    if origins.is_empty() {
         println!("no event of {region} is lost");
         return Ok(Exit::Done);
-    };
-    lost.remove_from(&mut context);
+    }
     let mut events =
         sealed.read_all().from(From::Cursor(Cursor { order: Order::Regional, context })).events();
     let mut known = Known::default();
     let mut appended = 0;
     while let Some(event) = events.next().await.transpose()? {
-        if event.dot.origin != lost.first.origin {
+        if !origins.contains(&event.dot.origin) {
             continue;
         }
         let is_of_the_store =

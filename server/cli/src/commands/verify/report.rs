@@ -35,6 +35,16 @@ impl Report {
         Self::Agree { agreement, of_one_region }
     }
 
+    /// Adds the report about another shard. The first contradiction counts.
+    pub fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Agree { agreement, of_one_region }, Self::Agree { agreement: also, .. }) => {
+                Self::Agree { agreement: agreement.and(also), of_one_region }
+            }
+            (differ @ Self::Differ { .. }, _) | (_, differ) => differ,
+        }
+    }
+
     /// Returns true if something was compared and is equal.
     pub fn holds(&self) -> bool {
         match self {

@@ -9,7 +9,8 @@ const LARGE: usize = WORTH_A_SYNC;
 const UNIX_MS: u64 = 1_767_225_600_000;
 
 /// A region whose events are not final yet, with room on its disk.
-const FLOWING: Look = Look { position: 1, room: Room::Ok, unfinal: true, importing: false };
+const FLOWING: Look =
+    Look { position: 1, room: Room::Ok, unfinal: true, is_behind: false, importing: false };
 
 struct Case {
     turns: Turns,
@@ -38,7 +39,8 @@ impl Case {
         let end = self.now + Duration::from_millis(ms);
         let mut closes = Vec::new();
         loop {
-            let deadline = self.turns.deadline(self.now, &Fitness::Fit, || look.unfinal);
+            let deadline =
+                self.turns.deadline(self.now, &Fitness::Fit, || look.unfinal || look.is_behind);
             self.now = deadline.expect("nothing is on its way");
             if self.now >= end {
                 return closes;
@@ -161,6 +163,13 @@ fn a_look_that_comes_early_promises_nothing_and_without_need_it_comes_late() {
     assert!(!case.turns.close_is_due(case.now + CLOSE_EVERY / 2, FLOWING));
     let needless = case.turns.deadline(case.now, &Fitness::Fit, || false);
     assert_eq!(needless, Some(case.now + FLOW));
+}
+
+#[test]
+fn an_idle_shard_promises_for_as_long_as_it_is_behind_another() {
+    let behind = Look { position: 0, unfinal: false, is_behind: true, ..FLOWING };
+    assert_eq!(Case::new().closes_within(2_000, behind).len(), 40);
+    assert!(Case::new().closes_within(2_000, Look { is_behind: false, ..behind }).is_empty());
 }
 
 #[test]

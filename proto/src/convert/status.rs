@@ -1,0 +1,117 @@
+//! The status of a region, made of those of its shards.
+
+use anabranch_core::shard::SHARDS_MAX;
+
+use crate::v1::{RegionStatus, StatusRequest, StatusResponse};
+
+/// Asks for the status of each shard, by number. The first answer tells how many there are.
+///
+/// # Errors
+/// The first error of `ask`.
+pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
+    ask: impl Fn(StatusRequest) -> F,
+) -> Result<Vec<StatusResponse>, E> {
+    let mut all = vec![ask(StatusRequest { shard: 0 }).await?];
+    for shard in 1..all[0].shards.min(SHARDS_MAX.into()) {
+        all.push(ask(StatusRequest { shard }).await?);
+    }
+    Ok(all)
+}
+
+/// Returns one status for all shards. Counts are added up, and the worst state stands for all. Leader, term
+/// and nodes are those of the first shard; there is no leader if any shard lacks one.
+pub fn whole_status(shards: Vec<StatusResponse>) -> StatusResponse {
+    shards.into_iter().reduce(add).unwrap_or_default()
+}
+
+fn add(mut all: StatusResponse, shard: StatusResponse) -> StatusResponse {
+    for (sum, more) in [
+        (&mut all.last_index, shard.last_index),
+        (&mut all.applied_index, shard.applied_index),
+        (&mut all.position, shard.position),
+        (&mut all.global_position, shard.global_position),
+        (&mut all.streams, shard.streams),
+        (&mut all.log_bytes, shard.log_bytes),
+        (&mut all.conflicts, shard.conflicts),
+        (&mut all.concurrent_pairs, shard.concurrent_pairs),
+        (&mut all.log_syncs, shard.log_syncs),
+        (&mut all.remembered_bytes, shard.remembered_bytes),
+        (&mut all.remembered_bytes_max, shard.remembered_bytes_max),
+        (&mut all.deleted_bytes, shard.deleted_bytes),
+        (&mut all.archived_bytes, shard.archived_bytes),
+    ] {
+        *sum = sum.saturating_add(more);
+    }
+    all.leader = if shard.leader == 0 { 0 } else { all.leader };
+    all.stamp = all.stamp.max(shard.stamp);
+    all.remembered_after_unix_ms = all.remembered_after_unix_ms.max(shard.remembered_after_unix_ms);
+    all.frontier.get_or_insert_default().dots.extend(shard.frontier.unwrap_or_default().dots);
+    all.former.extend(shard.former);
+    all.blocked_by.extend(shard.blocked_by);
+    all.blocked_by.sort_unstable();
+    all.blocked_by.dedup();
+    for region in shard.regions.into_iter().chain(shard.outside) {
+        match all
+            .regions
+            .iter_mut()
+            .chain(&mut all.outside)
+            .find(|known| known.region == region.region)
+        {
+            Some(known) => add_region(known, region, shard.shard),
+            None => all.outside.push(region),
+        }
+    }
+    all
+}
+
+fn add_region(all: &mut RegionStatus, one: RegionStatus, shard: u32) {
+    for (sum, more) in [
+        (&mut all.seq, one.seq),
+        (&mut all.known_seq, one.known_seq),
+        (&mut all.receipt_events, one.receipt_events),
+        (&mut all.counters, one.counters),
+    ] {
+        *sum = sum.saturating_add(more);
+    }
+    all.watermark = all.watermark.min(one.watermark);
+    all.homes = all.homes.max(one.homes);
+    all.held |= one.held;
+    // Only the leader of a shard knows its links.
+    if one.link != "idle" {
+        all.lag_ms = all.lag_ms.max(one.lag_ms);
+    }
+    if one.link == "down" || all.link == "idle" {
+        all.link = one.link;
+    }
+    if all.part != one.part {
+        all.problem = format!(
+            "it is {} in shard 0, but {} in shard {shard}; if that stays so, repeat the last `anabranch regions` command",
+            all.part, one.part
+        );
+    } else if all.problem.is_empty() && !one.problem.is_empty() {
+        all.problem = format!("shard {shard}: {}", one.problem);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_whole_shows_what_is_wrong_in_any_shard() {
+        let shard = |shard, leader, part: &str| {
+            let us = RegionStatus {
+                region: "us".into(),
+                seq: 2,
+                part: part.into(),
+                ..Default::default()
+            };
+            StatusResponse { shard, leader, position: 5, regions: vec![us], ..Default::default() }
+        };
+        let whole = whole_status(vec![shard(0, 1, "parked"), shard(1, 0, "member")]);
+        assert_eq!((whole.position, whole.leader, whole.regions[0].seq), (10, 0, 4));
+        assert!(
+            whole.regions[0].problem.starts_with("it is parked in shard 0, but member in shard 1")
+        );
+    }
+}

@@ -1,0 +1,251 @@
+//! The shards of one read, and their common global order.
+//!
+//! One shard has marks to seek by. The order over several has none: a cut of it is searched in the indexes of the
+//! origins, along which places and stamps only rise.
+
+use std::sync::Arc;
+
+use anabranch_core::order::{Finality, MARK_EVERY};
+use anabranch_core::{Context, Origin, Seq, ShardId, Stamp};
+use anabranch_log::store::{Store, StoreError};
+
+use super::place::{BundleAt, bundle_at, last_between};
+use super::view::View;
+
+/// The shards that a read goes through: any one, or all of the region by their numbers.
+pub struct Span<V>(Vec<Arc<V>>);
+
+/// Place and stamp of a bundle in one number, which rises along the global order.
+type Key = u128;
+
+fn key(place: Stamp, stamp: Stamp) -> Key {
+    Key::from(place.0) << u64::BITS | Key::from(stamp.0)
+}
+
+fn key_of(finality: &Finality, origin: &Origin, bundle: &BundleAt) -> Key {
+    key(finality.place_of(origin, bundle.last, bundle.stamp), bundle.stamp)
+}
+
+impl<V> From<Arc<V>> for Span<V> {
+    fn from(shard: Arc<V>) -> Self {
+        Self(vec![shard])
+    }
+}
+
+impl<V> FromIterator<Arc<V>> for Span<V> {
+    fn from_iter<I: IntoIterator<Item = Arc<V>>>(shards: I) -> Self {
+        Self(shards.into_iter().collect())
+    }
+}
+
+impl<V: View> Span<V> {
+    /// Returns the shard, if there is just one.
+    pub(super) fn one(&self) -> Option<&V> {
+        if let [one] = &self.0[..] { Some(one) } else { None }
+    }
+    pub(super) fn iter(&self) -> impl Iterator<Item = &V> {
+        self.0.iter().map(|shard| &**shard)
+    }
+    /// Returns the shard of an origin that has events here.
+    pub(super) fn of(&self, origin: &Origin) -> &V {
+        self.one().unwrap_or_else(|| &self.0[usize::from(origin.shard.0)])
+    }
+    pub(super) fn store(&self, origin: &Origin) -> &Store {
+        self.of(origin).store()
+    }
+    /// Returns each shard with its part of a context.
+    pub(super) fn parts<'a>(&'a self, all: &'a Context) -> impl Iterator<Item = (&'a V, Context)> {
+        let part = |id| if self.0.len() == 1 { all.clone() } else { all.of_shard(ShardId(id)) };
+        self.iter().zip((0..).map(part))
+    }
+    pub(super) fn finality(&self) -> Arc<Finality> {
+        let across = || Arc::new(Finality::across(self.iter().map(V::finality).collect()));
+        self.one().map_or_else(across, V::finality)
+    }
+
+    /// Returns a final cut of the global order, shortly before `position` or at it.
+    pub(super) fn seek(&self, finality: &Finality, position: u64) -> Result<Context, StoreError> {
+        if let Some(one) = self.one() {
+            return Ok(one.seek_global(position).map(|mark| mark.cut).unwrap_or_default());
+        }
+        let mut keys = 0..self.final_end(finality)?;
+        let mut low = Context::new();
+        let mut high = self.below(finality, keys.end, &low, finality.frontier())?;
+        if high.events() <= position {
+            return Ok(high);
+        }
+        while keys.end - keys.start > 1 && high.events() - low.events() > MARK_EVERY {
+            let middle = keys.start.midpoint(keys.end);
+            let cut = self.below(finality, middle, &low, &high)?;
+            if cut.events() <= position {
+                (keys.start, low) = (middle, cut);
+            } else {
+                (keys.end, high) = (middle, cut);
+            }
+        }
+        Ok(low)
+    }
+
+    /// Returns a final cut of the global order in which every event is stamped below `stamp`.
+    pub(super) fn seek_before(
+        &self,
+        finality: &Finality,
+        stamp: Stamp,
+    ) -> Result<Context, StoreError> {
+        if let Some(one) = self.one() {
+            return Ok(one.mark_before(stamp).map(|mark| mark.cut).unwrap_or_default());
+        }
+        let end = self.final_end(finality)?.min(key(stamp, Stamp::ZERO));
+        self.below(finality, end, &Context::new(), finality.frontier())
+    }
+
+    /// Returns a key below which all events are here, and final.
+    fn final_end(&self, finality: &Finality) -> Result<Key, StoreError> {
+        let mut end = key(finality.watermark, Stamp::MAX);
+        for (origin, held) in finality.frontier().iter() {
+            let store = self.store(origin);
+            let is_final = |bundle: &BundleAt| {
+                finality.covers(
+                    origin,
+                    bundle.last,
+                    finality.place_of(origin, bundle.last, bundle.stamp),
+                )
+            };
+            let last = last_between(store, origin, Seq(0), held, is_final)?;
+            if last < held
+                && let Some(open) = bundle_at(store, origin, last.next())?
+            {
+                end = end.min(key_of(finality, origin, &open));
+            }
+        }
+        Ok(end)
+    }
+
+    /// Returns the events below a key. They are known to include `low`, and to be within `high`.
+    fn below(
+        &self,
+        finality: &Finality,
+        end: Key,
+        low: &Context,
+        high: &Context,
+    ) -> Result<Context, StoreError> {
+        let last = |(origin, high): (&Origin, Seq)| {
+            let is_below = |bundle: &BundleAt| key_of(finality, origin, bundle) < end;
+            Ok((
+                origin.clone(),
+                last_between(self.store(origin), origin, low.seq(origin), high, is_below)?,
+            ))
+        };
+        high.iter().map(last).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_core::{Cursor, Dot, ReadOrder};
+
+    use super::super::testing::{Known, Site, event, settle, world_of};
+    use super::super::{Content, Direction, From, Reader, Spec, Target, Tuning};
+    use super::*;
+
+    /// Time after the last event of any shard.
+    const END_MS: u64 = 10_000;
+
+    /// Returns the three regions of each of three shards. All events are final across the shards.
+    fn shards(steps: u64) -> Vec<Vec<Arc<Site>>> {
+        let shards: Vec<_> = (0..3).map(|nth| world_of(ShardId(nth), nth.into(), steps)).collect();
+        shards.iter().for_each(|sites| settle(sites, END_MS));
+        shards
+    }
+
+    fn sorted(shards: &[Vec<Arc<Site>>]) -> Vec<Known> {
+        let mut all: Vec<_> = shards.iter().flat_map(|sites| sites[0].known()).collect();
+        all.sort_by_key(|known| (known.stamp, known.dot.clone()));
+        all
+    }
+
+    /// Returns the events with their global positions, and the last cursor.
+    async fn read(
+        shards: &[Vec<Arc<Site>>],
+        region: usize,
+        spec: Spec,
+    ) -> (Vec<(Dot, Option<u64>)>, Option<Cursor>) {
+        let span: Span<_> = shards.iter().map(|sites| Arc::clone(&sites[region])).collect();
+        let mut reader = Reader::open(span, spec, Tuning::DEFAULT).await.unwrap();
+        let mut read = (Vec::new(), None);
+        while let Some(frame) = reader.next().await.unwrap() {
+            if let Content::Batch(events) = frame.content {
+                read.0.extend(events.iter().map(|one| (one.event.dot(), one.global_position)));
+            }
+            read.1 = frame.cursor;
+        }
+        read
+    }
+
+    fn global() -> Spec {
+        Spec { order: ReadOrder::Global, ..Spec::of(Target::All) }
+    }
+
+    #[tokio::test]
+    async fn the_global_order_is_one_over_all_shards_from_any_place() {
+        let shards = shards(500);
+        let known = sorted(&shards);
+        let order: Vec<_> =
+            known.iter().zip(0..).map(|(one, at)| (one.dot.clone(), Some(at))).collect();
+        assert!(order.len() as u64 > 3 * MARK_EVERY, "a seek must have to search");
+        for (nth, at) in (0..order.len()).step_by(397).chain([order.len() - 1]).enumerate() {
+            let from = Spec { from: From::Position(at as u64), max_events: Some(50), ..global() };
+            assert!(
+                read(&shards, nth % 3, from.clone()).await.0.iter().eq(order[at..].iter().take(50)),
+                "from {at}"
+            );
+            let back =
+                read(&shards, nth % 3, Spec { direction: Direction::Backwards, ..from.clone() })
+                    .await
+                    .0;
+            assert!(back.iter().eq(order[..=at].iter().rev().take(50)), "back from {at}");
+            let ms = known[at].stamp.unix_ms();
+            let first = known.partition_point(|one| one.stamp.unix_ms() < ms);
+            let since = read(&shards, nth % 3, Spec { from: From::UnixMs(ms), ..from }).await.0;
+            assert!(since.iter().eq(order[first..].iter().take(50)), "since {ms}");
+        }
+        let back =
+            read(&shards, 1, Spec { direction: Direction::Backwards, from: From::End, ..global() })
+                .await
+                .0;
+        assert!(back.iter().eq(order.iter().rev()));
+    }
+
+    #[tokio::test]
+    async fn an_event_that_is_final_in_its_shard_waits_for_the_promises_of_the_others() {
+        let shards = shards(20);
+        let before = sorted(&shards).len();
+        shards[1][0].append(END_MS + 100, vec![vec![event("cart-1", "Added", 1)]]);
+        settle(&shards[1], END_MS + 200);
+        settle(&shards[0], END_MS + 200);
+        assert_eq!(read(&shards, 0, global()).await.0.len(), before);
+        settle(&shards[2], END_MS + 200);
+        assert_eq!(read(&shards, 0, global()).await.0.len(), before + 1);
+    }
+
+    #[tokio::test]
+    async fn a_cursor_over_shards_goes_on_in_any_region() {
+        let shards = shards(60);
+        let carts = sorted(&shards).into_iter().filter(|one| one.stream.starts_with("cart-"));
+        let mut wanted: Vec<_> = carts.map(|one| one.dot).collect();
+        wanted.sort();
+        for order in [ReadOrder::Regional, ReadOrder::Global] {
+            let mut spec =
+                Spec { order, max_events: Some(7), ..Spec::of(Target::Category("cart".into())) };
+            let mut got = Vec::new();
+            for region in (0..3).cycle().take(wanted.len().div_ceil(7)) {
+                let (events, cursor) = read(&shards, region, spec.clone()).await;
+                got.extend(events.into_iter().map(|(dot, _)| dot));
+                spec.from = From::Cursor(cursor.unwrap());
+            }
+            // This keeps the order within each origin.
+            got.sort_by_key(|dot| dot.origin.clone());
+            assert_eq!(got, wanted, "{order:?}");
+        }
+    }
+}
