@@ -3,8 +3,9 @@
 // Tokens are opaque, but several tokens in a row are a valid token. The token of an answer covers the tokens of
 // its request, and replaces them. So a session holds one token for each call that ran at the same time.
 
-/** Most tokens in one request. A node accepts 16 KiB. */
+/** Most tokens in one request, and the bytes that a node accepts. Tokens grow with the regions and shards. */
 const TOKENS_MAX = 16;
+const BYTES_MAX = 16 * 1024;
 
 export class Session {
   private readonly held = new Map<string, Buffer>();
@@ -19,9 +20,9 @@ export class Session {
 
   /** Returns the tokens for a request. If there are too many, `combine` makes one out of several. */
   async tokens(combine: (tokens: Buffer) => Promise<Buffer>): Promise<Buffer[]> {
-    while (this.held.size > TOKENS_MAX) {
+    while (this.held.size > this.most()) {
       if (!this.combining) {
-        const some = [...this.held.values()].slice(0, TOKENS_MAX);
+        const some = [...this.held.values()].slice(0, this.most());
         this.combining = combine(Buffer.concat(some))
           .then((token) => this.add(token, some))
           .finally(() => (this.combining = undefined));
@@ -29,5 +30,10 @@ export class Session {
       await this.combining;
     }
     return [...this.held.values()];
+  }
+
+  private most(): number {
+    const longest = [...this.held.values()].reduce((bytes, token) => Math.max(bytes, token.length), 1);
+    return Math.max(2, Math.min(TOKENS_MAX, Math.floor(BYTES_MAX / longest)));
   }
 }

@@ -6,8 +6,13 @@ its request, and replaces them. So a session holds one token for each call that 
 from collections.abc import Callable, Iterable
 from threading import Lock
 
-# Most tokens in one request. A node accepts 16 KiB.
+# Most tokens in one request, and the bytes that a node accepts. Tokens grow with the regions and shards.
 TOKENS_MAX = 16
+BYTES_MAX = 16 * 1024
+
+
+def _most(tokens: list[bytes]) -> int:
+    return max(2, min(TOKENS_MAX, BYTES_MAX // max(map(len, tokens), default=1)))
 
 
 class Session:
@@ -25,7 +30,7 @@ class Session:
     def tokens(self, combine: Callable[[bytes], bytes]) -> list[bytes]:
         """Returns the tokens for a request. If there are too many, `combine` makes one out of several."""
         with self._combining:
-            while len(tokens := list(self._tokens)) > TOKENS_MAX:
-                some = tokens[:TOKENS_MAX]
+            while len(tokens := list(self._tokens)) > _most(tokens):
+                some = tokens[: _most(tokens)]
                 self.add(combine(b"".join(some)), some)
             return tokens
