@@ -58,6 +58,7 @@ bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1..51
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 100200..100250 --seconds 32
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 3000000..3000040 --seconds 32
+    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 4000001..4000040 --seconds 32
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
 

@@ -37,6 +37,7 @@ pub fn all(seed: u64) -> Vec<String> {
         .filter(|bug| may_lie || !Bug::OF_SIGNATURES.contains(bug))
         .filter(|bug| Bug::OF_DELETION.contains(bug) == shape.deletes)
         .filter(|bug| Bug::OF_KAFKA.contains(bug) == shape.speaks_kafka)
+        .filter(|bug| Bug::OF_SHARDS.contains(bug) == shape.shards.is_some())
         .filter(|bug| Bug::OF_ACCESS.contains(bug) == shape.is_guarded);
     bugs.map(|bug| bug.name().to_owned()).collect()
 }

@@ -41,6 +41,7 @@ impl Trial {
     fn start() -> Self {
         let way = Duration::from_millis(20);
         let shape = Shape {
+            shards: None,
             archives: false,
             deletes: false,
             forgets: false,

@@ -30,6 +30,7 @@ pub mod processes;
 pub mod recovery;
 pub mod selections;
 pub mod sessions;
+pub mod shards;
 pub mod stamps;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -115,7 +115,7 @@ impl Cluster {
         let peer = |other: usize| Peer { name: region_name(other), gossip: self.gossip_of(other) };
         Config {
             cluster: "simulation".into(),
-            shards: 1,
+            shards: self.shape.shards.unwrap_or(1),
             region: name.clone(),
             node: node as u64 + 1,
             data_dir: PathBuf::from(format!("/simulated/{}", NodeAt(region, node))),

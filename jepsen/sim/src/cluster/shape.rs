@@ -22,6 +22,8 @@ pub const DELETING_FROM: u64 = 1_000_000;
 pub const GUARDED_FROM: u64 = 2_000_000;
 /// First seed of the runs with Kafka's clients.
 pub const KAFKA_FROM: u64 = 3_000_000;
+/// First seed of the runs with one to four shards.
+pub const SHARDED_FROM: u64 = 4_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -57,6 +59,8 @@ pub struct Shape {
     pub is_guarded: bool,
     /// True if nodes and clients speak Kafka's protocol.
     pub speaks_kafka: bool,
+    /// Number of shards, in the runs that are about shards.
+    pub shards: Option<u16>,
 }
 
 impl Shape {
@@ -78,6 +82,7 @@ impl Shape {
             let way = millis(&mut random, 5, 120);
             (far[one][other], far[other][one]) = (way, way);
         }
+        let speaks_kafka = (KAFKA_FROM..SHARDED_FROM).contains(&seed);
         let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed);
         Self {
             nodes,
@@ -87,7 +92,8 @@ impl Shape {
             forgets: deletes && seed % 2 == 1,
             encrypts: seed >= LEAN_FROM && seed % 7 == 3,
             is_guarded: (GUARDED_FROM..KAFKA_FROM).contains(&seed),
-            speaks_kafka: seed >= KAFKA_FROM,
+            speaks_kafka,
+            shards: (seed >= SHARDED_FROM).then_some(1 + (seed % 4) as u16),
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,
@@ -95,7 +101,7 @@ impl Shape {
             segment_bytes: *[64, 64, 64, 128].choose(&mut random).expect("not empty") * 1024,
             // Kafka's producers do not say that a batch is a retry, so one that is forgotten is written again.
             remembered: *[
-                if seed >= KAFKA_FROM { REMEMBERED_BYTES } else { 24 * 1024 },
+                if speaks_kafka { REMEMBERED_BYTES } else { 24 * 1024 },
                 REMEMBERED_BYTES,
                 REMEMBERED_BYTES,
             ]
@@ -154,7 +160,8 @@ impl fmt::Display for Shape {
         let regions = self.regions();
         let tick = self.tick;
         let sync = self.sync;
-        write!(f, "{regions} regions of {nodes} nodes, steps of {tick:?}, sync {sync:?}")
+        let shards = self.shards.map(|shards| format!(" and {shards} shards")).unwrap_or_default();
+        write!(f, "{regions} regions of {nodes} nodes{shards}, steps of {tick:?}, sync {sync:?}")
     }
 }
 

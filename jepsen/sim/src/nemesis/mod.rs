@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anabranch_core::ShardId;
 use anabranch_log::disk::{Disk, MemoryDisk};
 use tokio::sync::watch;
 
@@ -523,17 +524,25 @@ fn around(cluster: &Cluster, at: NodeAt) -> Vec<(NodeAt, NodeAt)> {
 }
 
 /// Returns the region's voters, according to its leader. Returns none if there is no leader or the voters are
-/// changing. During a change a quorum can be lost in more ways than the number of voters suggests.
+/// changing, in any shard. During a change a quorum can be lost in more ways than the number of voters suggests.
 fn voters_of(cluster: &Cluster, region: usize) -> BTreeSet<NodeAt> {
-    let told = |at: NodeAt| {
-        cluster.seat(at).with(|node| {
-            let shard = node.shards().values().next()?;
-            let leads = shard.raft().leadership().borrow().ready;
-            let status = shard.raft().status();
-            let voters = status.voters.into_keys();
-            (leads && !status.changing)
-                .then(|| voters.map(|id| NodeAt(region, id as usize - 1)).collect())
-        })?
+    let of_shard = |shard: u16| -> BTreeSet<NodeAt> {
+        let told = |at: NodeAt| {
+            cluster.seat(at).with(|node| {
+                let shard = &node.shards()[&ShardId(shard)];
+                let leads = shard.raft().leadership().borrow().ready;
+                let status = shard.raft().status();
+                let voters = status.voters.into_keys();
+                (leads && !status.changing)
+                    .then(|| voters.map(|id| NodeAt(region, id as usize - 1)).collect())
+            })?
+        };
+        cluster.region_nodes(region).into_iter().find_map(told).unwrap_or_default()
     };
-    cluster.region_nodes(region).into_iter().find_map(told).unwrap_or_default()
+    let first = of_shard(0);
+    if (1..cluster.shape().shards.unwrap_or(1)).all(|shard| of_shard(shard) == first) {
+        first
+    } else {
+        BTreeSet::new()
+    }
 }

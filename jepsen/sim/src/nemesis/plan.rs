@@ -106,8 +106,9 @@ impl Plan {
         }
         // The law of access is about regions and nodes that stay.
         faults.retain(|fault| !(shape.is_guarded && is_for_good(fault.what.kind())));
-        // The laws of Kafka's clients need everything that was acknowledged.
-        faults.retain(|fault| !(shape.speaks_kafka && is_loss_of_region(fault.what.kind())));
+        // The laws of Kafka's clients and of shards need everything that was acknowledged.
+        let needs_all = shape.speaks_kafka || shape.shards.is_some();
+        faults.retain(|fault| !(needs_all && is_loss_of_region(fault.what.kind())));
         faults.sort_by_key(|fault| (fault.at, fault.until));
         Self { swarm, faults, left_out: BTreeSet::new() }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anabranch_history::Ledger;
 use anabranch_history::checks::access::Met;
 use anabranch_history::checks::kafka::Told;
+use anabranch_history::checks::shards::Lived;
 use anabranch_history::evidence::{
     Blame, Listed, Print, RegionRead, Selection, Served, Subscribed,
 };
@@ -60,6 +61,8 @@ pub struct Gathered {
     pub met: Met,
     /// Experiences of Kafka's clients.
     pub told: Told,
+    /// Experiences of the clients, in runs with shards.
+    pub lived: Lived,
     /// Reads that failed.
     pub unread: Vec<String>,
 }

@@ -4,6 +4,7 @@ mod guarded;
 mod hosts;
 mod kafka;
 mod observe;
+mod sharded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -132,6 +133,9 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     if run.cluster.shape().speaks_kafka {
         return run.judge_kafka();
     }
+    if run.cluster.shape().shards.is_some() {
+        return run.judge_shards();
+    }
     let served = run.serve(healed)?;
     let recovery = run.agree(served)?;
     run.read()?;
@@ -183,6 +187,11 @@ impl Run {
                 cluster.client_host(home, clients);
                 continue;
             }
+            if cluster.shape().shards.is_some() {
+                let clients = sharded::clients(&cluster, home, settings.seed, shared, stages);
+                cluster.client_host(home, clients);
+                continue;
+            }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };
             cluster.client_host(home, clients.run(stages, pressed));
         }
@@ -223,6 +232,16 @@ impl Run {
             if self.step()? {
                 bail!("all clients and the judge ended before this happened: {what}");
             }
+        }
+        Ok(())
+    }
+
+    /// Lets time pass until `is_done`, but no longer than `most`.
+    fn wait_for(&mut self, most: Duration, is_done: impl Fn(&Self) -> bool) -> anyhow::Result<()> {
+        let limit = self.cluster.elapsed() + most;
+        while self.cluster.elapsed() < limit && !is_done(self) {
+            let look = self.cluster.elapsed() + LOOK_EVERY;
+            self.until(look + LOOK_EVERY, "time passes", |run| run.cluster.elapsed() >= look)?;
         }
         Ok(())
     }

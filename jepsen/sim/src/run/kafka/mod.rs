@@ -22,7 +22,7 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 use super::hosts::{Shared, Stage};
-use super::{Findings, LOOK_EVERY, Run};
+use super::{Findings, Run};
 use crate::cluster::{Cluster, KAFKA_PORT, region_name};
 use crate::world::seeds;
 use client::{CREATE_TOPICS, Client, OFFSET_COMMIT, TOPIC_EXISTS};
@@ -195,15 +195,15 @@ impl Run {
         let regions = (0..self.cluster.shape().regions()).filter(|at| !given_up.contains(at));
         let regions: Vec<_> = regions.map(region_name).collect();
         self.stage.send_replace(Stage::Rest);
-        self.wait_for(self.settings.patience, |told| {
-            told.stuck.iter().all(|(region, _)| !regions.contains(region))
+        self.wait_for(self.settings.patience, |run| {
+            run.shared.lock().told.stuck.iter().all(|(region, _)| !regions.contains(region))
         })?;
         self.cluster.journal().note("the last reads begin");
         self.wait_for(LINGER, |_| false)?;
         self.shared.lock().told.ends.extend(regions.into_iter().map(|name| (name, Table::new())));
         self.stage.send_replace(Stage::Read);
-        self.wait_for(self.settings.patience, |told| {
-            kafka::check(told).iter().all(|verdict| verdict.broken == 0)
+        self.wait_for(self.settings.patience, |run| {
+            kafka::check(&run.shared.lock().told).iter().all(|verdict| verdict.broken == 0)
         })?;
         let told = std::mem::take(&mut self.shared.lock().told);
         // The hash makes two runs of a seed comparable.
@@ -214,15 +214,5 @@ impl Run {
         let mut verdicts = vec![processes::check(&Case::new(&evidence))];
         verdicts.extend(kafka::check(&told));
         Ok(self.findings(evidence, verdicts))
-    }
-
-    /// Lets time pass until `is_done`, but no longer than `most`.
-    fn wait_for(&mut self, most: Duration, is_done: impl Fn(&Told) -> bool) -> anyhow::Result<()> {
-        let limit = self.cluster.elapsed() + most;
-        while self.cluster.elapsed() < limit && !is_done(&self.shared.lock().told) {
-            let look = self.cluster.elapsed() + LOOK_EVERY;
-            self.until(look + LOOK_EVERY, "time passes", |run| run.cluster.elapsed() >= look)?;
-        }
-        Ok(())
     }
 }
