@@ -28,6 +28,9 @@ pub struct LoadArgs {
     /// Number of nodes in each region
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub nodes: u16,
+    /// Number of shards of each region
+    #[arg(long, default_value_t = 1, conflicts_with = "endpoint")]
+    pub shards: u16,
     /// Number of events in one append
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub batch: u16,
@@ -54,10 +57,11 @@ pub struct LoadArgs {
 impl LoadArgs {
     /// Returns the arguments that repeat this case.
     pub fn command(&self) -> String {
-        let Self { regions, nodes, batch, clients, payload, seconds, shared, .. } = self;
+        let Self { regions, nodes, batch, clients, payload, seconds, shared, shards, .. } = self;
         let shared = if *shared { " --shared" } else { "" };
+        let shards = if *shards > 1 { format!(" --shards {shards}") } else { String::new() };
         format!(
-            "load --regions {regions} --nodes {nodes} --batch {batch} --clients {clients} \
+            "load --regions {regions} --nodes {nodes}{shards} --batch {batch} --clients {clients} \
              --payload {payload}{shared} --seconds {seconds}"
         )
     }
@@ -103,7 +107,7 @@ pub async fn run(args: &LoadArgs) -> anyhow::Result<Measured> {
     let target = match &args.endpoint[..] {
         [] => {
             let nodes = folder.path().join("nodes");
-            Target::start(args.regions.into(), args.nodes, &nodes)?
+            Target::start_with_shards(args.regions.into(), args.nodes, args.shards, &nodes)?
         }
         given => Target::given(given).await?,
     };

@@ -29,6 +29,7 @@ pub struct Processes {
     endpoints: Vec<Endpoints>,
     folder: PathBuf,
     first_port: u16,
+    shards: u16,
 }
 
 struct Node {
@@ -55,6 +56,7 @@ impl Processes {
     pub fn start(
         regions: &[RegionName],
         nodes: u16,
+        shards: u16,
         folder: &Path,
         first_port: u16,
     ) -> anyhow::Result<Self> {
@@ -66,9 +68,18 @@ impl Processes {
             endpoints: Vec::new(),
             folder: folder.to_owned(),
             first_port,
+            shards,
         };
         for at in (0..).take(regions.len()) {
-            all.start_region(&Papers { regions, at, nodes, folder, first_port, is_guest: false })?;
+            all.start_region(&Papers {
+                regions,
+                at,
+                nodes,
+                shards,
+                folder,
+                first_port,
+                is_guest: false,
+            })?;
         }
         Ok(all)
     }
@@ -86,6 +97,7 @@ impl Processes {
             nodes: self.endpoints[0].nodes.len() as u16,
             folder: &self.folder.clone(),
             first_port: self.first_port,
+            shards: self.shards,
             is_guest: true,
         };
         self.start_region(&papers)?;
@@ -277,6 +289,7 @@ struct Papers<'a> {
     regions: &'a [RegionName],
     at: u16,
     nodes: u16,
+    shards: u16,
     folder: &'a Path,
     first_port: u16,
     is_guest: bool,
@@ -310,6 +323,7 @@ impl Papers<'_> {
             "cluster = \"bench\"\nregion = \"{region}\"\nnode = {node}\ndata-dir = \"{data}\"\n\n\
              [access]\nenabled = false\n[tls]\nca = \"{ca}\"\ncert = \"{cert}\"\nkey = \"{key}\"\n"
         );
+        toml.insert_str(0, &format!("shards = {}\n", self.shards));
         if self.is_guest {
             toml.insert_str(0, "guest = true\n");
         }

@@ -60,6 +60,7 @@ fn case(args: &SuiteArgs, regions: u16, nodes: u16, batch: u16) -> LoadArgs {
     // seconds.
     let clients = if batch == 1 { 64 } else { 8 };
     LoadArgs {
+        shards: 1,
         regions,
         nodes,
         batch,

@@ -101,9 +101,25 @@ impl Target {
         folder: &Path,
         first_port: u16,
     ) -> anyhow::Result<Self> {
-        let processes = Processes::start(&names(regions)?, nodes, folder, first_port)?;
-        let endpoints = processes.endpoints().to_vec();
-        Ok(Self { nodes: Nodes::Apart(processes), endpoints })
+        Processes::start(&names(regions)?, nodes, 1, folder, first_port).map(Self::of)
+    }
+
+    /// Does the same as [`start`](Self::start), with several shards.
+    ///
+    /// # Errors
+    /// The nodes do not start.
+    pub fn start_with_shards(
+        regions: usize,
+        nodes: u16,
+        shards: u16,
+        folder: &Path,
+    ) -> anyhow::Result<Self> {
+        Processes::start(&names(regions)?, nodes, shards, folder, processes::FIRST_PORT)
+            .map(Self::of)
+    }
+
+    fn of(processes: Processes) -> Self {
+        Self { endpoints: processes.endpoints().to_vec(), nodes: Nodes::Apart(processes) }
     }
 
     /// Starts the nodes in this process.
@@ -125,7 +141,8 @@ impl Target {
         port: u16,
     ) -> anyhow::Result<Self> {
         let map = Map::of_regions(names(regions)?, None)?;
-        let cluster = Cluster::start(&Plan { map, nodes, folder, port, has_kafka: false }).await?;
+        let cluster =
+            Cluster::start(&Plan { map, nodes, shards: 1, folder, port, has_kafka: false }).await?;
         let endpoints = cluster.endpoints();
         Ok(Self { nodes: Nodes::Here(cluster), endpoints })
     }
