@@ -118,6 +118,19 @@ async fn a_new_definition_reaches_a_shard_that_missed_the_one_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_of_all_events_leaves_out_what_any_shard_has_deleted() {
+    let (_dir, nodes, client) = sharded(1).await;
+    let carts = one_in_each("cart");
+    client.delete(&carts[2]).await.unwrap();
+    let events = client.read_all().collect().await.unwrap();
+    let added = events.iter().filter(|event| event.kind == "Added");
+    assert!(added.map(|event| &event.stream).eq(&carts[..2]));
+    for node in nodes.iter().flatten() {
+        node.drain().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_shard_deletes_by_a_rule_that_the_first_one_lacks() {
     let (_dir, nodes, client) = sharded(1).await;
     let newest_only = Rule::new(Some(1), None).unwrap();

@@ -168,11 +168,7 @@ impl<V: View> Walk<Span<V>> for Ordered {
         Some(&self.coverage.covered)
     }
     fn behind(&self, span: &Span<V>) -> u64 {
-        // Events that are final in their own shard may still wait for another one.
-        if self.has_ended && span.one().is_none() {
-            return 0;
-        }
-        span.iter().map(V::final_position).sum::<u64>().saturating_sub(self.position())
+        span.final_after(self.position(), self.has_ended)
     }
     fn blocked(&self, _span: &Span<V>) -> bool {
         self.blocked

@@ -18,7 +18,7 @@ use super::place::{
     Snapshot, cut_at, first_at_time, first_revision_from, first_uncovered, order_prefix,
 };
 use super::regional::{Scan, ScanBack};
-use super::runs::{RunOrder, RunScan};
+use super::runs::{Lane, RunOrder, RunScan};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
 use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions};
@@ -105,18 +105,18 @@ impl<V: View> Reader<V> {
     /// [`ReadError::Store`].
     pub async fn open(
         span: impl Into<Span<V>>,
-        mut spec: Spec,
+        spec: Spec,
         tuning: Tuning,
     ) -> Result<Self, ReadError> {
         spec.check()?;
         let span = Arc::new(span.into());
-        if span.one().is_none() {
-            spec.runs = false;
-            if spec.order == ReadOrder::Regional && matches!(spec.from, From::Position(_)) {
-                let problem =
-                    "counts within one shard; begin at a cursor or a time, or read in global order";
-                return Err(ReadError::Invalid { field: "position", problem });
-            }
+        if span.one().is_none()
+            && spec.order == ReadOrder::Regional
+            && matches!(spec.from, From::Position(_))
+        {
+            let problem =
+                "counts within one shard; begin at a cursor or a time, or read in global order";
+            return Err(ReadError::Invalid { field: "position", problem });
         }
         let applied = span.iter().map(V::applied).collect();
         let mut wanted =
@@ -351,6 +351,7 @@ fn open<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
             };
             Ok(Box::new(OrderedBack::new(before, span.finality(), selection(spec))))
         }
+        (ReadOrder::Regional, ..) if spec.sends_runs() => open_runs(span, spec),
         (ReadOrder::Regional, _, Some(view)) => Ok(Box::new(Alone(open_regional(view, spec)?))),
         // The walk through one shard carries the other shards' parts of a cursor along, and never changes them.
         (ReadOrder::Regional, direction, None) => {
@@ -410,10 +411,23 @@ fn open_scan<V: View>(view: &V, spec: &Spec, selection: Selection) -> Opened<V> 
     let snapshot = Snapshot::of(view);
     let Beginning { position, covered, first_wanted } = beginning(view, &snapshot, &spec.from)?;
     let end = (!spec.follow).then_some(snapshot.position);
-    if spec.sends_runs() {
-        return Ok(Box::new(RunScan::new(position, first_wanted, end, covered)));
-    }
     Ok(Box::new(Scan::new(position, first_wanted, end, covered, selection)))
+}
+
+fn open_runs<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
+    let mut lanes = Vec::new();
+    let mut all = Context::new();
+    for view in span.iter() {
+        let snapshot = Snapshot::of(view);
+        let Beginning { position, covered, first_wanted } = beginning(view, &snapshot, &spec.from)?;
+        lanes.push(Lane {
+            next: position,
+            first_wanted,
+            end: (!spec.follow).then_some(snapshot.position),
+        });
+        all.merge(&covered);
+    }
+    Ok(Box::new(RunScan::new(lanes, all)))
 }
 
 fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selection) -> Opened<V> {
@@ -493,7 +507,7 @@ fn open_ordered<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
     let covered = covered.unwrap_or_else(|| cut.clone());
     let bound = (!spec.follow).then_some(finality);
     if spec.sends_runs() {
-        return Ok(Box::new(Alone(Box::new(RunOrder::new(cut, begin, bound, covered)))));
+        return Ok(Box::new(RunOrder::new(cut, begin, bound, covered)));
     }
     Ok(Box::new(Ordered::new(cut, begin, bound, Coverage { covered, selection: selection(spec) })))
 }

@@ -1,6 +1,7 @@
 //! Reads of whole bundles, for a reader that wants all events. Bundles are sent as they are stored, so no
 //! event is decoded or encoded.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use anabranch_log::store::{BundleSlice, StoreError};
 use super::deleted::has_deleted;
 use super::global::{Begin, Order};
 use super::regional::End;
+use super::span::Span;
 use super::view::View;
 use super::walk::{Batch, Run, Step, Walk};
 
@@ -52,7 +54,7 @@ impl Part {
 ///
 /// Returns the part that is still to come if the frame is full.
 fn pass(
-    view: &impl View,
+    span: &Span<impl View>,
     part: Part,
     first_wanted: u64,
     order: ReadOrder,
@@ -60,6 +62,7 @@ fn pass(
     batch: &mut Batch,
 ) -> Option<Part> {
     let origin = part.slice.bundle().origin().clone();
+    let view = span.of(&origin);
     let Range { start, end } = part.slice.seqs();
     let known = covered.seq(&origin).0.saturating_add(1).saturating_sub(start.0);
     let unwanted = first_wanted.saturating_sub(part.position);
@@ -88,60 +91,85 @@ fn pass(
     left
 }
 
-/// A walk forwards by position.
+/// The way of a [`RunScan`] through one shard. It begins like [`Scan::new`](super::regional::Scan::new).
+pub(super) struct Lane {
+    pub(super) next: u64,
+    pub(super) first_wanted: u64,
+    pub(super) end: End,
+}
+
+impl Lane {
+    /// Returns the next bundles before `end`. They have about `bytes` bytes.
+    fn read(&self, view: &impl View, end: u64, bytes: usize) -> Result<VecDeque<Part>, StoreError> {
+        let slices =
+            view.store().read_positions(self.next, Direction::Forward, usize::MAX, bytes)?;
+        let part = |mut slice: BundleSlice| {
+            let position = slice.positions().start;
+            let within = usize::try_from(end.saturating_sub(position)).unwrap_or(usize::MAX);
+            slice.range.end = slice.range.start + slice.len().min(within);
+            (!slice.is_empty()).then_some(Part { slice, position })
+        };
+        Ok(slices.into_iter().map_while(part).collect())
+    }
+}
+
+/// A walk forwards by position. Between shards, the stamps decide.
 pub(super) struct RunScan {
-    next: u64,
-    first_wanted: u64,
-    end: End,
+    lanes: Vec<Lane>,
     covered: Context,
 }
 
 impl RunScan {
-    /// Begins like [`Scan::new`](super::regional::Scan::new).
-    pub(super) fn new(next: u64, first_wanted: u64, end: End, covered: Context) -> Self {
-        Self { next, first_wanted, end, covered }
+    /// Takes one lane for each shard of the span.
+    pub(super) fn new(lanes: Vec<Lane>, covered: Context) -> Self {
+        Self { lanes, covered }
     }
 }
 
-impl<V: View> Walk<V> for RunScan {
-    fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
-        let held = view.region(|region| region.position());
-        let end = self.end.map_or(held, |end| end.min(held));
-        let until = end.min(self.next.saturating_add(STEP_EVENTS));
-        while self.next < until {
-            let from = self.next;
-            let bytes = batch.bytes_max();
-            let slices =
-                view.store().read_positions(from, Direction::Forward, usize::MAX, bytes)?;
-            if slices.is_empty() {
-                return Ok(Step::More);
+impl<V: View> Walk<Span<V>> for RunScan {
+    fn step(&mut self, span: &Span<V>, batch: &mut Batch) -> Result<Step, StoreError> {
+        let bytes = batch.bytes_max() / self.lanes.len();
+        let begin = |(lane, view): (&Lane, &V)| {
+            let held = view.region(|region| region.position());
+            (lane.end.map_or(held, |end| end.min(held)), VecDeque::<Part>::new())
+        };
+        let mut ahead: Vec<_> = self.lanes.iter().zip(span.iter()).map(begin).collect();
+        let mut looked_at = 0;
+        while looked_at < STEP_EVENTS {
+            for ((lane, view), (end, ready)) in self.lanes.iter().zip(span.iter()).zip(&mut ahead) {
+                if ready.is_empty() && lane.next < *end {
+                    *ready = lane.read(view, *end, bytes)?;
+                    if ready.is_empty() {
+                        return Ok(Step::More);
+                    }
+                }
             }
-            for mut slice in slices {
-                let position = slice.positions().start;
-                let within = usize::try_from(end.saturating_sub(position)).unwrap_or(usize::MAX);
-                slice.range.end = slice.range.start + slice.len().min(within);
-                if slice.is_empty() {
-                    break;
-                }
-                let part = Part { slice, position };
-                let end_position = part.end();
-                let order = ReadOrder::Regional;
-                let left = pass(view, part, self.first_wanted, order, &mut self.covered, batch);
-                if let Some(left) = left {
-                    self.next = left.position;
-                    return Ok(Step::More);
-                }
-                self.next = end_position;
+            let fronts = ahead.iter().enumerate();
+            let fronts = fronts
+                .filter_map(|(nth, (_, ready))| Some((ready.front()?.slice.bundle().stamp(), nth)));
+            let Some((_, nth)) = fronts.min() else { return Ok(Step::End) };
+            let part = ahead[nth].1.pop_front().expect("the lane has a front");
+            let lane = &mut self.lanes[nth];
+            lane.next = part.end();
+            looked_at += part.slice.len() as u64;
+            if let Some(left) =
+                pass(span, part, lane.first_wanted, ReadOrder::Regional, &mut self.covered, batch)
+            {
+                lane.next = left.position;
+                break;
             }
         }
-        Ok(if self.next < end { Step::More } else { Step::End })
+        Ok(Step::More)
     }
 
     fn covered(&self) -> Option<&Context> {
         Some(&self.covered)
     }
-    fn behind(&self, view: &V) -> u64 {
-        view.region(|region| region.position()).saturating_sub(self.next)
+    fn behind(&self, span: &Span<V>) -> u64 {
+        let behind = |(lane, view): (&Lane, &V)| {
+            view.region(|region| region.position()).saturating_sub(lane.next)
+        };
+        self.lanes.iter().zip(span.iter()).map(behind).sum()
     }
 }
 
@@ -152,6 +180,7 @@ pub(super) struct RunOrder {
     begin: Begin,
     bound: Option<Arc<Finality>>,
     blocked: bool,
+    has_ended: bool,
     covered: Context,
 }
 
@@ -165,7 +194,7 @@ impl RunOrder {
     ) -> Self {
         let order = Order::after(cut);
         let pending = None;
-        Self { order, pending, begin, bound, blocked: false, covered }
+        Self { order, pending, begin, bound, blocked: false, has_ended: false, covered }
     }
 
     /// Returns the first position that is delivered, in this part or after it.
@@ -183,16 +212,17 @@ impl RunOrder {
     }
 }
 
-impl<V: View> Walk<V> for RunOrder {
-    fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
-        let finality = self.bound.clone().unwrap_or_else(|| view.finality());
+impl<V: View> Walk<Span<V>> for RunOrder {
+    fn step(&mut self, span: &Span<V>, batch: &mut Batch) -> Result<Step, StoreError> {
+        let finality = self.bound.clone().unwrap_or_else(|| span.finality());
+        self.has_ended = false;
         let until = self.position().saturating_add(STEP_EVENTS);
         loop {
             if let Some(part) = self.pending.take() {
                 let wanted = self.first_wanted(&part);
                 let end = part.end();
                 let order = ReadOrder::Global;
-                self.pending = pass(view, part, wanted, order, &mut self.covered, batch);
+                self.pending = pass(span, part, wanted, order, &mut self.covered, batch);
                 if self.pending.is_some() {
                     return Ok(Step::More);
                 }
@@ -203,11 +233,12 @@ impl<V: View> Walk<V> for RunOrder {
             if self.order.position() >= until {
                 return Ok(Step::More);
             }
-            match self.order.next(view.store(), &finality)? {
+            match self.order.next_of(|origin| span.store(origin), &finality)? {
                 Some(next) => self.pending = Some(Part::of_order(next)),
                 None => break,
             }
         }
+        self.has_ended = true;
         self.blocked = finality.frontier().events() > self.order.position();
         if self.begin == Begin::End {
             self.begin = Begin::Here;
@@ -218,10 +249,10 @@ impl<V: View> Walk<V> for RunOrder {
     fn covered(&self) -> Option<&Context> {
         Some(&self.covered)
     }
-    fn behind(&self, view: &V) -> u64 {
-        view.final_position().saturating_sub(self.position())
+    fn behind(&self, span: &Span<V>) -> u64 {
+        span.final_after(self.position(), self.has_ended)
     }
-    fn blocked(&self, _view: &V) -> bool {
+    fn blocked(&self, _span: &Span<V>) -> bool {
         self.blocked
     }
 }

@@ -63,6 +63,15 @@ impl<V: View> Span<V> {
         self.one().map_or_else(across, V::finality)
     }
 
+    /// Returns the number of final events from a global position on. `has_ended` tells if a walk has just found none.
+    pub(super) fn final_after(&self, position: u64, has_ended: bool) -> u64 {
+        // Events that are final in their own shard may still wait for another one.
+        if has_ended && self.one().is_none() {
+            return 0;
+        }
+        self.iter().map(V::final_position).sum::<u64>().saturating_sub(position)
+    }
+
     /// Returns a final cut of the global order, shortly before `position` or at it.
     pub(super) fn seek(&self, finality: &Finality, position: u64) -> Result<Context, StoreError> {
         if let Some(one) = self.one() {
@@ -171,11 +180,24 @@ mod tests {
         spec: Spec,
     ) -> (Vec<(Dot, Option<u64>)>, Option<Cursor>) {
         let span: Span<_> = shards.iter().map(|sites| Arc::clone(&sites[region])).collect();
+        let Spec { runs: wants_runs, order, .. } = spec;
         let mut reader = Reader::open(span, spec, Tuning::DEFAULT).await.unwrap();
         let mut read = (Vec::new(), None);
         while let Some(frame) = reader.next().await.unwrap() {
-            if let Content::Batch(events) = frame.content {
-                read.0.extend(events.iter().map(|one| (one.event.dot(), one.global_position)));
+            match frame.content {
+                Content::Batch(events) => {
+                    assert!(!wants_runs || events.is_empty());
+                    read.0.extend(events.iter().map(|one| (one.event.dot(), one.global_position)));
+                }
+                Content::Runs(runs) => {
+                    let events = runs.iter().flat_map(|run| run.slice.events().zip(run.position..));
+                    read.0.extend(
+                        events.map(|(one, at)| {
+                            (one.dot(), (order == ReadOrder::Global).then_some(at))
+                        }),
+                    );
+                }
+                _ => {}
             }
             read.1 = frame.cursor;
         }
@@ -226,6 +248,31 @@ mod tests {
         assert_eq!(read(&shards, 0, global()).await.0.len(), before);
         settle(&shards[2], END_MS + 200);
         assert_eq!(read(&shards, 0, global()).await.0.len(), before + 1);
+    }
+
+    #[tokio::test]
+    async fn runs_over_shards_have_the_events_and_cursors_of_a_plain_read() {
+        let shards = shards(60);
+        let known = sorted(&shards);
+        let middle = From::UnixMs(known[known.len() / 2].stamp.unix_ms());
+        for (order, from) in [ReadOrder::Regional, ReadOrder::Global]
+            .into_iter()
+            .flat_map(|order| [(order, From::Start), (order, middle.clone())])
+        {
+            let plain = Spec { order, from, ..Spec::of(Target::All) };
+            let (wanted, end) = read(&shards, 0, plain.clone()).await;
+            let mut spec = Spec { runs: true, max_events: Some(7), ..plain };
+            let mut got = Vec::new();
+            let mut cursor = None;
+            // The last page is empty.
+            for _ in 0..=wanted.len().div_ceil(7) {
+                let page = read(&shards, 0, spec.clone()).await;
+                got.extend(page.0);
+                cursor = page.1;
+                spec.from = From::Cursor(cursor.clone().unwrap());
+            }
+            assert_eq!((got, cursor), (wanted, end), "{order:?}");
+        }
     }
 
     #[tokio::test]
