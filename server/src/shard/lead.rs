@@ -208,7 +208,7 @@ impl Lead {
             on_their_way: FuturesOrdered::new(),
             waiting: BTreeMap::new(),
             aside: FuturesUnordered::new(),
-            turns: Turns::new(Instant::now()),
+            turns: Turns::new(Instant::now(), self.shards),
             last_ticket: Ticket::default(),
             sessions_open: Instant::now() + SESSIONS_OPEN_WITHIN,
             over: false,

@@ -3,7 +3,7 @@
 //! [`Turns`] decides; [`Reign`](super::Reign) carries out.
 //!
 //! - *Appends gather.* An append that comes alone sets out at once. While a small command is on its way, new
-//!   appends wait for up to [`GATHER`], so that they share one command and one sync.
+//!   appends wait for up to [`GATHER`] a shard, so that they share one command and one sync.
 //! - *Appends and imports take turns.* A region that catches up on hours of other regions' events still takes
 //!   its own appends, and a busy region still imports.
 //! - *Promises fill silence.* Other regions can order events only up to the time that every region has
@@ -21,7 +21,8 @@ use crate::shard::fitness::Fitness;
 /// Number of commands that may be on their way through Raft at the same time.
 pub(super) const ON_THEIR_WAY: usize = 4;
 /// Longest time that a new command waits behind a small one. Small appends then share a command and a sync.
-/// On a slow disk, several commands still overlap.
+/// On a slow disk, several commands still overlap. Shards share the cores and the disk, so a command takes longer
+/// with more of them: the time counts once for each.
 const GATHER: Duration = Duration::from_millis(2);
 /// Size in bytes from which a command is worth a sync of its own: nothing waits behind it.
 const WORTH_A_SYNC: usize = 64 * 1024;
@@ -81,6 +82,8 @@ pub(super) struct Turns {
     on_their_way: usize,
     /// Turn that is offered the next free place first.
     first: Turn,
+    /// Longest wait behind a small command.
+    gather: Duration,
     /// End of the time in which the next command waits for the one before it.
     gather_until: Instant,
     next_statement: Instant,
@@ -91,11 +94,12 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Begins a leadership at `now`.
-    pub(super) fn new(now: Instant) -> Self {
+    /// Begins a leadership at `now`, in a region with this number of shards.
+    pub(super) fn new(now: Instant, shards: u16) -> Self {
         Self {
             on_their_way: 0,
             first: Turn::Import,
+            gather: GATHER * u32::from(shards),
             gather_until: now,
             next_statement: now,
             next_close: now,
@@ -114,7 +118,7 @@ impl Turns {
             }
             Fact::Proposed { bytes } => {
                 self.on_their_way += 1;
-                self.gather_until = if bytes < WORTH_A_SYNC { now + GATHER } else { now };
+                self.gather_until = if bytes < WORTH_A_SYNC { now + self.gather } else { now };
             }
             Fact::Landed => self.on_their_way -= 1,
         }

@@ -21,7 +21,7 @@ struct Case {
 impl Case {
     fn new() -> Self {
         let now = Instant::now();
-        Self { turns: Turns::new(now), began: now, now }
+        Self { turns: Turns::new(now, 1), began: now, now }
     }
     fn next(&self) -> &'static [Turn] {
         self.turns.next(self.now, &Fitness::Fit)
@@ -82,6 +82,14 @@ fn an_append_alone_goes_at_once_and_the_next_ones_gather_behind_it() {
     case.take(Turn::Append, SMALL);
     case.land();
     assert_eq!(case.next(), [Turn::Import, Turn::Append], "nothing is left to wait behind");
+}
+
+#[test]
+fn appends_gather_for_longer_among_several_shards() {
+    let mut case = Case::new();
+    case.turns = Turns::new(case.now, 4);
+    case.take(Turn::Append, SMALL);
+    assert_eq!(case.turns.gathers_until(case.now), Some(case.now + 4 * GATHER));
 }
 
 #[test]
