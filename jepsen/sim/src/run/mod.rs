@@ -188,7 +188,8 @@ impl Run {
                 continue;
             }
             if cluster.shape().shards.is_some() {
-                let clients = sharded::clients(&cluster, home, settings.seed, shared, stages);
+                let clients =
+                    sharded::clients(&cluster, home, settings.seed, shared, stages, pressed);
                 cluster.client_host(home, clients);
                 continue;
             }

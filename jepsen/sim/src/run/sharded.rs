@@ -45,6 +45,7 @@ struct Actor {
     random: SmallRng,
     shared: Shared,
     stages: watch::Receiver<Stage>,
+    pressed: watch::Receiver<bool>,
     appends: u64,
     /// Stamp of its last event.
     last: Stamp,
@@ -57,6 +58,7 @@ pub(super) fn clients(
     seed: u64,
     shared: Shared,
     stages: watch::Receiver<Stage>,
+    pressed: watch::Receiver<bool>,
 ) -> impl Future<Output = turmoil::Result> + use<> {
     let sets_up = (0..).find(|at| !cluster.shape().guests.contains(at)) == Some(home);
     let sites = cluster.sites(&Default::default());
@@ -64,7 +66,18 @@ pub(super) fn clients(
         let mut random = seeds::rng(seed, &format!("{role} of {home}"));
         let client = sites.client(Wanted { home, roams: role == "roamer", seed: random.random() });
         let (sites, shared, stages) = (sites.clone(), shared.clone(), stages.clone());
-        Actor { role, home, sites, client, random, shared, stages, appends: 0, last: Stamp::ZERO }
+        Actor {
+            role,
+            home,
+            sites,
+            client,
+            random,
+            shared,
+            stages,
+            pressed: pressed.clone(),
+            appends: 0,
+            last: Stamp::ZERO,
+        }
     };
     async move {
         if sets_up {
@@ -104,7 +117,8 @@ impl Actor {
 
     /// Makes a pause. Returns false once the faults are over.
     async fn goes_on(&mut self) -> bool {
-        sleep(PAUSE.mul_f64(self.random.random_range(0.0..2.0))).await;
+        let pause = if *self.pressed.borrow() { PAUSE / 10 } else { PAUSE };
+        sleep(pause.mul_f64(self.random.random_range(0.0..2.0))).await;
         *self.stages.borrow() == Stage::Work
     }
 
@@ -236,14 +250,17 @@ impl Actor {
     async fn subscribe(mut self, order: Order) {
         let mut from = From::Start;
         loop {
-            let subscribe = if order == Order::Global {
+            // A read of all events takes another way through the node than a read of a category.
+            let subscribe = if order == Order::Global || self.home.is_multiple_of(2) {
                 self.client.subscribe_all()
             } else {
                 self.client.subscribe_category(CARTS)
             };
             let mut subscription = subscribe.order(order).from(from.clone()).start();
             while let Some(Ok(event)) = subscription.next_event().await {
-                self.note(&event);
+                if order == Order::Global || category(&event.stream) == CARTS {
+                    self.note(&event);
+                }
             }
             from = subscription.cursor().map_or(from, From::Cursor);
             self.goes_on().await;
