@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anabranch_client::Order;
+use anabranch_client::{From, Order};
 use anyhow::ensure;
 use clap::Args;
+use tokio::time::timeout;
 
 use crate::baseline::{self, Baseline};
 use crate::lag::{self, Lag};
@@ -139,6 +140,15 @@ async fn measure(args: &LoadArgs, target: &Target, baseline: Baseline) -> anyhow
         held == expected || !target.is_own(),
         "the nodes hold {held} events, but {expected} were written"
     );
+    if args.shards > 1 {
+        // An event that is final in its shard still waits for the promises of the others.
+        let newest = target
+            .client(0)?
+            .subscribe_all()
+            .order(Order::Global)
+            .from(From::Position(held.saturating_sub(1)));
+        timeout(SETTLES_WITHIN, newest.start().next_event()).await?.transpose()?;
+    }
     let settling = last.elapsed();
     let spent = target.used()? - before;
     let append_cpu_us = spent.each(written.events);

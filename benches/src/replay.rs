@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_client::Order;
+use anabranch_core::shard::SHARDS_MAX;
 use anyhow::ensure;
 use tokio::time::Instant;
 
@@ -38,17 +39,20 @@ pub async fn replay(target: &Target, order: Order, events: u64) -> anyhow::Resul
 pub async fn read(target: &Target, order: Order) -> anyhow::Result<u64> {
     let client = target.client(0)?;
     let mut all = client.read_all().order(order).timeout(Duration::from_secs(30)).events();
-    let mut read = 0u64;
+    // A regional position counts within its shard.
+    let mut read = [0u64; SHARDS_MAX as usize];
     while let Some(event) = all.next().await {
         // Each position is checked, because the speed of a reader that skips or repeats events means nothing.
         let event = event?;
         let place = event.global_position().or_else(|| event.position());
+        let shard = if order == Order::Global { 0 } else { event.dot.origin.shard.0 };
+        let next = &mut read[usize::from(shard)];
         ensure!(
-            place == Some(read),
-            "event {} arrived at position {place:?} instead of {read}",
+            place == Some(*next),
+            "event {} arrived at position {place:?} instead of {next}",
             event.dot
         );
-        read += 1;
+        *next += 1;
     }
-    Ok(read)
+    Ok(read.iter().sum())
 }
