@@ -19,7 +19,7 @@ pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
 }
 
 /// Returns one status for all shards. Counts are added up, and the worst state stands for all. Leader, term
-/// and nodes are those of the first shard; there is no leader if any shard lacks one.
+/// and nodes are those of the first shard. The leader is 0 if any shard lacks one.
 pub fn whole_status(shards: Vec<StatusResponse>) -> StatusResponse {
     shards.into_iter().reduce(add).unwrap_or_default()
 }
