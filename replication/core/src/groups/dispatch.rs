@@ -109,8 +109,10 @@ pub struct Dispatch {
     out: HashMap<u64, Lease>,
     members: BTreeMap<u64, Member>,
     swept: Duration,
-    /// Version of the group and number of its replays, as last followed.
-    followed: Option<(u64, u64)>,
+    /// Version of the group at which all leases were last checked.
+    checked: u64,
+    /// Number of the group's replays, as last followed.
+    replays: Option<u64>,
 }
 
 impl Dispatch {
@@ -134,7 +136,7 @@ impl Dispatch {
             self.members.retain(|_, member| now < member.heard + GONE_AFTER);
             return false;
         }
-        self.follow(now, group);
+        self.follow(now, group, 0);
         let held = request
             .held
             .iter()
@@ -150,13 +152,22 @@ impl Dispatch {
             Member { number: request.number, heard: now, waits_until: GRACE, lanes },
         );
         for lane in before.lanes.into_iter().filter(|lane| !held.contains_key(lane)) {
-            if self.out.get(&lane).is_some_and(|lease| lease.member == request.member) {
-                self.out.remove(&lane);
-                self.members.entry(request.member).or_default().waits_until = now + GRACE;
-                self.wake(group, lane);
+            if let Entry::Occupied(lease) = self.out.entry(lane)
+                && lease.get().member == request.member
+            {
+                let Lease { receipt, .. } = lease.remove();
+                if group.check(&receipt).is_err() {
+                    self.release(now, group, &receipt);
+                } else {
+                    self.members.entry(request.member).or_default().waits_until = now + GRACE;
+                    self.wake(group, lane);
+                }
             }
         }
         for (lane, receipt) in held.into_iter().filter(|_| !planted::is(Bug::HeldEventsForgotten)) {
+            if self.out.get(&lane).is_some_and(|lease| lease.receipt != *receipt) {
+                self.check_leases(now, group);
+            }
             self.out.entry(lane).or_insert_with(|| Lease {
                 receipt: receipt.clone(),
                 member: request.member,
@@ -168,7 +179,7 @@ impl Dispatch {
 
     /// Returns the events after which to read on, if a member with these credits needs more.
     pub fn wants(&mut self, now: Duration, group: &Group, credits: usize) -> Option<Context> {
-        self.follow(now, group);
+        self.follow(now, group, credits);
         let has_room = self.ready.len() < credits && self.waiting < WAITING_MAX && !group.is_full();
         has_room.then(|| group.skip(&self.read))
     }
@@ -192,7 +203,7 @@ impl Dispatch {
 
     /// Hands events to the member of a request that was [heard](Self::hear).
     pub fn take(&mut self, now: Duration, group: &Group, request: &Request) -> Vec<Receipt> {
-        self.follow(now, group);
+        self.follow(now, group, 0);
         let member = self.members.get(&request.member);
         let holds_suspect = request.held.iter().any(|receipt| is_suspect(group, &receipt.dot));
         if holds_suspect
@@ -205,7 +216,7 @@ impl Dispatch {
         let mut bytes = 0;
         while taken.len() < request.credits
             && bytes < ANSWER_BYTES
-            && let Some((nth, lane)) = self.ready.pop_first()
+            && let Some((nth, lane)) = self.next_ready(now, group)
         {
             let first = self.lanes.get(&lane).and_then(VecDeque::front);
             let Some(Waiting { event, from, .. }) = first.filter(|_| !self.out.contains_key(&lane))
@@ -247,7 +258,7 @@ impl Dispatch {
         member: u64,
         dot: &Dot,
     ) -> Option<Receipt> {
-        self.follow(now, group);
+        self.follow(now, group, usize::MAX);
         let lane = group.failed.get(dot)?.lane;
         let from = self.lanes.get(&lane)?.iter().find(|one| one.event.dot == *dot)?.from;
         let receipt = Receipt {
@@ -273,7 +284,7 @@ impl Dispatch {
             return Vec::new();
         }
         self.swept = now;
-        self.follow(now, group);
+        self.follow(now, group, usize::MAX);
         self.members.retain(|_, member| now < member.heard + GONE_AFTER);
         let timeout = group.settings.timeout;
         let is_late = |lease: &Lease| now >= lease.since + timeout;
@@ -322,35 +333,54 @@ impl Dispatch {
             .fold(now + SWEEP_EVERY, Duration::min)
     }
 
-    /// Frees the lanes whose event the log has settled, or whose pause is over.
-    fn follow(&mut self, now: Duration, group: &Group) {
+    /// Frees the lanes whose pause is over. If fewer than `wanted` are ready, frees all whose event the log has settled.
+    ///
+    /// Otherwise such a lane waits for its member's next request, or for the next sweep. With many members, checking
+    /// all leases for each request would take most of the time.
+    fn follow(&mut self, now: Duration, group: &Group, wanted: usize) {
         while let Some(&(until, lane)) = self.paused.first()
             && until <= now
         {
             self.paused.pop_first();
             self.wake(group, lane);
         }
-        let before = self.followed.replace((group.version, group.replays));
-        if before == self.followed {
+        if self.replays.replace(group.replays) != Some(group.replays) {
+            self.check_leases(now, group);
+            self.replay(group);
+        } else if self.ready.len() < wanted {
+            self.check_leases(now, group);
+        }
+    }
+
+    /// Ends the leases whose attempt the log has settled.
+    fn check_leases(&mut self, now: Duration, group: &Group) {
+        if std::mem::replace(&mut self.checked, group.version) == group.version {
             return;
         }
         let mut out = std::mem::take(&mut self.out);
-        for (lane, Lease { receipt, .. }) in
-            out.extract_if(|_, lease| group.check(&lease.receipt).is_err())
-        {
-            if group.attempt(&receipt.dot).is_some()
-                && group.settings.keeps_order()
-                && !planted::is(Bug::RetryWithoutPause)
-            {
-                let doubled = (receipt.attempt - 1).min(PAUSE_DOUBLED_MAX);
-                self.paused.insert((now + PAUSE_FIRST * 2_u32.pow(doubled), lane));
-            } else {
-                self.wake(group, lane);
-            }
+        for (_, lease) in out.extract_if(|_, lease| group.check(&lease.receipt).is_err()) {
+            self.release(now, group, &lease.receipt);
         }
         self.out = out;
-        if before.is_none_or(|(_, replays)| replays != group.replays) {
-            self.replay(group);
+    }
+
+    fn next_ready(&mut self, now: Duration, group: &Group) -> Option<(u64, u64)> {
+        if self.ready.is_empty() {
+            self.check_leases(now, group);
+        }
+        self.ready.pop_first()
+    }
+
+    /// Lets the lane of a settled attempt go on: at once, or after a pause if the event comes again.
+    fn release(&mut self, now: Duration, group: &Group, receipt: &Receipt) {
+        if group.failed.get(&receipt.dot).is_some_and(|failed| !failed.is_parked)
+            && group.settings.keeps_order()
+            && !planted::is(Bug::RetryWithoutPause)
+        {
+            let doubled = (receipt.attempt - 1).min(PAUSE_DOUBLED_MAX);
+            self.paused.insert((now + PAUSE_FIRST * 2_u32.pow(doubled), receipt.lane));
+        } else {
+            self.wake(group, receipt.lane);
         }
     }
 

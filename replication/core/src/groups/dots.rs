@@ -19,8 +19,14 @@ impl From<&Context> for Dots {
 impl Dots {
     /// Returns the last number of the run that has `seq`.
     fn end_of(&self, origin: &Origin, seq: Seq) -> Option<Seq> {
-        let (_, last) = self.0.get(origin)?.range(..=seq.0).next_back()?;
-        (*last >= seq.0).then_some(Seq(*last))
+        let runs = self.0.get(origin)?;
+        // Most events that are asked about lie in the first run, or behind the last one.
+        let (first, last) = match (runs.first_key_value()?, runs.last_key_value()?) {
+            (run @ (_, end), _) if seq.0 <= *end => run,
+            (_, run @ (start, _)) if seq.0 >= *start => run,
+            _ => runs.range(..=seq.0).next_back()?,
+        };
+        (*first..=*last).contains(&seq.0).then_some(Seq(*last))
     }
 
     pub(super) fn contains(&self, dot: &Dot) -> bool {

@@ -9,6 +9,7 @@
 //!
 //! Source: docs/adr/0020-consumer-groups.md.
 
+mod attempts;
 mod dispatch;
 mod dots;
 mod record;
@@ -19,8 +20,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub(crate) use attempts::Attempts;
 pub use dispatch::{Dispatch, Found, Request, is_suspect};
-pub(crate) use record::Attempt;
+
 pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in};
 
 use crate::atlas::members::Members;

@@ -2,7 +2,6 @@
 //! events that is handled.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 
 use bytes::{Buf, Bytes};
 
@@ -60,27 +59,6 @@ pub struct Receipt {
     pub(super) lane: u64,
     /// Start of the group under which it was given.
     pub(super) start: u64,
-}
-
-/// Key of an attempt, among those of all groups.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Attempt {
-    start: u64,
-    dot: Dot,
-    number: u32,
-}
-
-/// Few attempts share a start and a sequence number. Hashing the origin too would take most of a look-up.
-impl Hash for Attempt {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.start ^ self.dot.seq.0);
-    }
-}
-
-impl From<Receipt> for Attempt {
-    fn from(receipt: Receipt) -> Self {
-        Self { start: receipt.start, dot: receipt.dot, number: receipt.attempt }
-    }
 }
 
 /// End of an attempt.

@@ -225,7 +225,7 @@ impl World {
             return;
         }
         let mut held = self.members.iter().flat_map(|member| &member.held);
-        let attempt = |receipt: &Receipt| super::Attempt::from(receipt.clone());
+        let attempt = |receipt: &Receipt| (receipt.start, receipt.dot.clone(), receipt.attempt);
         assert!(
             held.all(|other| attempt(other) != attempt(receipt)),
             "two members own {}",
@@ -377,6 +377,20 @@ fn events_that_did_not_reach_a_member_go_to_the_others_first() {
     assert_eq!(lost.len(), 1);
     (0..2).for_each(|member| world.fetch(0, member));
     assert_eq!(world.members[1].held, lost);
+}
+
+#[test]
+fn a_stream_goes_on_although_the_member_that_settled_never_asks_again() {
+    let mut world = World::new(0, false);
+    ["order-1", "order-1"].into_iter().for_each(|stream| world.produce(0, stream));
+    let first = world.fetch_after(300).remove(0);
+    world.write(0, &Record::Settled(vec![(first, Outcome::Done)])).unwrap();
+    world.flush();
+    let request = world.request(1);
+    let group = world.sites[0].group().clone();
+    let (dispatch, ..) = world.sites[0].dispatch.as_mut().unwrap();
+    dispatch.hear(world.now, &group, &request);
+    assert_eq!(dispatch.take(world.now, &group, &request).len(), 1);
 }
 
 #[test]

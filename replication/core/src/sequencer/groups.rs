@@ -8,7 +8,7 @@ use super::overlay::{OnItsWay, Overlay};
 use super::{Sequencer, Submission};
 use crate::class::Home;
 use crate::event::Event;
-use crate::groups::{self, Attempt, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
+use crate::groups::{self, Attempts, Change, GROUPS_MAX, Group, Outcome, Receipt, Record, Why};
 use crate::id::RegionName;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
@@ -25,10 +25,10 @@ impl Overlay {
             self.changing.insert(name.into(), ((), way.ticket));
             return;
         };
-        way.attempts.reserve(settled.len());
-        for attempt in settled.into_iter().map(|(receipt, _)| Attempt::from(receipt)) {
-            way.attempts.push(attempt.clone());
-            self.settling.insert(attempt, ((), way.ticket));
+        let attempts = Attempts::of(&settled);
+        way.attempts.add(&attempts);
+        if !planted::is(Bug::SettledOnItsWayMissed) {
+            self.settling.add(&attempts);
         }
     }
 }
@@ -150,24 +150,20 @@ impl Check<'_> {
         if !planted::is(Bug::AnyRegionSettles) {
             self.is_here(&Home { region: region.clone(), epoch: group.home().epoch })?;
         }
-        let settling = &self.sequencer.overlay.settling;
-        let mut named = BTreeSet::new();
-        for (receipt, _) in settled {
-            let refuse = |why: Why| Refusal::from(why.of(self.name, Some(&receipt.dot)));
-            group.check(receipt).map_err(refuse)?;
-            let is_on_its_way = !settling.is_empty()
-                && settling.contains_key(&receipt.clone().into())
-                && !planted::is(Bug::SettledOnItsWayMissed);
-            if is_on_its_way || !named.insert((receipt.dot.seq, &receipt.dot.origin)) {
-                return Err(refuse(Why::Settled));
-            }
-            if group.decider(&receipt.dot.origin.region, members) != region
-                || !self.region.frontier().covers_dot(&receipt.dot)
-            {
-                return Err(refuse(Why::NotOwner));
+        let refuse = |why: Why, one: &Receipt| Refusal::from(why.of(self.name, Some(&one.dot)));
+        for run in settled.chunk_by(|(one, _), (next, _)| one.dot.origin == next.dot.origin) {
+            let origin = &run[0].0.dot.origin;
+            let is_own = group.decider(&origin.region, members) == region;
+            let held = self.region.frontier().seq(origin);
+            for (receipt, _) in run {
+                group.check(receipt).map_err(|why| refuse(why, receipt))?;
+                if !is_own || receipt.dot.seq > held {
+                    return Err(refuse(Why::NotOwner, receipt));
+                }
             }
         }
-        Ok(())
+        let repeated = self.sequencer.overlay.settling.first_repeated(settled);
+        repeated.map_or(Ok(()), |receipt| Err(refuse(Why::Settled, receipt)))
     }
 
     fn is_here(&self, home: &Home) -> Result<(), Refusal> {

@@ -9,7 +9,7 @@ use super::revisions::Revisions;
 use super::{Ticket, Verdict};
 use crate::class::{Declared, Home};
 use crate::event::{ContentHash, EventId, ProducerTag, RequestRef};
-use crate::groups::Attempt;
+use crate::groups::Attempts;
 use crate::id::ProducerId;
 use crate::refusal::Refusal;
 use crate::region::{Known, Receipt, Region, RequestKey};
@@ -32,7 +32,7 @@ pub(super) struct Overlay {
     pub(super) moved: HashMap<Box<str>, (Home, Ticket)>,
     pub(super) rights: HashMap<Share, (u128, Ticket)>,
     pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
-    pub(super) settling: HashMap<Attempt, ((), Ticket)>,
+    pub(super) settling: Attempts,
     pub(super) tombstones: HashMap<Box<str>, ((), Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
@@ -51,7 +51,7 @@ pub(super) struct OnItsWay {
     pub(super) shares: Vec<Share>,
     /// Consumer groups that it changes, and attempts that it settles.
     pub(super) groups: Vec<Box<str>>,
-    pub(super) attempts: Vec<Attempt>,
+    pub(super) attempts: Attempts,
     /// Streams that it closes.
     pub(super) tombstones: Vec<Box<str>>,
     /// True if it holds votes about the members.
@@ -69,7 +69,7 @@ impl OnItsWay {
             moved: Vec::new(),
             shares: Vec::new(),
             groups: Vec::new(),
-            attempts: Vec::new(),
+            attempts: Attempts::default(),
             tombstones: Vec::new(),
             votes: false,
         }
@@ -155,7 +155,8 @@ impl Overlay {
         land(&mut self.rights, &way.shares, way.ticket);
         land(&mut self.changing, &way.groups, way.ticket);
         land(&mut self.tombstones, &way.tombstones, way.ticket);
-        land(&mut self.settling, &way.attempts, way.ticket);
+        // Once an attempt has ended, the region refuses it.
+        self.settling.remove(&way.attempts);
     }
 }
 
