@@ -75,6 +75,7 @@ impl Service for Api {
         let mut all: Vec<(v1::DefinitionStatus, u16)> = Vec::new();
         for shard in shards.iter() {
             position += shard.state().region(|region| region.position());
+            shard.aggregates().catch_up().await;
             let of = shard.clone();
             for status in crate::env::blocking(move || of.aggregates().definitions()).await {
                 let streams = Streams::Category(status.definition.category.clone());

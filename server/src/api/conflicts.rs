@@ -71,9 +71,9 @@ impl Service for Api {
                 return Err(invalid("from_now", "is not for a subscription with a cursor", 0, 0));
             }
             let now = after.insert(Cursor::start(order));
-            shards
-                .iter()
-                .for_each(|shard| now.context.merge(&shard.conflicts().now(order).context));
+            for shard in shards.iter() {
+                now.context.merge(&shard.conflicts().now(order).await.context);
+            }
         }
         let query = Query {
             target: self.whose(&pass, request.category, request.stream)?,

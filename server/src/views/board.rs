@@ -1,8 +1,14 @@
 //! The place between the follower of a view and the view's readers.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anabranch_log::derived::states::StateError;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+const CATCH_UP_WITHIN: Duration = Duration::from_millis(100);
 
 /// A view's content as readers see it, with the position that the view has reached.
 pub(super) struct Board<T> {
@@ -10,6 +16,8 @@ pub(super) struct Board<T> {
     /// Position before which every event is in the content. None until the follower has compared the states
     /// on disk with the log.
     next: watch::Sender<Option<u64>>,
+    /// Wakes the follower when a reader begins to watch `next`.
+    asked: Notify,
     /// Error that a reader met. The reader may be the only one who ever looks at the damaged state.
     reported: Mutex<Option<StateError>>,
 }
@@ -19,6 +27,7 @@ impl<T: Default> Board<T> {
         Self {
             content: RwLock::default(),
             next: watch::Sender::new(None),
+            asked: Notify::new(),
             reported: Mutex::default(),
         }
     }
@@ -40,7 +49,21 @@ impl<T: Default> Board<T> {
         self.next.send_modify(|_| {});
     }
     pub(super) fn next(&self) -> watch::Receiver<Option<u64>> {
-        self.next.subscribe()
+        let next = self.next.subscribe();
+        self.asked.notify_one();
+        next
+    }
+    /// Waits until a reader watches [`next`](Self::next).
+    pub(super) async fn watched(self: Arc<Self>) {
+        if self.next.receiver_count() == 0 {
+            self.asked.notified().await;
+        }
+    }
+
+    /// Gives the follower a moment to reach `position`. For readers that also answer while the view is being built.
+    pub(super) async fn catch_up(&self, position: u64) {
+        let _ =
+            timeout(CATCH_UP_WITHIN, self.next().wait_for(|next| *next >= Some(position))).await;
     }
 
     /// Tells the follower that a reader could not read the states on disk.
@@ -49,5 +72,24 @@ impl<T: Default> Board<T> {
     }
     pub(super) fn take_reported(&self) -> Option<StateError> {
         self.reported.lock().take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_reader_wakes_the_follower_and_keeps_it_awake_while_it_watches() {
+        let board = Arc::new(Board::<()>::new());
+        let mut watched = Arc::clone(&board).watched().boxed();
+        assert!((&mut watched).now_or_never().is_none());
+        let reader = board.next();
+        assert!(watched.now_or_never().is_some());
+        assert!(Arc::clone(&board).watched().now_or_never().is_some());
+        drop(reader);
+        assert!(board.watched().now_or_never().is_none());
     }
 }

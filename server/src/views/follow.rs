@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use anabranch_log::derived::states::StateError;
 use anabranch_log::store::StoreError;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::watch::error::RecvError;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::pace::Pace;
 use crate::env::blocking;
@@ -17,6 +19,8 @@ use crate::env::blocking;
 pub(super) const PASS_EVENTS: u64 = 8192;
 /// Shortest time from the start of one pass to the start of the next.
 const GAP: Duration = Duration::from_millis(5);
+/// Longest time that new events wait for a pass, while no reader waits for the view. Each pass wakes a thread.
+const UNWATCHED_GAP: Duration = Duration::from_millis(50);
 /// Time between two flushes.
 const FLUSH_EVERY: Duration = Duration::from_secs(2);
 /// Pause after a failure, before the next pass.
@@ -44,6 +48,10 @@ pub(super) enum Pass {
 pub(super) trait Handler: Send + 'static {
     /// Returns the name of the view for log messages.
     fn name(&self) -> String;
+    /// Returns a future that ends once a reader waits for the view.
+    fn watched(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
     /// Takes in what is new in the log, about [`PASS_EVENTS`] events at most.
     fn pass(&mut self) -> Result<Pass, PassError>;
     /// Writes what has changed. Called every two seconds, and once more at the stop.
@@ -68,6 +76,7 @@ pub(super) async fn run<A>(
         pace.turn().await;
         applied.borrow_and_update();
         let stopping = *stop.borrow_and_update();
+        let watched = handler.watched();
         let flush = stopping || Instant::now() >= flush_at;
         let (back, passed) = blocking(move || {
             let passed = pass(&mut handler, flush);
@@ -86,7 +95,7 @@ pub(super) async fn run<A>(
             Ok(Pass::Done) => tokio::select! {
                 biased;
                 changed = stop.changed() => if changed.is_err() { return },
-                changed = applied.changed() => if changed.is_err() { return },
+                changed = next_due(&mut applied, watched) => if changed.is_err() { return },
                 () = sleep_until(flush_at) => {}
             },
             Err(error) => {
@@ -104,6 +113,16 @@ pub(super) async fn run<A>(
             }
         }
     }
+}
+
+/// Waits until the log has moved, and the next pass is due.
+async fn next_due<A>(
+    applied: &mut watch::Receiver<A>,
+    watched: BoxFuture<'_, ()>,
+) -> Result<(), RecvError> {
+    applied.changed().await?;
+    let _ = timeout(UNWATCHED_GAP, watched).await;
+    Ok(())
 }
 
 fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {

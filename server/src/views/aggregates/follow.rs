@@ -15,6 +15,7 @@ use anabranch_core::{Chain, Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
 use anabranch_log::index::{Direction, Wanted};
 use anabranch_log::store::{BundleSlice, StoreError};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::categories::{Categories, Category};
@@ -327,6 +328,9 @@ impl<V: View> Follower<V> {
 impl<V: View> Handler for Follower<V> {
     fn name(&self) -> String {
         format!("aggregates of shard {}", self.shard)
+    }
+    fn watched(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.board).watched())
     }
     fn pass(&mut self) -> Result<Pass, PassError> {
         if let Some(error) = self.board.take_reported() {

@@ -133,6 +133,11 @@ impl<V: View> Aggregates<V> {
         }
     }
 
+    /// Gives the aggregates a moment to take in what this node holds.
+    pub async fn catch_up(&self) {
+        self.board.catch_up(self.view.region(|region| region.position())).await;
+    }
+
     /// Returns all definitions with the progress of their aggregates, by category. May wait for the disk.
     pub fn definitions(&self) -> Vec<DefinitionStatus> {
         let projections = self.board.look(|categories| {

@@ -16,6 +16,7 @@ use anabranch_log::derived::states::{Change, StateError, States};
 use anabranch_log::index::Wanted;
 use anabranch_log::store::BundleSlice;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::found::Found;
 use super::recents::Recents;
@@ -358,6 +359,9 @@ impl<V: View> Handler for Follower<V> {
             ReadOrder::Global => "global",
         };
         format!("conflicts of shard {} in {order} order", self.shard)
+    }
+    fn watched(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.board).watched())
     }
     fn pass(&mut self) -> Result<Pass, PassError> {
         if self.removals != self.states.removals() {

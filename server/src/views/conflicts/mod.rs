@@ -197,7 +197,8 @@ impl<V: View> Conflicts<V> {
     }
 
     /// Returns a cursor that lets only conflicts through that are found from now on.
-    pub fn now(&self, order: ReadOrder) -> Cursor {
+    pub async fn now(&self, order: ReadOrder) -> Cursor {
+        self.side(order).board.catch_up(self.end(order)).await;
         let context = self.side(order).board.look(|found| found.walked.clone());
         Cursor { order, context }
     }
