@@ -36,6 +36,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let file = descriptors.file.iter().filter(|f| is_foreign(f.name())).cloned().collect();
     let foreign = prost_types::FileDescriptorSet { file };
     std::fs::write(out.join("kurrentdb.bin"), prost::Message::encode_to_vec(&foreign))?;
-    tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .boxed(".anabranch.v1.Delivery.event")
+        .compile_fds(descriptors)?;
     Ok(())
 }

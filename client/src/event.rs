@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::happened::{TIME_KEY, parse_time};
-use anabranch_core::{Bundle, Context, Dot, EventId, ReadOrder, Stamp};
+use anabranch_core::{Bundle, Context, Dot, EventId, EventRef, Origin, ReadOrder, Stamp};
 use anabranch_proto::convert::{self, ConvertError, Problem, required};
 use anabranch_proto::v1;
 use bytes::Bytes;
@@ -209,24 +209,45 @@ pub(crate) fn of_run(
     let requests = bundle.try_look()?;
     let events = requests.iter().flat_map(|request| &request.events).skip(skipped);
     into.extend(events.zip(run.revisions).zip(run.position..).map(|((event, revision), at)| {
-        Event {
-            dot: Dot { origin: bundle.origin().clone(), seq: event.seq },
-            own_id: event.id,
-            stream: event.stream.to_owned(),
-            kind: event.kind.to_owned(),
-            metadata: event.metadata().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
-            payload: bundle.part(event.payload),
-            stamp: bundle.stamp(),
-            revision,
-            place: match order {
-                ReadOrder::Regional => Place::Regional(at),
-                ReadOrder::Global => Place::Global(at),
-            },
-            concurrency: None,
-            source: None,
-        }
+        let place = match order {
+            ReadOrder::Regional => Place::Regional(at),
+            ReadOrder::Global => Place::Global(at),
+        };
+        let payload = bundle.part(event.payload);
+        of_parts(bundle.origin().clone(), event, payload, bundle.stamp(), revision, place)
     }));
     Ok(())
+}
+
+/// Converts an event that a group has delivered as it is stored.
+pub(crate) fn of_stored(dot: Dot, stored: &v1::delivery::Stored) -> Result<Event, ReadError> {
+    let event = EventRef::read(&stored.event, dot.seq)?;
+    let payload = stored.event.slice_ref(event.payload);
+    let place = Place::Regional(stored.position);
+    Ok(of_parts(dot.origin, &event, payload, Stamp(stored.stamp), stored.revision, place))
+}
+
+fn of_parts(
+    origin: Origin,
+    event: &EventRef<'_>,
+    payload: Bytes,
+    stamp: Stamp,
+    revision: u64,
+    place: Place,
+) -> Event {
+    Event {
+        dot: Dot { origin, seq: event.seq },
+        own_id: event.id,
+        stream: event.stream.to_owned(),
+        kind: event.kind.to_owned(),
+        metadata: event.metadata().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
+        payload,
+        stamp,
+        revision,
+        place,
+        concurrency: None,
+        source: None,
+    }
 }
 
 impl TryFrom<v1::RecordedEvent> for Event {

@@ -338,8 +338,8 @@ pub fn recorded_event(
     v1::RecordedEvent {
         dot: Some((&dot).into()),
         id: event_id_bytes(Some(id)),
-        stream: view.stream.to_string(),
-        r#type: view.kind.to_string(),
+        stream: view.stream.as_str().to_owned(),
+        r#type: view.kind.as_str().to_owned(),
         metadata,
         payload: view.payload.clone(),
         stamp: stamp.0,

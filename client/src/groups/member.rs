@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anabranch_core::Dot;
-use anabranch_core::groups::{GroupRefused, Outcome};
+use anabranch_core::groups::{GroupRefused, Outcome, Receipt};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use anabranch_proto::v1::settlement::Outcome as Wire;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::{Group, service};
 use crate::call::Asking;
 use crate::error::ReadError;
-use crate::event::Event;
+use crate::event::{Event, of_stored};
 
 /// Longest pause between two attempts. A new leader waits only a moment for members to say what they hold.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -79,18 +79,19 @@ impl Member {
     /// Make one such call at a time. It may be cancelled: the next one frees the events of the lost answer.
     pub async fn fetch(&self, credits: usize) -> Result<Vec<Delivery>, ReadError> {
         let credits = credits.try_into().unwrap_or(u32::MAX);
-        let answer = self.ask(v1::FetchRequest { credits, ..Default::default() }).await?;
+        let answer =
+            self.ask(v1::FetchRequest { credits, stored: true, ..Default::default() }).await?;
         let timeout = Duration::from_millis(answer.timeout_ms.into());
         let group = Arc::from(&*self.group.name);
+        let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
+        let deliveries = answer.deliveries.into_iter().zip(Receipt::decode_all(receipts)?);
         let deliveries =
-            answer.deliveries.into_iter().map(|v1::Delivery { event, receipt, attempt }| {
-                Ok(Delivery {
-                    event: required("event", event)?.try_into()?,
-                    attempt,
-                    timeout,
-                    receipt,
-                    group: Arc::clone(&group),
-                })
+            deliveries.map(|(v1::Delivery { event, receipt, attempt, stored }, read)| {
+                let event = match stored {
+                    Some(stored) => of_stored(read.dot, &stored)?,
+                    None => (*required("event", event)?).try_into()?,
+                };
+                Ok(Delivery { event, attempt, timeout, receipt, group: Arc::clone(&group) })
             });
         let mut deliveries = deliveries.collect::<Result<Vec<_>, ReadError>>()?;
         let mut held = self.held.lock();

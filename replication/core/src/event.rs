@@ -242,7 +242,16 @@ impl<'a> EventRef<'a> {
         seq: Seq,
         before: Option<&Self>,
     ) -> Result<Self, DecodeError> {
-        let encoded = reader.slice("event")?;
+        Self::read_like(reader.slice("event")?, seq, before)
+    }
+
+    /// Reads the bytes that [`encoded`](Self::encoded) holds.
+    pub fn read(encoded: &'a [u8], seq: Seq) -> Result<Self, DecodeError> {
+        Self::read_like(encoded, seq, None)
+    }
+
+    #[inline]
+    fn read_like(encoded: &'a [u8], seq: Seq, before: Option<&Self>) -> Result<Self, DecodeError> {
         let mut fields = SliceReader::new(encoded);
         let id = match fields.byte("event flags")? & !IS_STUB {
             0 => None,

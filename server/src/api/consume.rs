@@ -1,37 +1,33 @@
 //! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
 //! reads the events from its own log.
 
-use std::ops::Range;
+mod fill;
+mod shards;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::atlas::access::Verb;
-use anabranch_core::groups::{self, HELD_MAX, Outcome, Receipt, Request, Settings};
-use anabranch_core::{Context, Dot, Region, SessionToken};
-use anabranch_log::store::StoreError;
-use anabranch_proto::convert::{Place, invalid, recorded_event, refusal_status};
+use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
+use anabranch_core::{Context, Dot, Refusal, SessionToken};
+use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::groups_client::GroupsClient;
 use anabranch_proto::v1::settlement::Outcome as Asked;
-use futures_util::future::{join, join_all};
-use tokio::time::{Instant, sleep, timeout};
+use futures_util::future::join_all;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::Api;
 use super::elsewhere::other_leader;
 use super::groups::named;
-use super::read::{session_token, token_of};
+use super::read::token_of;
 use super::refusal::{of_read, short_ms};
-use super::subjects::reveal;
-use crate::env::blocking;
 use crate::gateway::forward::passed_on;
 use crate::gateway::validate::at_most;
 use crate::gateway::wire::read_receipts;
 use crate::gateway::{Call, ClaimError, Failed, Pass};
-use crate::shard::{Shard, ShardState};
-use crate::views::moved::Moved;
-use crate::views::read::groups::visit;
-use crate::views::read::is_deleted;
+use crate::shard::Shard;
+use fill::Filling;
 
 /// Path of the call at the leader that hands the events out.
 pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
@@ -39,9 +35,6 @@ pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
 const WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the answer of the leader.
 const CLAIM_WITHIN: Duration = Duration::from_secs(2);
-
-/// Shortest and longest pause before several shards are asked again. An event can become due without a change of the log.
-const ASK_AGAIN: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(250);
 
 /// Answer whose deliveries have no events yet, and their receipts.
 type Claimed = (v1::FetchResponse, Vec<Receipt>);
@@ -63,97 +56,6 @@ impl Api {
         }
     }
 
-    /// Shares the credits among the shards. No leader is asked to wait: what it handed out after another one has
-    /// answered would be lost.
-    async fn fetch_from_all(
-        &self,
-        pass: Arc<Pass>,
-        mut request: v1::FetchRequest,
-    ) -> Result<v1::FetchResponse, Status> {
-        check_credits(&request)?;
-        let shards = self.gateway.shards();
-        let held = read_receipts("held", request.held.clone()).map_err(Failed::from)?;
-        if held.iter().any(|receipt| self.is_suspect(&request.group, receipt)) {
-            request.credits = 0;
-        }
-        let count = u32::from(shards.count());
-        let until = Instant::now() + if request.at_once { Duration::ZERO } else { WAIT };
-        let mut applied: Moved<_> = shards.iter().map(|shard| shard.state().applied()).collect();
-        let mut all = v1::FetchResponse::default();
-        let mut seen = session_token(request.session_token.clone())?;
-        let mut failed = None;
-        // With few credits, it takes several rounds until each shard has had one.
-        let rounds = count.div_ceil(request.credits.max(1));
-        let mut turn = (request.number % u64::from(count)) as u32;
-        for round in 1.. {
-            if (round - 1) % rounds == 0 {
-                applied.mark_seen();
-            }
-            let share = |nth: u32| {
-                request.credits / count
-                    + u32::from((nth + count - turn) % count < request.credits % count)
-            };
-            // In the first round, every shard hears what the member holds.
-            let asked = shards
-                .iter()
-                .zip((0..).map(share))
-                .filter(|(_, credits)| round == 1 || *credits > 0);
-            let fetch = |(shard, credits)| {
-                self.fetch_from(
-                    shard,
-                    Arc::clone(&pass),
-                    v1::FetchRequest { credits, at_once: true, ..request.clone() },
-                )
-            };
-            for answer in join_all(asked.map(fetch).collect::<Vec<_>>()).await {
-                match answer {
-                    Ok(answer) => {
-                        all.deliveries.extend(answer.deliveries);
-                        all.timeout_ms = answer.timeout_ms;
-                        seen.context.merge(&session_token(answer.session_token)?.context);
-                    }
-                    Err(status) => failed = failed.or(Some(status)),
-                }
-            }
-            turn = (turn + request.credits) % count;
-            let all_had_a_turn = round % rounds == 0;
-            if !all.deliveries.is_empty()
-                || (all_had_a_turn && (failed.is_some() || Instant::now() >= until))
-            {
-                break;
-            }
-            if all_had_a_turn {
-                let _ =
-                    join(sleep(ASK_AGAIN.start), timeout(ASK_AGAIN.end, applied.changed())).await;
-            }
-        }
-        let is_suspect = |one: &&v1::Delivery| {
-            one.attempt > 1
-                && read_receipts("receipt", vec![one.receipt.clone()])
-                    .is_ok_and(|read| self.is_suspect(&request.group, &read[0]))
-        };
-        if let Some(suspect) = all.deliveries.iter().find(is_suspect) {
-            // The member's next request frees the others.
-            all.deliveries = vec![suspect.clone()];
-        }
-        // A shard without a leader does not hold up the others.
-        match failed {
-            Some(status) if all.deliveries.is_empty() => Err(status),
-            _ => Ok(v1::FetchResponse { session_token: seen.encode(), ..all }),
-        }
-    }
-
-    /// Returns true if an event may have crashed its members. A shard keeps it apart from its own events only.
-    fn is_suspect(&self, group: &str, Receipt { dot, .. }: &Receipt) -> bool {
-        let is_suspect = |region: &Region| {
-            region.groups().named(group).is_ok_and(|group| groups::is_suspect(group, dot))
-        };
-        self.gateway
-            .shards()
-            .get(dot.origin.shard)
-            .is_ok_and(|shard| shard.state().region(is_suspect))
-    }
-
     async fn fetch_from(
         &self,
         shard: &Shard,
@@ -165,6 +67,7 @@ impl Api {
             .await?;
         request.shard = shard.id().0.into();
         let upcast = request.upcast;
+        let takes_stored = request.stored && !upcast;
         let group = request.group.clone();
         let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
         if receipts.is_empty() {
@@ -175,30 +78,29 @@ impl Api {
         let settings =
             state.region(|region| named(region, &group).map(|group| group.settings().clone()))?;
         let turn = pass.account.step().await?;
-        let mut deliveries = std::mem::take(&mut answer.deliveries);
-        let filled = blocking(move || {
-            fill(&state, &settings, &receipts, &mut deliveries).map(|deleted| (deliveries, deleted))
-        });
-        let (deliveries, deleted) = filled.await.map_err(|error| of_read(error.into()))?;
-        answer.deliveries = deliveries;
         // The group or the permissions may have changed during the wait.
         self.gateway.renew(&mut pass).map_err(refusal_status)?;
-        let mut events = answer.deliveries.iter().filter_map(|one| one.event.as_ref());
-        events
-            .try_for_each(|event| pass.check_on(Verb::Consume, &event.stream))
-            .map_err(refusal_status)?;
+        let filling = Filling { state, settings, pass: Arc::clone(&pass), takes_stored };
+        let (deliveries, deleted) =
+            filling.of(receipts, std::mem::take(&mut answer.deliveries)).await?;
+        if self.gateway.renew(&mut pass).map_err(refusal_status)? {
+            return Err(refusal_status(Refusal::no_leader("the permissions have just changed")));
+        }
+        answer.deliveries = deliveries;
         if upcast {
             let events = answer.deliveries.iter_mut().map(|one| &mut one.event);
             let (stored, places): (_, Vec<_>) =
-                events.filter_map(|place| Some((place.take()?, place))).unzip();
+                events.filter_map(|place| Some((*place.take()?, place))).unzip();
             for (place, event) in places.into_iter().zip(self.upcast(shard, stored).await?) {
-                *place = Some(event);
+                *place = Some(Box::new(event));
             }
         }
         drop(turn);
         if !deleted.is_empty() {
             // They were deleted while they waited, or were parked.
-            answer.deliveries.retain(|delivery| delivery.event.is_some());
+            answer
+                .deliveries
+                .retain(|delivery| delivery.event.is_some() || delivery.stored.is_some());
             let call = Call::new(pass, Some(CLAIM_WITHIN));
             let mut seen = shard.state().frontier();
             if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
@@ -254,6 +156,7 @@ impl Api {
             session_token,
             seize,
             upcast: _,
+            stored: _,
         } = request;
         let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
         let credits = credits as usize;
@@ -287,6 +190,7 @@ impl Api {
         })?;
         let delivery = |(receipt, one): (_, &Receipt)| v1::Delivery {
             event: None,
+            stored: None,
             receipt,
             attempt: one.attempt,
         };
@@ -363,29 +267,4 @@ fn check_credits(request: &v1::FetchRequest) -> Result<(), Failed> {
 fn with_receipts(answer: v1::FetchResponse) -> Result<Claimed, Status> {
     let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
     Ok((answer, read_receipts("receipt", receipts).map_err(Failed::from)?))
-}
-
-/// Puts its event into each delivery. Returns settlements for the events that are deleted, or are not for the group.
-fn fill(
-    state: &ShardState,
-    settings: &Settings,
-    receipts: &[Receipt],
-    deliveries: &mut [v1::Delivery],
-) -> Result<Vec<(Receipt, Outcome)>, StoreError> {
-    let mut deleted = Vec::new();
-    let dots = receipts.iter().map(|receipt| &receipt.dot).collect();
-    visit(state.store(), dots, &mut |nth, one| {
-        if !settings.has(&one.event.stream) || is_deleted(state, &one) {
-            deleted.push((receipts[nth].clone(), Outcome::Done));
-            return Ok(());
-        }
-        let place = Place::Regional(one.position);
-        let event = recorded_event(one.origin(), one.stamp(), &one.event, one.revision, place);
-        let event = deliveries[nth].event.insert(event);
-        reveal(state, &one.event, event)?;
-        // Without a copy, each small event would keep its whole bundle in memory.
-        event.payload = event.payload.to_vec().into();
-        Ok(())
-    })?;
-    Ok(deleted)
 }

@@ -311,12 +311,13 @@ impl Claim<'_> {
         let wanted =
             wanted.filter(|(read, _)| !state.region(|region| read.covers(region.frontier())));
         let Some((read, settings)) = wanted else { return Ok(true) };
-        let (found, read, is_end) = blocking(move || {
-            let Scanned { events, read, is_end } = scan(&*state, &settings, read)?;
-            let found = events
-                .iter()
-                .map(|one| Found::new(one.dot(), &one.event.stream, one.event.encoded.len()));
-            Ok::<_, StoreError>((found.collect(), read, is_end))
+        let (found, Scanned { read, is_end }) = blocking(move || {
+            let mut found = Vec::new();
+            let step = scan(&*state, &settings, read, |bundle, event| {
+                let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+                found.push(Found::new(dot, event.stream, event.encoded.len()));
+            });
+            step.map(|step| (found, step))
         })
         .await?;
         self.with(|dispatch, _, group| dispatch.offer(group, found, read))?;

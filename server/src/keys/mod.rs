@@ -18,7 +18,7 @@ mod table;
 mod tests;
 
 pub use master::{Master, MasterSource};
-pub use payload::{Plain, names_in, plain};
+pub use payload::{Plain, may_be_encrypted, names_in, plain};
 pub use record::Name;
 
 use std::collections::BTreeSet;

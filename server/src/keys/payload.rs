@@ -48,6 +48,11 @@ pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, Store
     }
 }
 
+/// Returns false if [`plain`] leaves this payload as it is stored.
+pub fn may_be_encrypted(payload: &[u8]) -> bool {
+    parts(payload).is_some()
+}
+
 /// Returns the names of the keys that the events of a bundle need.
 pub fn names_in(bundle: &Bundle) -> BTreeSet<Name> {
     // A search is much cheaper than decoding the events.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_client::{AppendError, Client, Delivery, Group, Member, Outcome, Refusal, event};
+use anabranch_core::EventId;
 use tokio::time::{sleep, timeout};
 
 use crate::page::shows_what_happens;
@@ -118,6 +119,22 @@ async fn a_member_that_is_too_late_cannot_write_its_output() {
     let refused = client.append("mail-1", event("Sent")).done(&late).await.unwrap_err();
     assert!(matches!(refused, AppendError::Refused(Refusal::Group(_))), "{refused}");
     assert!(client.read_stream("mail-1").collect().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_member_gets_the_same_events_as_a_reader() {
+    let (_dir, eu) = one_region();
+    let client = client("eu", &eu);
+    let own = event("Paid").id(EventId([7; 16])).metadata("by", "card").payload(vec![b'1'; 20_000]);
+    client.append("order-1", [event("Placed").payload("3 books"), own]).await.unwrap();
+    let read = client.read_stream("order-1").collect().await.unwrap();
+    client.group("mail").create().category("order").await.unwrap();
+    let member = client.group("mail").member();
+    for wanted in &read {
+        let delivery = only(&member).await;
+        assert_eq!(&delivery.event, wanted);
+        member.settle(&[(delivery.receipt, Outcome::Done)]).await.unwrap();
+    }
 }
 
 #[tokio::test]

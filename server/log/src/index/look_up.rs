@@ -143,6 +143,14 @@ impl EventIndex {
         Ok(found)
     }
 
+    /// Returns the bundle that contains an event, if it is found without the disk.
+    pub(crate) fn bundle_at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundlePlace> {
+        match self.holding(origin, seq, |tail| tail.bundles(origin, seq, 1)) {
+            Step::Sealed(part) => part.bundle_at_hand(origin, seq),
+            Step::Done(bundles) => bundles.into_iter().next(),
+        }
+    }
+
     /// Returns a position before which no event has a wall time at or after `unix_ms`. Start reading there
     /// and skip older events, because stamps of different origins are not sorted in regional order.
     ///

@@ -22,7 +22,8 @@ use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
 use crate::recent::Recent;
 
 /// Blocks of index files. The key is the segment, the number of the file's write, and the offset.
-pub(crate) type BlockCache = ClockCache<(u64, u64, u32), Bytes>;
+pub(crate) type BlockCache = ClockCache<BlockKey, Bytes>;
+type BlockKey = (u64, u64, u32);
 
 /// Source of an index's bytes.
 pub(crate) enum Source {
@@ -256,20 +257,29 @@ impl SealedPart {
         from: Seq,
         limit: usize,
     ) -> Result<Vec<BundlePlace>, IndexError> {
-        let bundles = &self.directory.bundles;
-        let Ok(nth) = bundles.binary_search_by(|(held, _)| held.cmp(origin)) else {
-            return Ok(Vec::new());
-        };
-        let blocks = &bundles[nth].1;
-        let holder = blocks.partition_point(|block| block.first <= from).saturating_sub(1);
         let mut found = Vec::new();
-        for block in &blocks[holder..] {
+        for block in self.bundle_blocks(origin, from) {
             if found.len() >= limit {
                 break;
             }
             found.extend(bundles_from(&self.bundle_rows(block)?, from, limit - found.len()));
         }
         Ok(found)
+    }
+
+    /// Returns the bundle that contains an event, if its block is in the cache.
+    pub(crate) fn bundle_at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundlePlace> {
+        let block = self.bundle_blocks(origin, seq).first()?;
+        self.blocks.find(&self.key(block.at))?;
+        bundles_from(&self.bundle_rows(block).ok()?, seq, 1).into_iter().next()
+    }
+
+    /// Returns the blocks with bundles of an origin, from the one that contains `from`.
+    fn bundle_blocks(&self, origin: &Origin, from: Seq) -> &[BundleBlock] {
+        let bundles = &self.directory.bundles;
+        let Ok(nth) = bundles.binary_search_by(|(held, _)| held.cmp(origin)) else { return &[] };
+        let blocks = &bundles[nth].1;
+        &blocks[blocks.partition_point(|block| block.first <= from).saturating_sub(1)..]
     }
 
     /// Returns true if the segment may hold the name with this filter key.
@@ -312,7 +322,7 @@ impl SealedPart {
 
     fn block(&self, at: BlockAt, what: &'static str) -> Result<Bytes, IndexError> {
         let segment = self.first_entry();
-        let key = (segment, self.write, at.offset);
+        let key = self.key(at);
         if let Some(block) = self.blocks.find(&key) {
             return Ok(block);
         }
@@ -322,6 +332,10 @@ impl SealedPart {
         let block = self.tag.open_block(at, bytes).ok_or(damaged)?;
         self.blocks.keep(key, block.clone(), at.len as usize + 64);
         Ok(block)
+    }
+
+    fn key(&self, at: BlockAt) -> BlockKey {
+        (self.first_entry(), self.write, at.offset)
     }
 }
 

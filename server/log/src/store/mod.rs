@@ -394,15 +394,17 @@ impl Store {
         let places = &places[..fits.count()];
         let entries: Vec<u64> = places.iter().map(|place| place.entry).collect();
         let commands = self.fetch(&entries)?;
-        let bundles = places.iter().zip(&commands).map(|(place, command)| {
-            let nth = place.ordinal as usize;
-            let bundle = slice::bundles_of(command, place.entry).nth(nth);
-            let bundle = bundle.filter(|bundle| bundle.bundle().first() == place.first);
-            let position = command.position().unwrap_or_default();
-            let misplaced = StoreError::Misplaced { entry: place.entry, position };
-            bundle.map(BundleSlice::whole).ok_or(misplaced)
-        });
-        bundles.collect()
+        places
+            .iter()
+            .zip(&commands)
+            .map(|(place, command)| slice::placed_at(command, place))
+            .collect()
+    }
+
+    /// Returns the bundle with this event, if it is in memory. Never waits for the disk.
+    pub fn at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundleSlice> {
+        let place = self.shared.index.bundle_at_hand(origin, seq)?;
+        slice::placed_at(&self.shared.commands.find(&place.entry)?, &place).ok()
     }
 
     /// Does the same as [`EventIndex::position_at_time`].

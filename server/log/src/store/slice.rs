@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use anabranch_core::{Bundle, Command, Context, Dot, EventView, Origin, Seq, Stamp};
+use anabranch_core::{Bundle, Command, Context, Dot, EventRef, EventView, Origin, Seq, Stamp};
 
-use crate::index::Direction;
+use super::StoreError;
+use crate::index::{BundlePlace, Direction};
 
 /// A bundle of an entry. Clones share the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,22 @@ impl BundleRef {
     /// Returns one past the position of the bundle's last event.
     pub fn end_position(&self) -> u64 {
         self.position + u64::from(self.bundle().header().events)
+    }
+    /// Returns the regional position and the revision of one of the bundle's events.
+    ///
+    /// # Panics
+    /// If the event belongs to another bundle.
+    pub fn numbers(&self, event: &EventRef<'_>) -> (u64, u64) {
+        let nth = event.seq.0 - self.bundle().first().0;
+        (self.position + nth, self.command.bundles()[self.ordinal].revisions[nth as usize])
+    }
+    /// Returns one of the bundle's events in a form that can be kept.
+    ///
+    /// # Panics
+    /// If the event belongs to another bundle.
+    pub fn keep(&self, event: &EventRef<'_>) -> PlacedEvent {
+        let (position, revision) = self.numbers(event);
+        PlacedEvent { source: self.clone(), position, revision, event: self.bundle().view(event) }
     }
 
     pub(super) fn place(&self, nth: usize, event: EventView) -> PlacedEvent {
@@ -161,6 +178,17 @@ pub(super) fn bundles_of(
         ordinal,
         position,
     })
+}
+
+/// Returns the bundle of a command that the index names.
+pub(super) fn placed_at(
+    command: &Arc<Command>,
+    place: &BundlePlace,
+) -> Result<BundleSlice, StoreError> {
+    let bundle = bundles_of(command, place.entry).nth(place.ordinal as usize);
+    let bundle = bundle.filter(|bundle| bundle.bundle().first() == place.first);
+    let position = command.position().unwrap_or_default();
+    bundle.map(BundleSlice::whole).ok_or(StoreError::Misplaced { entry: place.entry, position })
 }
 
 /// Returns the part of a bundle that begins at `from` and goes in `direction`, with at most `limit` events.

@@ -199,6 +199,23 @@ fn check_origins(store: &Store, history: &History) {
 }
 
 #[test]
+fn a_bundle_is_at_hand_once_it_was_read_and_not_before() {
+    let history = History::with_entries(1, 500);
+    let before = node(&history);
+    let Node { store, .. } =
+        open(&before.disk, &history.entries, Some(history.entries.len() as u64));
+    let Known { origin, seq, .. } = &history.known[0];
+    assert!(store.index().bundle_at_hand(origin, *seq).is_none());
+    store.index().bundles_of(origin, *seq, 1).unwrap();
+    assert_eq!(store.at_hand(origin, *seq), None, "only its place is in memory");
+    for Known { origin, seq, .. } in &history.known {
+        let read = store.read_origin(origin, *seq, 1).unwrap().pop();
+        assert_eq!(store.at_hand(origin, *seq), read);
+    }
+    assert_eq!(store.at_hand(origin, Seq(u64::MAX)), None);
+}
+
+#[test]
 fn every_event_is_read_back_in_every_way() {
     for seed in 0..3 {
         let history = History::with_entries(seed, 500);

@@ -383,7 +383,7 @@ impl Member {
         let source = Source::of(&terms.source);
         let (attempts, events): (Vec<_>, _) = deliveries
             .into_iter()
-            .filter_map(|one| Some(((one.receipt, one.attempt), one.event?)))
+            .filter_map(|one| Some(((one.receipt, one.attempt), *one.event?)))
             .unzip();
         let events = sift(&self.hub.filter, &self.account, events).await?;
         self.hub.change(|state| {

@@ -1,7 +1,7 @@
 //! Deleted events, which every read passes over. The store still has their places, and often their bytes.
 
 use anabranch_core::event::category;
-use anabranch_core::{Bundle, Context, rights};
+use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::PlacedEvent;
 
@@ -11,14 +11,21 @@ use super::view::View;
 ///
 /// Events of bounded counters are never deleted: regions keep their rights, and an export must be able to explain them.
 pub fn is_deleted(view: &impl View, one: &PlacedEvent) -> bool {
-    one.event.is_stub()
-        || view.region(|region| {
-            let deleted = region.retention().deleted();
-            !deleted.is_empty()
-                && deleted.has(&one.event.stream, one.origin(), one.seq())
-                && !(*one.event.kind == *rights::EVENT_TYPE
-                    && region.has_aggregates(category(&one.event.stream)))
-        })
+    one.event.is_stub() || is_cut(view, one.origin(), one.seq(), &one.event.stream, &one.event.kind)
+}
+
+/// Does the same as [`is_deleted`], for an event that is only looked at.
+pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) -> bool {
+    event.is_stub() || is_cut(view, bundle.origin(), event.seq, event.stream, event.kind)
+}
+
+fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
+    view.region(|region| {
+        let deleted = region.retention().deleted();
+        !deleted.is_empty()
+            && deleted.has(stream, origin, seq)
+            && !(kind == rights::EVENT_TYPE && region.has_aggregates(category(stream)))
+    })
 }
 
 /// Returns true if any event of the bundle is deleted.

@@ -1,54 +1,85 @@
-//! Reads for consumer groups. All of them may wait for the disk.
+//! Reads for consumer groups. They may wait for the disk, unless their bundles are [`AtHand`].
 
 use std::collections::BTreeMap;
 
 use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Context, Dot, RegionName, Stamp};
-use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use anabranch_core::{Bundle, Context, Dot, EventRef, RegionName, Seq, Stamp};
+use anabranch_log::index::{Direction, Wanted};
+use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
-use super::filter::{Filter, Selection};
+use super::deleted::{first_kept_in, is_deleted_in};
 use super::place::{Snapshot, cut_at, first_at_time, first_uncovered};
-use super::regional::Scan;
-use super::spec::Target;
 use super::view::View;
-use super::walk::{Batch, Step, Walk};
 
-/// Largest number of events, and of bytes, of one step.
-const STEP_EVENTS: usize = 2_048;
+/// Number of events that one step looks at, and bytes of events for the group at which it ends earlier.
+const STEP_EVENTS: u64 = 2_048;
 const STEP_BYTES: usize = 4 * 1024 * 1024;
+
+/// Largest number of events in the bundles that are [`AtHand`]. Decoding more would take too long.
+const AT_HAND_EVENTS: usize = 4_096;
 
 /// One step through the log.
 pub struct Scanned {
-    /// Events for the group, in the order of the log.
-    pub events: Vec<PlacedEvent>,
     /// All events that were looked at, in this step or before.
     pub read: Context,
     /// True if the step has reached the end of the log.
     pub is_end: bool,
 }
 
-/// Finds the next events for a group, after those in `read`.
-pub fn scan<V: View>(
-    view: &V,
+/// Shows `visitor` the next events for a group after those in `read`, in the order of the log.
+pub fn scan(
+    view: &impl View,
     settings: &Settings,
     mut read: Context,
+    mut visitor: impl FnMut(&Bundle, &EventRef<'_>),
 ) -> Result<Scanned, StoreError> {
-    let Settings { category, types, stream_prefixes, .. } = settings.clone();
-    let target = if category.is_empty() { Target::All } else { Target::Category(category) };
-    let filter = Filter { types, stream_prefixes, ..Filter::default() };
-    let selection = Selection { target, filter };
-    let next = first_uncovered(view.store(), &Snapshot::of(view), &read)?;
-    let mut walk = Scan::new(next, 0, None, read.clone(), selection);
-    let mut batch = Batch::new(STEP_EVENTS, STEP_BYTES);
-    let is_end = walk.step(view, &mut batch)? == Step::End;
-    Walk::<V>::covered(&walk).into_iter().for_each(|covered| read.merge(covered));
-    // A group that got its own records would never come to rest.
-    let events = batch
-        .events
-        .into_iter()
-        .map(|one| one.event)
-        .filter(|one| !one.event.stream.starts_with('$'));
-    Ok(Scanned { events: events.collect(), read, is_end })
+    let snapshot = Snapshot::of(view);
+    let first = first_uncovered(view.store(), &snapshot, &read)?;
+    let mut next = first_candidate(view, settings, first)?.min(snapshot.position);
+    if next > first {
+        read.merge(&cut_at(view.store(), &snapshot, next)?);
+    }
+    // The log may hold more than the region has taken in.
+    let end = snapshot.position.min(next + STEP_EVENTS);
+    let mut bytes = 0;
+    while next < end && bytes < STEP_BYTES {
+        let most = (end - next) as usize;
+        let slices =
+            view.store().read_positions(next, Direction::Forward, most, STEP_BYTES - bytes)?;
+        let Some(last) = slices.last() else { break };
+        next = last.positions().end;
+        for slice in &slices {
+            let (bundle, seqs) = (slice.bundle(), slice.seqs());
+            let new = seqs.start.max(read.seq(bundle.origin()).next())..seqs.end;
+            for event in bundle.look().iter().flat_map(|request| &request.events) {
+                if new.contains(&event.seq)
+                    && is_for(settings, event)
+                    && !is_deleted_in(view, bundle, event)
+                {
+                    bytes += event.encoded.len();
+                    visitor(bundle, event);
+                }
+            }
+            read.advance(bundle.origin(), Seq(seqs.end.0 - 1));
+        }
+    }
+    Ok(Scanned { read, is_end: next == snapshot.position })
+}
+
+fn is_for(settings: &Settings, event: &EventRef<'_>) -> bool {
+    let types = &settings.types;
+    settings.has(event.stream) && (types.is_empty() || types.iter().any(|kind| kind == event.kind))
+}
+
+/// Returns the first position from `from` on at which the index allows an event for the group.
+fn first_candidate(view: &impl View, settings: &Settings, from: u64) -> Result<u64, StoreError> {
+    let Settings { category, types, .. } = settings;
+    if !category.is_empty() {
+        let from = from.max(first_kept_in(view, category));
+        return view.store().next_candidate(from, &[Wanted::Category(category)]);
+    }
+    let kinds: Vec<_> = types.iter().map(|kind| Wanted::Kind(kind)).collect();
+    if kinds.is_empty() { Ok(from) } else { view.store().next_candidate(from, &kinds) }
 }
 
 /// Returns the events before the first one that is stamped at or after `unix_ms`.
@@ -64,40 +95,70 @@ pub fn by_dots<T>(
     keep: impl Fn(PlacedEvent) -> T,
 ) -> Result<BTreeMap<Dot, T>, StoreError> {
     let mut found = BTreeMap::new();
-    visit(store, dots.iter().collect(), &mut |_, event| {
+    visit(store, &AtHand::default(), dots.iter().collect(), |_, source, event| {
+        let event = source.keep(event);
         found.insert(event.dot(), keep(event));
-        Ok(())
+        Ok::<_, StoreError>(())
     })?;
     Ok(found)
 }
 
 /// Shows `visitor` each of these events that the store holds, with its place in `dots`. Reads each bundle once.
-pub fn visit(
+pub fn visit<E: From<StoreError>>(
     store: &Store,
+    at_hand: &AtHand,
     dots: Vec<&Dot>,
-    visitor: &mut dyn FnMut(usize, PlacedEvent) -> Result<(), StoreError>,
-) -> Result<(), StoreError> {
+    mut visitor: impl FnMut(usize, &BundleRef, &EventRef<'_>) -> Result<(), E>,
+) -> Result<(), E> {
     let mut dots: Vec<_> = dots.into_iter().zip(0..).collect();
     dots.sort_unstable();
-    let mut rest = &dots[..];
-    while let Some((first, _)) = rest.first() {
-        let Some(slice) = store.read_origin(&first.origin, first.seq, 1)?.into_iter().next() else {
-            rest = &rest[1..];
+    let mut dots = dots.into_iter().peekable();
+    while let Some(&(first, _)) = dots.peek() {
+        let slice = match at_hand.with(first) {
+            Some(slice) => Some(slice.clone()),
+            None => store.read_origin(&first.origin, first.seq, 1)?.pop(),
+        };
+        let Some(slice) = slice.filter(|slice| slice.seqs().contains(&first.seq)) else {
+            dots.next();
             continue;
         };
-        let seqs = slice.seqs();
-        let (inside, after) = rest.split_at(
-            rest.partition_point(|(dot, _)| dot.origin == first.origin && dot.seq < seqs.end),
-        );
-        let position =
-            |(dot, _): &(&Dot, usize)| slice.positions().start + (dot.seq.0 - seqs.start.0);
-        let positions: Vec<_> = inside.iter().map(position).collect();
-        for ((_, place), event) in inside.iter().zip(slice.pick(&positions)) {
-            visitor(*place, event)?;
+        for event in slice.bundle().look().iter().flat_map(|request| &request.events) {
+            while let Some((_, place)) =
+                dots.next_if(|(dot, _)| dot.seq == event.seq && dot.origin == first.origin)
+            {
+                visitor(place, &slice.source, event)?;
+            }
         }
-        rest = after;
     }
     Ok(())
+}
+
+/// Bundles that were in memory, by their last event.
+#[derive(Default)]
+pub struct AtHand(BTreeMap<Dot, BundleSlice>);
+
+impl AtHand {
+    /// Returns the bundles of all these events, if they are in memory and small. A [`visit`] is then quick.
+    pub fn all(store: &Store, dots: &[&Dot]) -> Option<Self> {
+        let mut all = Self::default();
+        let mut events = 0;
+        for dot in dots {
+            if all.with(dot).is_none() {
+                let slice = store.at_hand(&dot.origin, dot.seq)?;
+                events += slice.len();
+                if events > AT_HAND_EVENTS {
+                    return None;
+                }
+                all.0.insert(Dot { origin: dot.origin.clone(), seq: slice.bundle().last() }, slice);
+            }
+        }
+        Some(all)
+    }
+
+    fn with(&self, dot: &Dot) -> Option<&BundleSlice> {
+        let (last, slice) = self.0.range(dot..).next()?;
+        (last.origin == dot.origin && slice.bundle().first() <= dot.seq).then_some(slice)
+    }
 }
 
 /// Events that a group has neither done nor parked.
@@ -133,21 +194,93 @@ impl Lag {
             others.map(|(origin, seq)| (origin.clone(), seq)).collect()
         });
         for _ in 0..steps {
-            let step = scan(view, group.settings(), group.skip(&read))?;
-            for event in step
-                .events
-                .iter()
-                .filter(|event| counts(&event.origin().region) && !group.has_passed(&event.dot()))
-            {
-                lag.events += 1;
-                lag.bytes += event.event.encoded.len() as u64;
-                lag.oldest = lag.oldest.into_iter().chain([event.stamp()]).min();
-            }
+            let step = scan(view, group.settings(), group.skip(&read), |bundle, event| {
+                let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+                if counts(&dot.origin.region) && !group.has_passed(&dot) {
+                    lag.events += 1;
+                    lag.bytes += event.encoded.len() as u64;
+                    lag.oldest = lag.oldest.into_iter().chain([bundle.stamp()]).min();
+                }
+            })?;
             if step.is_end {
                 return Ok(lag);
             }
             read = step.read;
         }
         Ok(Self { is_partial: true, ..lag })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::testing::{Known, Site, event, world};
+    use super::*;
+
+    fn settings(category: &str, types: &[&str]) -> Settings {
+        Settings {
+            category: category.to_owned(),
+            types: types.iter().map(|kind| (*kind).to_owned()).collect(),
+            stream_prefixes: Vec::new(),
+            is_regional: false,
+            timeout: Duration::from_secs(1),
+            attempts: 1,
+            foreign: String::new(),
+        }
+    }
+
+    /// Returns the events of each step.
+    fn steps(site: &Site, settings: &Settings, mut read: Context) -> Vec<Vec<Dot>> {
+        let mut steps = Vec::new();
+        loop {
+            let mut found = Vec::new();
+            let step = scan(site, settings, read, |bundle, event| {
+                found.push(Dot { origin: bundle.origin().clone(), seq: event.seq });
+            });
+            let step = step.unwrap();
+            steps.push(found);
+            if step.is_end {
+                assert_eq!(step.read, site.frontier());
+                return steps;
+            }
+            read = step.read;
+        }
+    }
+
+    #[test]
+    fn a_scan_finds_the_events_of_a_group_after_a_cut_of_another_region() {
+        let sites = world(1, 60);
+        let there = sites[1].known();
+        for count in [0, there.len() / 3, there.len() / 2] {
+            let mut read = Context::new();
+            there[..count].iter().for_each(|one| read.advance(&one.dot.origin, one.dot.seq));
+            for settings in [settings("", &[]), settings("order", &[]), settings("", &["Removed"])]
+            {
+                let is_wanted = |one: &Known| {
+                    !read.covers_dot(&one.dot)
+                        && settings.has(&one.stream)
+                        && settings.types.iter().all(|kind| *kind == one.kind)
+                };
+                let wanted = sites[0].known().into_iter().filter(is_wanted);
+                let wanted: Vec<_> = wanted.map(|one| one.dot).collect();
+                assert!(!wanted.is_empty());
+                assert_eq!(steps(&sites[0], &settings, read.clone()).concat(), wanted);
+            }
+        }
+    }
+
+    #[test]
+    fn a_step_is_as_long_among_single_appends_and_a_large_bundle_is_not_at_hand() {
+        let site = Site::new("eu", &["eu"], 1_000);
+        (0..600).for_each(|ms| site.append(ms + 1_000, vec![vec![event("order-1", "Placed", 1)]]));
+        site.append(2_000, vec![vec![event("order-1", "Placed", 1); AT_HAND_EVENTS + 1]]);
+        let steps = steps(&site, &settings("order", &[]), Context::new());
+        assert_eq!(steps.iter().map(Vec::len).collect::<Vec<_>>(), [2_048, 2_048, 601]);
+        let is_at_hand = |dot: &Dot| {
+            site.store().read_origin(&dot.origin, dot.seq, 1).unwrap();
+            AtHand::all(site.store(), &[dot]).is_some()
+        };
+        assert!(is_at_hand(&steps[0][599]) && !is_at_hand(&steps[0][600]));
     }
 }
