@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anabranch_core::shard::{SHARDS_MAX, shard_of};
+use anabranch_core::shard::shard_of;
+use anabranch_proto::convert::shard_count;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tonic::transport::{ClientTlsConfig, Endpoint};
 
@@ -173,9 +174,9 @@ impl Region {
         *self.leader_of(stream) = Some(node.clone());
         Some(node)
     }
-    /// Remembers the number of shards. Nodes of earlier versions say 0.
+    /// Remembers the number of shards.
     pub(crate) fn learn_shards(&self, shards: u32) {
-        self.leaders.lock().resize(shards.clamp(1, SHARDS_MAX.into()) as usize, None);
+        self.leaders.lock().resize(shard_count(shards).into(), None);
     }
 
     fn leader_of(&self, stream: &str) -> MappedMutexGuard<'_, Option<Arc<Node>>> {

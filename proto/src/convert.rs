@@ -28,7 +28,7 @@ pub use outcome::{LEADER, REGION, TRACEPARENT};
 pub use refusal::{
     REFUSAL_TYPE_URL, invalid, invalid_as, read_refusal, refusal_of, refusal_status, refused,
 };
-pub use status::{status_of_all, whole_status};
+pub use status::{shard_count, status_of_all, whole_status};
 pub use transport::{cause, never_sent, sources};
 
 /// Error: a message breaks the rules of its type.

@@ -4,6 +4,11 @@ use anabranch_core::shard::SHARDS_MAX;
 
 use crate::v1::{RegionStatus, StatusRequest, StatusResponse};
 
+/// Returns the number of shards that an answer names. Nodes of earlier versions say 0.
+pub fn shard_count(said: u32) -> u16 {
+    said.clamp(1, SHARDS_MAX.into()) as u16
+}
+
 /// Asks for the status of each shard, by number. The first answer tells how many there are.
 ///
 /// # Errors
@@ -12,7 +17,7 @@ pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
     ask: impl Fn(StatusRequest) -> F,
 ) -> Result<Vec<StatusResponse>, E> {
     let mut all = vec![ask(StatusRequest { shard: 0 }).await?];
-    for shard in 1..all[0].shards.min(SHARDS_MAX.into()) {
+    for shard in 1..shard_count(all[0].shards).into() {
         all.push(ask(StatusRequest { shard }).await?);
     }
     Ok(all)

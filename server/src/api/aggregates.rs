@@ -1,5 +1,7 @@
 //! The service `anabranch.v1.Aggregates`.
 
+mod reading;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +30,10 @@ use super::page::page_size;
 use super::read::{session_token, token_of};
 use super::refusal::{of_aggregate, write_lost};
 use super::rules::in_each;
-use crate::admission::Account;
 use crate::gateway::{Pass, Shards, seen_in};
 use crate::shard::{Shard, ShardState};
 use crate::views::aggregates::{AggregateError, Aggregates, Shown};
+use reading::{Reading, wire};
 
 /// Number of aggregates that are read at once.
 const READ_AT_ONCE: usize = 200;
@@ -42,8 +44,6 @@ const LOOKED_AT_MAX: usize = 10_000;
 const PAGE_BYTES: usize = 1024 * 1024;
 /// Pause between two looks of a watch. Faster changes come as one.
 const WATCH_EVERY: Duration = Duration::from_millis(20);
-/// Number of times that an aggregate is read again because new events of its stream have arrived.
-const TOKEN_TRIES: u32 = 8;
 
 #[tonic::async_trait]
 impl Service for Api {
@@ -413,62 +413,6 @@ fn as_right(operation: Operation, definition: &Definition) -> Result<Operation, 
     Ok(Operation { action, ..operation })
 }
 
-/// A read of one aggregate, once or repeatedly.
-struct Reading {
-    account: Arc<Account>,
-    shard: Shard,
-    stream: String,
-    /// All that the caller has seen, and the part of it that is in the shard.
-    seen: Context,
-    session: Context,
-    within: Duration,
-    is_final: bool,
-}
-
-impl Reading {
-    /// Reads like [`get`](Self::get), once the caller has taken enough of the earlier answers.
-    async fn get_with_room(&self) -> Result<v1::Aggregate, Status> {
-        self.account.room().await?;
-        self.get().await
-    }
-
-    async fn get(&self) -> Result<v1::Aggregate, Status> {
-        let deadline = Instant::now() + self.within;
-        if self.is_final { self.get_final(deadline).await } else { self.get_now(deadline).await }
-    }
-
-    async fn get_now(&self, deadline: Instant) -> Result<v1::Aggregate, Status> {
-        let aggregates = self.shard.aggregates();
-        let mut tries = TOKEN_TRIES;
-        loop {
-            let shown = aggregates.get(&self.stream, &self.session, deadline).await;
-            let mut wire = wire(shown.map_err(refused)?);
-            // A token with more of the stream than is shown would let its holder take back what it has
-            // not seen.
-            let (mut seen, events) = self.shard.state().region(|region| {
-                let events = region.stream(&self.stream).map_or(0, |head| head.next_revision);
-                (region.frontier().clone(), events)
-            });
-            tries -= 1;
-            if events == wire.events || tries == 0 {
-                seen.merge(&self.seen);
-                wire.session_token = SessionToken { context: seen }.encode();
-                return Ok(wire);
-            }
-        }
-    }
-
-    async fn get_final(&self, deadline: Instant) -> Result<v1::Aggregate, Status> {
-        let cut = self.shard.state().order().cut;
-        let aggregates = self.shard.aggregates();
-        let shown = aggregates.get_at(&self.stream, &cut, deadline, &self.account).await;
-        let mut wire = wire(shown.map_err(refused)?);
-        wire.cut = Some((&cut).into());
-        wire.session_token = SessionToken { context: cut }.encode();
-        Ok(wire)
-    }
-}
-
 /// Replaces the place in a list that an operation gives as a number by the elements that are there now.
 async fn place_in_list(
     aggregates: &Aggregates<ShardState>,
@@ -592,23 +536,6 @@ async fn next_of_all(
     all.sort_by(|one, other| one.stream.cmp(&other.stream));
     all.truncate(READ_AT_ONCE);
     Ok(all)
-}
-
-fn wire(shown: Shown) -> v1::Aggregate {
-    v1::Aggregate {
-        stream: shown.stream,
-        version: shown.version,
-        value: Json::Object(shown.value).to_string().into(),
-        events: shown.events,
-        bad_events: shown.bad,
-        ordered: shown.ordered.map(|ordered| v1::OrderedCounts {
-            settled_events: ordered.settled_events,
-            settled_bad_events: ordered.settled_bad,
-            tentative_events: ordered.tentative_events,
-            tentative_bad_events: ordered.tentative_bad,
-        }),
-        ..v1::Aggregate::default()
-    }
 }
 
 fn refused(error: AggregateError) -> Status {

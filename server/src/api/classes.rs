@@ -322,6 +322,18 @@ impl Api {
         Ok(seen)
     }
 
+    /// Waits until every shard holds its part of a session.
+    pub(super) async fn await_session_in_all(
+        &self,
+        token: bytes::Bytes,
+    ) -> Result<Context, Status> {
+        let mut seen = Context::new();
+        for shard in self.gateway.shards().iter() {
+            seen = self.await_session(shard, token.clone(), 0).await?;
+        }
+        Ok(seen)
+    }
+
     /// Returns the address of the leader if the question has to be passed on to it.
     fn leader_elsewhere<T>(&self, shard: &Shard, request: &Request<T>) -> Option<String> {
         let leadership = shard.raft().leadership().borrow().clone();

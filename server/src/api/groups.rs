@@ -81,28 +81,25 @@ impl Groups for Api {
         let call = &self.call_of(&request);
         let v1::ChangeGroupRequest { group: name, change, session_token, id } = request.get_ref();
         let id = wire::read_id(id).map_err(Failed::from)?;
+        check_group("group", name).map_err(Failed::from)?;
+        let seen = self.await_session_in_all(session_token.clone()).await?;
         let shards = self.gateway.shards();
-        let mut concerned = Vec::new();
-        for shard in shards.of_rules() {
-            self.enter_group(shard, name, session_token.clone()).await?;
-            concerned.extend(
-                shard
-                    .state()
-                    .region(|region| {
-                        change.as_ref().is_some_and(|asked| concerns(shard, region, name, asked))
-                    })
-                    .then_some(shard),
-            );
-        }
+        let is_concerned = |shard: &&Shard| {
+            let concerns =
+                |asked| shard.state().region(|region| concerns(shard, region, name, asked));
+            change.as_ref().is_some_and(concerns)
+        };
+        let mut concerned: Vec<_> = shards.of_rules().filter(is_concerned).collect();
         if concerned.is_empty() {
             // It has the words for what is wrong.
             concerned.push(shards.first());
         }
         // A reset that one shard refuses must not begin in another.
-        let mut seen = Context::new();
         let mut after = Context::new();
         for shard in &concerned {
-            seen = self.enter_as_member(shard, &call.pass, name, session_token.clone()).await?;
+            shard
+                .state()
+                .region(|region| check_member(&call.pass, named(region, name)?.settings()))?;
             if let Some(Asked::Reset(start)) = change {
                 after.merge(&self.place(shard, start.clone()).await?);
                 if start.from.is_some() {
@@ -134,9 +131,7 @@ impl Groups for Api {
         let v1::ListGroupsRequest { after, limit, session_token } = request.into_inner();
         let limit = page_size(limit)?;
         let shards = self.gateway.shards();
-        for shard in shards.iter() {
-            self.await_session(shard, session_token.clone(), 0).await?;
-        }
+        self.await_session_in_all(session_token).await?;
         let mut groups: Vec<_> = shards.first().state().region(|region| {
             let page = region
                 .groups()

@@ -73,9 +73,7 @@ impl Transactions for Api {
         }
         let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
-        for shard in &shards {
-            self.await_session(shard, session_token.clone(), 0).await?;
-        }
+        self.await_session_in_all(session_token).await?;
         let page = pass.account.long_work(move |_| in_doubt(&shards, &prefix, &after)).await;
         page.map(Response::new).map_err(|error| of_read(error.into()))
     }

@@ -5,10 +5,7 @@ use std::time::Duration;
 use anabranch_client::access::{Change, Holder, Rule, Setting};
 use anabranch_client::{Client, From, Login, event};
 use anabranch_core::atlas::access::{AUDIT, STREAM};
-use anabranch_history::Case;
 use anabranch_history::checks::access::{self, FORBIDDEN, WORK};
-use anabranch_history::checks::processes;
-use anabranch_history::evidence::Evidence;
 use anabranch_workload::Sites;
 use futures_util::future::join_all;
 use rand::Rng;
@@ -198,12 +195,6 @@ impl Run {
             met.attempts.len(),
             met.shown.len()
         ));
-        let evidence = Evidence {
-            history: self.ledger.history(),
-            deaths: self.deaths(),
-            ..Evidence::default()
-        };
-        let verdicts = vec![processes::check(&Case::new(&evidence)), verdict];
-        Ok(self.findings(evidence, verdicts))
+        Ok(self.findings_of(verdict))
     }
 }

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::region::REMEMBERED_BYTES;
-use anabranch_history::Ledger;
 use anabranch_history::checks::{self, Verdict};
 use anabranch_history::evidence::{Death, Evidence, Expectations, Recovery, RightClocks};
+use anabranch_history::{Case, Ledger};
 use anabranch_workload::{Plan as Work, Sites};
 use anyhow::bail;
 use tokio::sync::watch;
@@ -407,6 +407,17 @@ impl Run {
             journal: self.cluster.journal().clone(),
             simulated: self.cluster.elapsed(),
         }
+    }
+
+    /// Returns the findings of a run that has a check of its own. Of the usual checks, only that of the processes is added.
+    fn findings_of(&self, verdict: Verdict) -> Findings {
+        let evidence = Evidence {
+            history: self.ledger.history(),
+            deaths: self.deaths(),
+            ..Evidence::default()
+        };
+        let verdicts = vec![checks::processes::check(&Case::new(&evidence)), verdict];
+        self.findings(evidence, verdicts)
     }
 
     /// Returns what the system still promises after the faults that cannot be undone.

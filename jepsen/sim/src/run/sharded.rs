@@ -7,10 +7,7 @@ use anabranch_client::{
     AppendError, Appended, Client, Event, Expect, From, HandOver, Order, ReadError, Stamp, event,
 };
 use anabranch_core::event::category;
-use anabranch_history::Case;
-use anabranch_history::checks::processes;
 use anabranch_history::checks::shards::{self, CARTS, End, INVOICES, Lived, Outcome, Seen, Slice};
-use anabranch_history::evidence::Evidence;
 use anabranch_workload::{Sites, Wanted};
 use futures_util::future::join_all;
 use parking_lot::{MappedMutexGuard, MutexGuard};
@@ -371,12 +368,6 @@ impl Run {
         self.cluster.journal().note(format!("{} writes; history {hash:.16}", lived.writes.len()));
         let mut verdict = shards::check(&lived);
         verdict.check(is_done, || "a change of the regions did not finish".to_owned());
-        let evidence = Evidence {
-            history: self.ledger.history(),
-            deaths: self.deaths(),
-            ..Evidence::default()
-        };
-        let verdicts = vec![processes::check(&Case::new(&evidence)), verdict];
-        Ok(self.findings(evidence, verdicts))
+        Ok(self.findings_of(verdict))
     }
 }

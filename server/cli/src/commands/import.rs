@@ -16,7 +16,7 @@ use crate::screen::Progress;
 use anabranch_client::{AppendError, Client, EventId, ProducerId};
 use anabranch_core::RegionName;
 use anabranch_core::event::category;
-use anabranch_core::shard::SHARDS_MAX;
+use anabranch_proto::convert::shard_count;
 use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
@@ -175,7 +175,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let fingerprint = fingerprint(path)?;
     let client = args.connect.client().await?;
     let file = Checked::read(path, |entry| own.note(entry))?;
-    let shards = client.status().await?.shards.clamp(1, SHARDS_MAX.into()) as u16;
+    let shards = shard_count(client.status().await?.shards);
     let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
     let imported = import(&args, &client, &file, &own, &mut sender).await;
     sender.tally.print(args.json);

@@ -9,8 +9,8 @@ use anabranch_client::Channel;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{FingerprintRequest, StatusRequest};
 use anabranch_core::compare::{Agreement, Difference, Held, compare, differing_streams};
-use anabranch_core::shard::SHARDS_MAX;
 use anabranch_proto::convert;
+use anabranch_proto::convert::shard_count;
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
@@ -130,7 +130,7 @@ async fn asked(connect: &Connect) -> Result<(Vec<Asked>, u32)> {
     let Asked { endpoint, cluster, .. } = &asked[0];
     let status = cluster.clone().status(StatusRequest { shard: 0 }).await;
     let status = status.map_err(|status| answered(endpoint, status))?.into_inner();
-    let shards = status.shards.clamp(1, SHARDS_MAX.into());
+    let shards = shard_count(status.shards).into();
     if asked.len() > 1 {
         return Ok((asked, shards));
     }

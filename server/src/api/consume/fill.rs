@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use anabranch_core::Dot;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::groups::{Outcome, Receipt, Settings};
-use anabranch_core::Dot;
 use anabranch_proto::convert::{Place, recorded_event, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::delivery::Stored;
