@@ -1,7 +1,8 @@
 //! Decides which member of a group gets which event. Owns no clock, and reads no log.
 //!
 //! Events wait in *lanes*, one for each stream. At most one event of a lane is out. The next one follows
-//! once the log says that this one is settled.
+//! once the log says that this one is settled. An event is in one place at a time: in its lane, among
+//! the ready ones, or in a lease. So handing it out needs no look-up.
 //!
 //! With each request, a member says which receipts it holds. So an answer that was lost frees its events
 //! at once, and a new leader learns which events are out.
@@ -72,10 +73,31 @@ struct Waiting {
     nth: u64,
 }
 
+struct Lane {
+    first: First,
+    events: VecDeque<Waiting>,
+}
+
+impl Lane {
+    fn after(nth: u64) -> Self {
+        Self { first: First::Ahead(nth), events: VecDeque::new() }
+    }
+}
+
+/// State of the first event of a lane.
+#[derive(Clone, Copy)]
+enum First {
+    /// It is ready or out, and has this place. The place is 0 if only a receipt is known.
+    Ahead(u64),
+    /// It waits in the lane until then.
+    Paused(Duration),
+}
+
 struct Lease {
     receipt: Receipt,
-    member: u64,
     since: Duration,
+    /// Size and place of the event, if it has left its lane for this lease.
+    taken: Option<(usize, u64)>,
 }
 
 #[derive(Default)]
@@ -84,8 +106,6 @@ struct Member {
     heard: Duration,
     /// Time before which it gets nothing. Events that did not reach it should go to the others first.
     waits_until: Duration,
-    /// Lanes of the events that it was last known to hold.
-    lanes: Vec<u64>,
 }
 
 /// Work of one start of a group, under one leader. All times count from its creation.
@@ -98,15 +118,15 @@ pub struct Dispatch {
     /// Last event of each origin that came to wait.
     found: Context,
     /// Only searched, never listed.
-    lanes: HashMap<u64, VecDeque<Waiting>>,
+    lanes: HashMap<u64, Lane>,
     waiting: usize,
     arrivals: u64,
-    /// Lanes whose first event may go out, by the place of that event.
-    ready: BTreeMap<u64, u64>,
+    /// Events that may go out, by their place.
+    ready: BTreeMap<u64, Waiting>,
     /// Lanes whose first event has failed, by the end of its pause.
     paused: BTreeSet<(Duration, u64)>,
-    /// Events that are out, by lane. No one sees their order.
-    out: HashMap<u64, Lease>,
+    /// Events that are out, by member. It may be gone.
+    out: BTreeMap<u64, Vec<Lease>>,
     members: BTreeMap<u64, Member>,
     swept: Duration,
     /// Version of the group at which all leases were last checked.
@@ -137,42 +157,32 @@ impl Dispatch {
             return false;
         }
         self.follow(now, group, 0);
-        let held = request
-            .held
-            .iter()
-            .filter(|receipt| self.decides(&receipt.dot) && group.check(receipt).is_ok());
-        let held: BTreeMap<_, _> = held.map(|receipt| (receipt.lane, receipt)).collect();
         let member = self.members.entry(request.member).or_default();
         if request.number <= member.number && !planted::is(Bug::OldRequestCounts) {
             return true;
         }
-        let lanes = held.keys().copied().collect();
-        let before = std::mem::replace(
-            member,
-            Member { number: request.number, heard: now, waits_until: GRACE, lanes },
-        );
-        for lane in before.lanes.into_iter().filter(|lane| !held.contains_key(lane)) {
-            if let Entry::Occupied(lease) = self.out.entry(lane)
-                && lease.get().member == request.member
-            {
-                let Lease { receipt, .. } = lease.remove();
-                if group.check(&receipt).is_err() {
-                    self.release(now, group, &receipt);
-                } else {
-                    self.members.entry(request.member).or_default().waits_until = now + GRACE;
-                    self.wake(group, lane);
-                }
+        let held = request
+            .held
+            .iter()
+            .filter(|receipt| self.decides(&receipt.dot) && group.check(receipt).is_ok());
+        let mut held: BTreeMap<_, _> = held.map(|receipt| (receipt.lane, receipt)).collect();
+        let mut waits_until = GRACE;
+        for lease in self.out.remove(&request.member).unwrap_or_default() {
+            if group.check(&lease.receipt).is_err() {
+                self.release(now, group, lease);
+            } else if held.remove(&lease.receipt.lane).is_some() {
+                self.out.entry(request.member).or_default().push(lease);
+            } else {
+                waits_until = now + GRACE;
+                let lane = lease.receipt.lane;
+                self.give_back(lease);
+                self.wake(group, lane);
             }
         }
-        for (lane, receipt) in held.into_iter().filter(|_| !planted::is(Bug::HeldEventsForgotten)) {
-            if self.out.get(&lane).is_some_and(|lease| lease.receipt != *receipt) {
-                self.check_leases(now, group);
-            }
-            self.out.entry(lane).or_insert_with(|| Lease {
-                receipt: receipt.clone(),
-                member: request.member,
-                since: now,
-            });
+        self.members
+            .insert(request.member, Member { number: request.number, heard: now, waits_until });
+        for receipt in held.into_values().filter(|_| !planted::is(Bug::HeldEventsForgotten)) {
+            self.adopt(now, group, request.member, receipt);
         }
         true
     }
@@ -212,41 +222,32 @@ impl Dispatch {
         {
             return Vec::new();
         }
-        let mut taken = Vec::with_capacity(request.credits.min(self.ready.len()));
+        let mut leases = Vec::with_capacity(request.credits.min(self.ready.len()));
         let mut bytes = 0;
-        while taken.len() < request.credits
+        while leases.len() < request.credits
             && bytes < ANSWER_BYTES
-            && let Some((nth, lane)) = self.next_ready(now, group)
+            && let Some(first) = self.next_ready(now, group)
         {
-            let first = self.lanes.get(&lane).and_then(VecDeque::front);
-            let Some(Waiting { event, from, .. }) = first.filter(|_| !self.out.contains_key(&lane))
-            else {
+            let Some(attempt) = group.attempt(&first.event.dot) else {
+                self.waiting -= 1;
+                self.wake(group, first.event.lane);
                 continue;
             };
-            let Some(attempt) = group.attempt(&event.dot) else {
-                self.wake(group, lane);
-                continue;
-            };
-            let goes_alone = is_suspect(group, &event.dot);
-            if goes_alone && !(taken.is_empty() && request.held.is_empty()) {
-                self.ready.insert(nth, lane);
+            let goes_alone = is_suspect(group, &first.event.dot);
+            if goes_alone && !(leases.is_empty() && request.held.is_empty()) {
+                self.ready.insert(first.nth, first);
                 break;
             }
-            bytes += if goes_alone { ANSWER_BYTES } else { event.bytes };
-            let receipt =
-                Receipt { dot: event.dot.clone(), attempt, from: *from, lane, start: group.start };
-            self.out.insert(
-                lane,
-                Lease { receipt: receipt.clone(), member: request.member, since: now },
-            );
-            taken.push(receipt);
+            let Waiting { event: Found { dot, lane, bytes: size }, from, nth } = first;
+            bytes += if goes_alone { ANSWER_BYTES } else { size };
+            let receipt = Receipt { dot, attempt, from, lane, start: group.start };
+            leases.push(Lease { receipt, since: now, taken: Some((size, nth)) });
         }
-        self.members
-            .entry(request.member)
-            .or_default()
-            .lanes
-            .extend(taken.iter().map(|receipt| receipt.lane));
-        taken
+        let receipts = leases.iter().map(|lease| lease.receipt.clone()).collect();
+        if !leases.is_empty() {
+            self.out.entry(request.member).or_default().append(&mut leases);
+        }
+        receipts
     }
 
     /// Returns the receipt for an event that has failed, even if it pauses or is out. If it is not out, it goes to
@@ -260,7 +261,7 @@ impl Dispatch {
     ) -> Option<Receipt> {
         self.follow(now, group, usize::MAX);
         let lane = group.failed.get(dot)?.lane;
-        let from = self.lanes.get(&lane)?.iter().find(|one| one.event.dot == *dot)?.from;
+        let (_, from) = self.events_of(&BTreeSet::from([lane])).find(|(one, _)| *one == dot)?;
         let receipt = Receipt {
             dot: dot.clone(),
             attempt: group.attempt(dot)?,
@@ -268,12 +269,7 @@ impl Dispatch {
             lane,
             start: group.start,
         };
-        self.paused.retain(|(_, paused)| *paused != lane);
-        self.out.entry(lane).or_insert_with(|| Lease {
-            receipt: receipt.clone(),
-            member,
-            since: now,
-        });
+        self.adopt(now, group, member, &receipt);
         Some(receipt)
     }
 
@@ -288,13 +284,11 @@ impl Dispatch {
         self.members.retain(|_, member| now < member.heard + GONE_AFTER);
         let timeout = group.settings.timeout;
         let is_late = |lease: &Lease| now >= lease.since + timeout;
-        let overdue = self
-            .out
-            .values()
-            .filter(|lease| is_late(lease) || !self.members.contains_key(&lease.member));
-        let mut overdue: Vec<_> = overdue.collect();
-        overdue.sort_unstable_by_key(|lease| lease.receipt.lane);
-        let overdue = overdue.into_iter().map(|lease| {
+        let leases = self.out.iter().flat_map(|(member, leases)| {
+            let is_gone = !self.members.contains_key(member);
+            leases.iter().filter(move |lease| is_gone || is_late(lease))
+        });
+        let overdue = leases.map(|lease| {
             let reason = if is_late(lease) {
                 format!("{SILENT} for {timeout:?}")
             } else {
@@ -333,10 +327,10 @@ impl Dispatch {
             .fold(now + SWEEP_EVERY, Duration::min)
     }
 
-    /// Frees the lanes whose pause is over. If fewer than `wanted` are ready, frees all whose event the log has settled.
+    /// Frees the lanes whose pause is over, and those whose event the log has settled.
     ///
-    /// Otherwise such a lane waits for its member's next request, or for the next sweep. With many members, checking
-    /// all leases for each request would take most of the time.
+    /// With many members, checking all leases takes long. So while `wanted` events are ready, a lease waits for its
+    /// member's next request or the next sweep. Not so if events have failed: a replay could hide that one was parked.
     fn follow(&mut self, now: Duration, group: &Group, wanted: usize) {
         while let Some(&(until, lane)) = self.paused.first()
             && until <= now
@@ -347,7 +341,7 @@ impl Dispatch {
         if self.replays.replace(group.replays) != Some(group.replays) {
             self.check_leases(now, group);
             self.replay(group);
-        } else if self.ready.len() < wanted {
+        } else if self.ready.len() < wanted || !group.failed.is_empty() {
             self.check_leases(now, group);
         }
     }
@@ -358,38 +352,93 @@ impl Dispatch {
             return;
         }
         let mut out = std::mem::take(&mut self.out);
-        for (_, lease) in out.extract_if(|_, lease| group.check(&lease.receipt).is_err()) {
-            self.release(now, group, &lease.receipt);
-        }
+        out.retain(|_, leases| {
+            for lease in leases.extract_if(.., |lease| group.check(&lease.receipt).is_err()) {
+                self.release(now, group, lease);
+            }
+            !leases.is_empty()
+        });
         self.out = out;
     }
 
-    fn next_ready(&mut self, now: Duration, group: &Group) -> Option<(u64, u64)> {
+    fn next_ready(&mut self, now: Duration, group: &Group) -> Option<Waiting> {
         if self.ready.is_empty() {
             self.check_leases(now, group);
         }
-        self.ready.pop_first()
+        self.ready.pop_first().map(|(_, first)| first)
+    }
+
+    /// Makes a lease for a receipt that this dispatch did not hand out, unless an event of its lane is out.
+    fn adopt(&mut self, now: Duration, group: &Group, member: u64, receipt: &Receipt) {
+        self.check_leases(now, group);
+        match self.lanes.entry(receipt.lane) {
+            Entry::Vacant(lane) => _ = lane.insert(Lane::after(0)),
+            Entry::Occupied(lane) => {
+                let Lane { first, events } = lane.into_mut();
+                match *first {
+                    First::Paused(until) => _ = self.paused.remove(&(until, receipt.lane)),
+                    First::Ahead(nth) => match self.ready.remove(&nth) {
+                        Some(ready) => events.push_front(ready),
+                        None => return,
+                    },
+                }
+                *first = First::Ahead(0);
+            }
+        }
+        self.out.entry(member).or_default().push(Lease {
+            receipt: receipt.clone(),
+            since: now,
+            taken: None,
+        });
     }
 
     /// Lets the lane of a settled attempt go on: at once, or after a pause if the event comes again.
-    fn release(&mut self, now: Duration, group: &Group, receipt: &Receipt) {
-        if group.failed.get(&receipt.dot).is_some_and(|failed| !failed.is_parked)
-            && group.settings.keeps_order()
-            && !planted::is(Bug::RetryWithoutPause)
-        {
-            let doubled = (receipt.attempt - 1).min(PAUSE_DOUBLED_MAX);
-            self.paused.insert((now + PAUSE_FIRST * 2_u32.pow(doubled), receipt.lane));
-        } else {
-            self.wake(group, receipt.lane);
+    fn release(&mut self, now: Duration, group: &Group, lease: Lease) {
+        let Receipt { attempt, lane, .. } = lease.receipt;
+        if group.attempt(&lease.receipt.dot).is_none() {
+            self.waiting -= usize::from(lease.taken.is_some());
+            return self.wake(group, lane);
         }
+        let own = self.give_back(lease);
+        if group.settings.keeps_order() && !planted::is(Bug::RetryWithoutPause) {
+            let doubled = (attempt - 1).min(PAUSE_DOUBLED_MAX);
+            let until = now + PAUSE_FIRST * 2_u32.pow(doubled);
+            own.first = First::Paused(until);
+            self.paused.insert((until, lane));
+        } else {
+            self.wake(group, lane);
+        }
+    }
+
+    /// Puts the event of a lease back at the front of its lane. Returns the lane.
+    fn give_back(&mut self, Lease { receipt, taken, .. }: Lease) -> &mut Lane {
+        let Receipt { dot, from, lane, .. } = receipt;
+        let own = self.lanes.entry(lane).or_insert_with(|| Lane::after(0));
+        if let Some((bytes, nth)) = taken {
+            own.events.push_front(Waiting { event: Found { dot, lane, bytes }, from, nth });
+        }
+        own
+    }
+
+    /// Returns the events of some lanes, wherever they are. Each has the first number that is passed with it.
+    fn events_of<'a>(&'a self, lanes: &BTreeSet<u64>) -> impl Iterator<Item = (&'a Dot, Seq)> {
+        let own = lanes.iter().filter_map(|lane| self.lanes.get(lane));
+        let waiting = own.flat_map(|lane| match lane.first {
+            First::Ahead(nth) => lane.events.iter().chain(self.ready.get(&nth)),
+            First::Paused(_) => lane.events.iter().chain(None),
+        });
+        let out = self.out.values().flatten().filter(|lease| lease.taken.is_some());
+        let out = out.map(|lease| &lease.receipt).filter(|receipt| lanes.contains(&receipt.lane));
+        waiting
+            .map(|one| (&one.event.dot, one.from))
+            .chain(out.map(|receipt| (&receipt.dot, receipt.from)))
     }
 
     /// Lets replayed events wait again, in the order in which they were parked.
     fn replay(&mut self, group: &Group) {
         let mut replayed: Vec<_> = group.replayed().filter(|(dot, _)| self.decides(dot)).collect();
         let lanes: BTreeSet<_> = replayed.iter().map(|(_, failed)| failed.lane).collect();
-        let waiting = lanes.iter().filter_map(|lane| self.lanes.get(lane)).flatten();
-        let waiting: BTreeSet<_> = waiting.map(|one| &one.event.dot).collect();
+        let waiting: BTreeSet<_> = self.events_of(&lanes).map(|(dot, _)| dot).collect();
         replayed.retain(|(dot, _)| !waiting.contains(dot));
         replayed.sort_by_key(|(_, failed)| (failed.attempts == 0, failed.stamp));
         for (dot, failed) in replayed {
@@ -404,18 +453,21 @@ impl Dispatch {
     fn enqueue(&mut self, event: Found, from: Seq) {
         self.arrivals += 1;
         self.waiting += 1;
-        let lane = self.lanes.entry(event.lane).or_insert_with(|| VecDeque::with_capacity(1));
-        if lane.is_empty() {
-            self.ready.insert(self.arrivals, event.lane);
+        let nth = self.arrivals;
+        match self.lanes.entry(event.lane) {
+            Entry::Occupied(lane) => lane.into_mut().events.push_back(Waiting { event, from, nth }),
+            Entry::Vacant(lane) => {
+                lane.insert(Lane::after(nth));
+                self.ready.insert(nth, Waiting { event, from, nth });
+            }
         }
-        lane.push_back(Waiting { event, from, nth: self.arrivals });
     }
 
-    /// Drops the settled events at the front of a lane, and lets the next one go out.
+    /// Drops the settled events at the front of a lane, and lets the next one go out. None of the lane may be ready or out.
     fn wake(&mut self, group: &Group, lane: u64) {
         let Entry::Occupied(mut entry) = self.lanes.entry(lane) else { return };
-        let events = entry.get_mut();
-        while events.front().is_some_and(|first| group.attempt(&first.event.dot).is_none()) {
+        let Lane { first, events } = entry.get_mut();
+        while events.front().is_some_and(|next| group.attempt(&next.event.dot).is_none()) {
             events.pop_front();
             self.waiting -= 1;
         }
@@ -425,8 +477,11 @@ impl Dispatch {
         {
             events.swap(0, 1);
         }
-        match events.front() {
-            Some(first) => drop(self.ready.insert(first.nth, lane)),
+        match events.pop_front() {
+            Some(next) => {
+                *first = First::Ahead(next.nth);
+                self.ready.insert(next.nth, next);
+            }
             None => drop(entry.remove()),
         }
     }

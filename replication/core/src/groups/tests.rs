@@ -394,6 +394,26 @@ fn a_stream_goes_on_although_the_member_that_settled_never_asks_again() {
 }
 
 #[test]
+fn a_replay_keeps_the_order_although_the_member_that_parked_never_asks_again() {
+    let mut world = World::new(0, false);
+    ["order-1", "order-1"].into_iter().for_each(|stream| world.produce(0, stream));
+    let parked = [300, 0].map(|millis| {
+        let receipt = world.fetch_after(millis).remove(0);
+        world
+            .write(0, &Record::Settled(vec![(receipt.clone(), Outcome::Park("bad".into()))]))
+            .unwrap();
+        receipt.dot
+    });
+    world.flush();
+    let busy = Request { credits: 0, ..world.request(1) };
+    world.serve(0, &busy);
+    world.replay(0);
+    world.flush();
+    world.fetch(0, 1);
+    assert_eq!(Vec::from_iter(world.members[1].held.iter().map(|one| &one.dot)), [&parked[0]]);
+}
+
+#[test]
 fn a_receipt_ends_with_a_reset_or_a_deletion() {
     let mut world = World::new(0, false);
     world.produce(0, "order-1");
