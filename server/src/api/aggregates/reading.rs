@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anabranch_core::{Context, SessionToken};
 use anabranch_proto::v1;
-use anabranch_proto::v1::aggregates_server::Aggregates as Service;
 use serde_json::Value as Json;
 use tokio::time::Instant;
 use tonic::Status;
