@@ -9,10 +9,12 @@
 ARG SOURCE=build
 
 FROM rust:1.95-bookworm AS build
+# `release` builds faster, and `dist` runs faster.
+ARG PROFILE=dist
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked -p anabranch-cli && deploy/gather.sh target/release/anabranch /image
+    cargo build --profile "$PROFILE" --locked -p anabranch-cli && deploy/gather.sh "target/$PROFILE/anabranch" /image
 
 FROM scratch AS local
 COPY target/image/ /image/

@@ -31,7 +31,7 @@ services:
   # Builds the image for all services. Makes an authority and a certificate for each region, and ends.
   certs:
     image: ${ANABRANCH_IMAGE:-anabranch:dev}
-    build: {context: .., dockerfile: deploy/Dockerfile}
+    build: {context: .., dockerfile: deploy/Dockerfile, args: {PROFILE: release}}
     command: [certs, init, --regions, "eu,us,asia", /certs]
     volumes: ["certs:/certs"]
     network_mode: none
