@@ -270,8 +270,8 @@ impl SealedPart {
     /// Returns the bundle that contains an event, if its block is in the cache.
     pub(crate) fn bundle_at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundlePlace> {
         let block = self.bundle_blocks(origin, seq).first()?;
-        self.blocks.find(&self.key(block.at))?;
-        bundles_from(&self.bundle_rows(block).ok()?, seq, 1).into_iter().next()
+        let mut reader = Reader::new(self.blocks.find(&self.key(block.at))?);
+        bundles_from(&read_bundles(block, &mut reader).ok()?, seq, 1).into_iter().next()
     }
 
     /// Returns the blocks with bundles of an origin, from the one that contains `from`.

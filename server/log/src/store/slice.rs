@@ -65,8 +65,8 @@ impl BundleRef {
     /// # Panics
     /// If the event belongs to another bundle.
     pub fn keep(&self, event: &EventRef<'_>) -> PlacedEvent {
-        let (position, revision) = self.numbers(event);
-        PlacedEvent { source: self.clone(), position, revision, event: self.bundle().view(event) }
+        let (position, _) = self.numbers(event);
+        self.place((position - self.position) as usize, self.bundle().view(event))
     }
 
     pub(super) fn place(&self, nth: usize, event: EventView) -> PlacedEvent {
