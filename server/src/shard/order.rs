@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::{Finality, Mark, Merge, Mergeable, OrderHash};
-use anabranch_core::{Chain, Context, Origin, Seq, Stamp};
-use anabranch_log::store::{Store, StoreError};
+use anabranch_core::{Chain, Context, Stamp};
+use anabranch_log::store::{BundleSlice, Store, StoreError};
 use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -24,6 +24,9 @@ const READ_BYTES: usize = 1024 * 1024;
 /// (after a start, or when a region is back), and a stop does not have to wait for its end.
 const PASS_BUNDLES: usize = 4096;
 
+/// Number of bundles in a pass that stays in memory.
+const AT_HAND_BUNDLES: usize = 64;
+
 /// Shortest time between the starts of two passes.
 const GAP: Duration = Duration::from_millis(2);
 
@@ -37,6 +40,14 @@ pub(super) enum Pass {
     Done,
     /// There is more to follow.
     More,
+}
+
+/// Place from which a pass may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Such a pass is short, and needs no other thread.
+    Memory,
+    Disk,
 }
 
 /// Position up to which a node has followed the global order.
@@ -129,10 +140,11 @@ impl Follower {
         store: &Store,
         finality: &Finality,
         board: &OrderBoard,
+        reach: Reach,
     ) -> Result<Pass, StoreError> {
         let mut marks = Vec::new();
         let before = self.merge.position();
-        let result = self.advance_to(store, finality, &mut marks);
+        let result = self.advance_to(store, finality, reach, &mut marks);
         if self.merge.position() > before {
             let view = OrderView {
                 position: self.merge.position(),
@@ -148,12 +160,19 @@ impl Follower {
         &mut self,
         store: &Store,
         finality: &Finality,
+        reach: Reach,
         marks: &mut Vec<Mark>,
     ) -> Result<Pass, StoreError> {
-        for _ in 0..PASS_BUNDLES {
+        for _ in 0..if reach == Reach::Memory { AT_HAND_BUNDLES } else { PASS_BUNDLES } {
             for (origin, from) in self.merge.needs(finality) {
-                let bundles = read_mergeable(store, &origin, from)?;
-                self.merge.push(&origin, bundles);
+                let bundles = match reach {
+                    Reach::Disk => store.read_origin(&origin, from, READ_BYTES)?,
+                    Reach::Memory => match store.at_hand(&origin, from) {
+                        Some(bundle) => vec![bundle],
+                        None => return Ok(Pass::More),
+                    },
+                };
+                self.merge.push(&origin, bundles.iter().map(mergeable));
             }
             let Some(next) = self.merge.next(finality) else { return Ok(Pass::Done) };
             marks.extend(self.hash.add(&next, self.merge.cut()));
@@ -162,19 +181,10 @@ impl Follower {
     }
 }
 
-fn read_mergeable(
-    store: &Store,
-    origin: &Origin,
-    from: Seq,
-) -> Result<Vec<Mergeable<()>>, StoreError> {
-    let bundles = store.read_origin(origin, from, READ_BYTES)?;
-    let mergeable = |slice: &anabranch_log::store::BundleSlice| {
-        let bundle = slice.bundle();
-        let first = bundle.first();
-        let last = bundle.last();
-        Mergeable { first, last, stamp: bundle.stamp(), chain: bundle.chain(), item: () }
-    };
-    Ok(bundles.iter().map(mergeable).collect())
+fn mergeable(slice: &BundleSlice) -> Mergeable<()> {
+    let bundle = slice.bundle();
+    let (first, last) = (bundle.first(), bundle.last());
+    Mergeable { first, last, stamp: bundle.stamp(), chain: bundle.chain(), item: () }
 }
 
 /// Follows the order until `stop`.
@@ -184,8 +194,12 @@ pub(super) async fn follow(state: Arc<ShardState>, mut stop: watch::Receiver<boo
     loop {
         pace.turn().await;
         applied.borrow_and_update();
-        let follower = Arc::clone(&state);
-        let failed = match crate::env::blocking(move || follower.follow_order()).await {
+        let mut pass = state.follow_order(Reach::Memory);
+        if matches!(pass, Ok(Pass::More)) {
+            let state = Arc::clone(&state);
+            pass = crate::env::blocking(move || state.follow_order(Reach::Disk)).await;
+        }
+        let failed = match pass {
             Ok(Pass::More) if *stop.borrow() => return,
             Ok(Pass::More) => continue,
             Ok(Pass::Done) => {

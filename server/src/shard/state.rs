@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::order::{Follower, OrderBoard, OrderView, Pass};
+use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::siblings::Siblings;
 use super::tally::Tally;
 use crate::keys::Keys;
@@ -235,9 +235,12 @@ impl ShardState {
     ///
     /// # Errors
     /// If the log cannot be read. Try again later.
-    pub(super) fn follow_order(&self) -> Result<Pass, anabranch_log::store::StoreError> {
+    pub(super) fn follow_order(
+        &self,
+        reach: Reach,
+    ) -> Result<Pass, anabranch_log::store::StoreError> {
         let finality = self.finality();
-        self.follower.lock().advance(&self.store, &finality, &self.order)
+        self.follower.lock().advance(&self.store, &finality, &self.order, reach)
     }
 }
 
