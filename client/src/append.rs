@@ -16,14 +16,13 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::AppendError;
 use crate::event::{IntoEvents, NewEvent};
 use crate::failure::Failure;
 use crate::groups::Delivery;
-use crate::lane;
 use crate::nodes::Node;
 use crate::producer::{Line, Slot};
 use crate::retry::{AppendRetry, Policy, Step, Whom};
@@ -508,25 +507,21 @@ impl Sending {
             .map_err(|error| Failure::NoAnswer(Status::internal(error.to_string())))
     }
 
-    /// Sends the append. A small one shares a call with others; a large one gets its own call.
+    /// Sends the append.
     async fn ask(&self, node: &Node, limit: Duration) -> Result<v1::AppendResponse, Status> {
         // Time limit for the server, slightly longer than the client's own. The client must notice first:
         // it then also opens a new connection, because the node may be unreachable.
         let within = limit + limit / 8;
-        if lane::is_small(&self.message)
-            && let Some(lane) = node.lane()
-        {
-            match lane.append(self.message.clone(), within).await {
-                Err(status) if status.code() == Code::Unimplemented => node.has_no_lanes(),
-                answer => return answer,
-            }
-        }
-        let mut request = Request::new(self.message.clone());
-        request.set_timeout(within);
-        let mut events = EventsClient::new(node.channel())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let response = events.append(request).await?;
+        let by_grpc = |channel| async move {
+            let mut request = Request::new(self.message.clone());
+            request.set_timeout(within);
+            let mut events = EventsClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            events.append(request).await
+        };
+        let response =
+            node.call(self.client.dialer(), &self.message, Some(within), by_grpc).await?;
         self.learn(response.metadata());
         Ok(response.into_inner())
     }

@@ -9,7 +9,6 @@ use http::Uri;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::client::{Client, Options};
 use crate::connect::Connector;
@@ -17,6 +16,7 @@ use crate::login::Login;
 use crate::nodes::{Dialer, Node, Region};
 use crate::producer::Line;
 use crate::session::Session;
+use crate::tls::Tls;
 
 /// Reason why a client could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +77,7 @@ struct Given {
 pub struct Builder {
     own: Vec<Given>,
     fallback: Vec<Given>,
-    tls: Option<ClientTlsConfig>,
+    tls: Option<Tls>,
     login: Login,
     connector: Option<Connector>,
     connect_timeout: Duration,
@@ -128,19 +128,18 @@ impl Builder {
     }
     /// Uses TLS, and trusts only certificates of this authority (PEM).
     pub fn ca_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
-        let tls = self.tls.take().unwrap_or_default();
-        self.tls = Some(tls.ca_certificate(Certificate::from_pem(pem)));
+        self.tls.get_or_insert_default().authorities.push(pem.as_ref().to_vec());
         self
     }
     /// Sets the name in the nodes' certificates, if it differs from the host in the address.
     pub fn tls_domain(mut self, domain: impl Into<String>) -> Self {
-        self.tls = Some(self.tls.take().unwrap_or_default().domain_name(domain));
+        self.tls.get_or_insert_default().domain = Some(domain.into());
         self
     }
     /// Sets the client's own certificate and key (PEM).
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
-        let tls = self.tls.take().unwrap_or_default();
-        self.tls = Some(tls.identity(Identity::from_pem(certificate, key)));
+        let identity = (certificate.as_ref().to_vec(), key.as_ref().to_vec());
+        self.tls.get_or_insert_default().identity = Some(identity);
         self
     }
     /// Sends a password or a token with each call. This needs TLS.

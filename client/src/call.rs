@@ -198,11 +198,23 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.ask_nodes(asking, |node| ask(node.channel())).await
+    }
+
+    /// Does the same as [`ask`](Self::ask), for requests that may take a lane.
+    pub(crate) async fn ask_nodes<T, F>(
+        &self,
+        asking: Asking,
+        ask: impl Fn(Arc<Node>) -> F,
+    ) -> Result<T, ReadError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let mut route = Route::new(self, Some(asking.patience), asking.portable);
         loop {
             let node = route.node(self);
             let limit = asking.answer_within;
-            let failure = match timeout(limit, ask(node.channel())).await {
+            let failure = match timeout(limit, ask(Arc::clone(&node))).await {
                 Ok(Ok(answer)) => {
                     route.settled(self);
                     return Ok(answer.into_inner());

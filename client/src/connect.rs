@@ -36,8 +36,7 @@ impl Connector {
     /// Connects over TCP.
     pub(crate) fn tcp(patience: Duration) -> Self {
         Self::custom(patience, |uri: Uri| async move {
-            let host = uri.host().ok_or_else(|| no_host(&uri))?;
-            let host = host.trim_matches(['[', ']']);
+            let host = host_of(&uri)?;
             let https = uri.scheme_str() == Some("https");
             let port = uri.port_u16().unwrap_or(if https { 443 } else { 80 });
             let stream = TcpStream::connect((host, port)).await?;
@@ -69,8 +68,9 @@ impl Connector {
     }
 }
 
-fn no_host(uri: &Uri) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host"))
+pub(crate) fn host_of(uri: &Uri) -> io::Result<&str> {
+    let missing = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} has no host"));
+    Ok(uri.host().ok_or_else(missing)?.trim_matches(['[', ']']))
 }
 
 impl Service<Uri> for Connector {

@@ -1,199 +1,192 @@
-//! Lanes: calls that carry many small appends to one node. A call of its own would cost more than a small
-//! append itself.
+//! Lanes: connections that carry the small calls of a busy client. gRPC would cost more than such a call itself.
+//!
+//! A lane opens in the background, and gRPC serves until then. So only gRPC has to say why a node cannot be
+//! reached, and a node or a proxy without lanes causes no error (ADR 0035).
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use anabranch_proto::v1;
-use anabranch_proto::v1::append_many_response::Outcome;
-use anabranch_proto::v1::events_client::EventsClient;
-use parking_lot::Mutex;
+use anabranch_proto::Message;
+use anabranch_proto::lane::{
+    ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, REQUEST_BYTES_MAX, USED_FOR, Wire,
+};
+use anabranch_proto::v1::append_many_response::Failed;
+use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::client::MESSAGE_BYTES_MAX;
-use crate::login::Channel;
+use crate::connect::Connection;
 
-/// Number of appends that may wait for the connection.
+/// Number of calls that may wait for the connection.
 const QUEUE: usize = 64;
-/// Time after which an unused call ends.
-const IDLE: Duration = Duration::from_secs(30);
-/// Limits of a small append. For a larger one, the cost of its own call matters little, and it does not
-/// delay others.
-const EVENTS_MAX: usize = 16;
-const BYTES_MAX: usize = 16 * 1024;
 
-/// Returns true if an append is small enough for a lane.
-pub(crate) fn is_small(append: &v1::AppendRequest) -> bool {
-    let bytes = |event: &v1::NewEvent| {
-        let metadata = event.metadata.iter().map(|(key, value)| key.len() + value.len());
-        event.payload.len() + event.stream.len() + event.r#type.len() + metadata.sum::<usize>()
-    };
-    append.events.len() <= EVENTS_MAX
-        && append.expectations.len() <= EVENTS_MAX
-        && append.events.iter().map(bytes).sum::<usize>() <= BYTES_MAX
-}
+/// Channel for the kind and the message of an answer. If it is dropped, the outcome is unknown.
+type Reply = oneshot::Sender<(u8, Bytes)>;
+/// Number and frame of a call.
+type Asked = (u32, BytesMut, Reply);
 
-type Answer = Result<v1::AppendResponse, Status>;
-
-/// One call of AppendMany. When it is dropped, it accepts no more appends, but still delivers the answers
-/// to those in progress.
+/// Handle of a lane. When it is dropped, the calls in progress still get their answers.
 pub(crate) struct Lane {
-    asked: mpsc::Sender<v1::AppendManyRequest>,
-    waiting: Arc<Mutex<Waiting>>,
+    queue: mpsc::Sender<Asked>,
+    /// Numbers of the calls that were dropped before their answers came.
+    cancel: mpsc::UnboundedSender<u32>,
+    is_open: Arc<AtomicBool>,
+    /// Number of the next call. Pings have 0.
+    number: AtomicU32,
 }
 
-/// Appends that wait for an answer.
-#[derive(Default)]
-struct Waiting {
-    last: u64,
-    replies: BTreeMap<u64, oneshot::Sender<Answer>>,
-    /// Reason why the call has ended, if it has.
-    ended: Option<Status>,
+/// Call that waits for its answer.
+struct Waiting<'a> {
+    lane: &'a Lane,
+    number: u32,
+    answer: oneshot::Receiver<(u8, Bytes)>,
 }
 
-/// Place of a waiting append. Dropping it discards the answer.
-struct Place<'a> {
-    number: u64,
-    waiting: &'a Mutex<Waiting>,
-}
-
-impl Drop for Place<'_> {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.waiting.lock().replies.remove(&self.number);
-    }
-}
-
-impl Lane {
-    /// Starts a call over `channel`.
-    pub(crate) fn open(channel: Channel) -> Self {
-        let (asked, queue) = mpsc::channel(QUEUE);
-        let waiting = Arc::new(Mutex::new(Waiting::default()));
-        tokio::spawn(run(channel, queue, Arc::clone(&waiting)));
-        Self { asked, waiting }
-    }
-
-    /// Returns true once the call accepts no more appends.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.waiting.lock().ended.is_some()
-    }
-
-    /// Sends an append and waits for its answer. An error has the same meaning as in a call of its own.
-    pub(crate) async fn append(&self, append: v1::AppendRequest, within: Duration) -> Answer {
-        let (reply, answer) = oneshot::channel();
-        let number = {
-            let mut waiting = self.waiting.lock();
-            if let Some(ended) = &waiting.ended {
-                return Err(ended.clone());
-            }
-            waiting.last += 1;
-            let number = waiting.last;
-            waiting.replies.insert(number, reply);
-            number
-        };
-        let _place = Place { number, waiting: &self.waiting };
-        let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX).max(1);
-        let asked = v1::AppendManyRequest { number, within_ms, append: Some(append) };
-        // If this fails, the call is ending, and all waiting appends receive its error.
-        let _ = self.asked.send(asked).await;
-        answer.await.unwrap_or_else(|_| Err(Status::internal("the answer to an append was lost")))
-    }
-}
-
-async fn run(
-    channel: Channel,
-    queue: mpsc::Receiver<v1::AppendManyRequest>,
-    waiting: Arc<Mutex<Waiting>>,
-) {
-    let ended = call(channel, queue, &waiting).await;
-    let mut waiting = waiting.lock();
-    for reply in std::mem::take(&mut waiting.replies).into_values() {
-        let _ = reply.send(Err(ended.clone()));
-    }
-    waiting.ended = Some(ended);
-}
-
-/// Makes the call and delivers its answers. Returns the reason why the call ended.
-async fn call(
-    channel: Channel,
-    queue: mpsc::Receiver<v1::AppendManyRequest>,
-    waiting: &Mutex<Waiting>,
-) -> Status {
-    let mut events = EventsClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let mut answers = match events.append_many(ReceiverStream::new(queue)).await {
-        Ok(response) => response.into_inner(),
-        Err(status) => return status,
-    };
-    loop {
-        match timeout(IDLE, answers.message()).await {
-            Ok(Ok(Some(v1::AppendManyResponse { number, outcome }))) => {
-                let reply = waiting.lock().replies.remove(&number);
-                if let Some(reply) = reply {
-                    let _ = reply.send(answer(outcome));
-                }
-            }
-            Ok(Ok(None)) => return Status::unavailable("the node ended the call"),
-            Ok(Err(status)) => return status,
-            Err(_) => {
-                // The lock prevents a new append from coming in between.
-                let mut waiting = waiting.lock();
-                if waiting.replies.is_empty() {
-                    let idle = Status::unavailable("the call was not used for some time");
-                    waiting.ended = Some(idle.clone());
-                    return idle;
-                }
-            }
+        if !self.answer.is_terminated() {
+            self.answer.close();
+            let _ = self.lane.cancel.send(self.number);
         }
     }
 }
 
-fn answer(outcome: Option<Outcome>) -> Answer {
-    match outcome {
-        Some(Outcome::Appended(appended)) => Ok(appended),
-        Some(Outcome::Failed(failed)) => Err(failed.into()),
-        // There is a decision, but this release does not know its form.
-        None => Err(Status::unknown("the answer to an append is empty")),
+impl Lane {
+    /// Begins to open a lane. If that fails, the lane stays shut for as long as it would have been used.
+    ///
+    /// A node that owes answers is pinged every `keep_alive`, and has as long to reply.
+    pub(crate) fn open<C: Connection>(
+        opening: impl Future<Output = io::Result<Wire<C>>> + Send + 'static,
+        keep_alive: Duration,
+    ) -> Self {
+        let (queue, asked) = mpsc::channel(QUEUE);
+        let (cancel, cancelled) = mpsc::unbounded_channel();
+        let lane = Self { queue, cancel, is_open: Arc::default(), number: AtomicU32::new(1) };
+        let is_open = Arc::clone(&lane.is_open);
+        tokio::spawn(async move {
+            let until = Instant::now() + USED_FOR;
+            match timeout_at(until, opening).await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(wire) => {
+                    is_open.store(true, Ordering::Relaxed);
+                    let waiting = BTreeMap::new();
+                    Carrier { wire, asked, cancelled, waiting }.run(until, keep_alive).await;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a lane cannot be opened, so calls go by gRPC");
+                    sleep_until(until).await;
+                }
+            }
+        });
+        lane
+    }
+
+    /// Returns true once the lane takes no more calls.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.queue.is_closed()
+    }
+
+    /// Makes a call. An error has the same meaning as with gRPC. `None` means that nothing was done.
+    pub(crate) async fn call<Q: Call>(
+        &self,
+        request: &Q,
+        within: Option<Duration>,
+    ) -> Option<Result<Q::Answer, Status>> {
+        if !self.is_open.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX {
+            return None;
+        }
+        let number = self.number.fetch_add(1, Ordering::Relaxed);
+        let within_ms =
+            within.map_or(0, |within| within.as_millis().clamp(1, u32::MAX.into()) as u32);
+        let frame = Head { kind: Q::KIND, number, within_ms }.frame(request);
+        let (reply, answer) = oneshot::channel();
+        self.queue.send((number, frame, reply)).await.ok()?;
+        let mut waiting = Waiting { lane: self, number, answer };
+        let read = match (&mut waiting.answer).await {
+            Ok((NOT_TAKEN, _)) => return None,
+            Ok((ANSWER, message)) => Q::Answer::decode(message).map(Ok),
+            Ok((FAILED, message)) => Failed::decode(message).map(|failed| Err(failed.into())),
+            Ok((kind, _)) => {
+                Ok(Err(Status::unknown(format!("the answer is of the unknown kind {kind}"))))
+            }
+            Err(_) => Ok(Err(Status::unavailable("the connection ended before the answer"))),
+        };
+        Some(read.unwrap_or_else(|error| Err(Status::internal(error.to_string()))))
+    }
+}
+
+/// Task of an open lane.
+struct Carrier<C> {
+    wire: Wire<C>,
+    asked: mpsc::Receiver<Asked>,
+    cancelled: mpsc::UnboundedReceiver<u32>,
+    /// Calls that were sent.
+    waiting: BTreeMap<u32, Reply>,
+}
+
+impl<C: Connection> Carrier<C> {
+    async fn run(mut self, until: Instant, keep_alive: Duration) {
+        if let Err(error) = self.carry(until, keep_alive).await {
+            tracing::debug!(%error, "a lane has ended");
+        }
+        self.asked.close();
+        while let Some((_, _, reply)) = self.asked.recv().await {
+            let _ = reply.send((NOT_TAKEN, Bytes::new()));
+        }
+    }
+
+    /// Takes calls `until` then, and delivers their answers.
+    async fn carry(&mut self, until: Instant, keep_alive: Duration) -> io::Result<()> {
+        let mut ticks = interval_at(Instant::now() + keep_alive, keep_alive);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut silent_ticks = 0;
+        let mut has_more = true;
+        while has_more || !self.waiting.is_empty() {
+            tokio::select! {
+                biased;
+                now = ticks.tick() => {
+                    if now >= until {
+                        self.asked.close();
+                    }
+                    silent_ticks = if self.waiting.is_empty() { 0 } else { silent_ticks + 1 };
+                    match silent_ticks {
+                        0 => {}
+                        1 => self.wire.put(Head::new(PING, 0).frame(&())),
+                        _ => return Err(io::ErrorKind::TimedOut.into()),
+                    }
+                }
+                next = self.asked.recv(), if has_more && self.wire.backlog() == 0 => match next {
+                    Some((_, _, reply)) if reply.is_closed() => {}
+                    Some((number, frame, reply)) => {
+                        self.waiting.insert(number, reply);
+                        self.wire.put(frame);
+                    }
+                    None => has_more = false,
+                },
+                Some(number) = self.cancelled.recv() => if self.waiting.remove(&number).is_some() {
+                    self.wire.put(Head::new(CANCEL, number).frame(&()));
+                },
+                frame = self.wire.next(true) => if let Some((head, message)) = frame? {
+                    silent_ticks = 0;
+                    self.deliver(head, message);
+                },
+            }
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, head: Head, message: Bytes) {
+        if head.kind == NOT_TAKEN {
+            self.asked.close();
+        }
+        if let Some(reply) = self.waiting.remove(&head.number) {
+            let _ = reply.send((head.kind, message));
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use anabranch_proto::convert::LEADER;
-    use anabranch_proto::v1::append_many_response::Failed;
-    use bytes::Bytes;
-    use tonic::Code;
-
-    use super::*;
-
-    fn append(events: usize, bytes: usize) -> v1::AppendRequest {
-        let event = v1::NewEvent { payload: Bytes::from(vec![0; bytes]), ..Default::default() };
-        v1::AppendRequest { events: vec![event; events], ..Default::default() }
-    }
-
-    #[test]
-    fn an_append_with_many_events_or_many_bytes_is_not_small() {
-        assert!(is_small(&append(1, BYTES_MAX)));
-        assert!(!is_small(&append(1, BYTES_MAX + 1)));
-        assert!(is_small(&append(EVENTS_MAX, 10)));
-        assert!(!is_small(&append(EVENTS_MAX + 1, 10)));
-    }
-
-    #[test]
-    fn a_refusal_keeps_its_status() {
-        let failed = Failed {
-            code: Code::FailedPrecondition.into(),
-            message: "no".into(),
-            details: Bytes::from_static(b"why"),
-            leader: "node-2:4000".into(),
-        };
-        let status = answer(Some(Outcome::Failed(failed))).unwrap_err();
-        assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, "no"));
-        assert_eq!(status.details(), b"why");
-        assert_eq!(status.metadata().get(LEADER).unwrap(), "node-2:4000");
-    }
-}
+mod tests;

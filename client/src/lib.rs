@@ -65,6 +65,7 @@ mod retry;
 mod session;
 mod streams;
 mod subscribe;
+mod tls;
 mod transactions;
 
 pub use aggregates::field::{self, Element, Field};

@@ -23,7 +23,9 @@ impl Login {
         Self(Some(Arc::new(move || value.clone())))
     }
 
-    /// Logs in with a JWT. Each call asks `token`, so it must be quick. Let it return a new token before the old one expires.
+    /// Logs in with a JWT. Most calls ask `token`, so it must be quick. Let it return a new token before the old one expires.
+    ///
+    /// A busy client may keep a token that is still valid for 35 s more.
     pub fn token(token: impl Fn() -> String + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(move || format!("Bearer {}", token().trim()))))
     }
@@ -32,12 +34,17 @@ impl Login {
     pub fn has_secret(&self) -> bool {
         self.0.is_some()
     }
+
+    /// Returns the value of the header `authorization`, if there is one.
+    pub(crate) fn authorization(&self) -> Option<String> {
+        self.0.as_ref().map(|value| value())
+    }
 }
 
 impl Interceptor for Login {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
-            let mut value = AsciiMetadataValue::try_from(value())
+        if let Some(value) = self.authorization() {
+            let mut value = AsciiMetadataValue::try_from(value)
                 .map_err(|_| Status::unauthenticated("the token has a control character"))?;
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);

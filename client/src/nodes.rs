@@ -1,21 +1,31 @@
 //! Nodes of each region, and the choice of the next one to ask.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anabranch_core::shard::shard_of;
 use anabranch_proto::convert::shard_count;
+use anabranch_proto::lane::{Call, REQUEST_BYTES_MAX, Wire};
+use http::Uri;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use tonic::transport::{ClientTlsConfig, Endpoint};
+use tonic::codegen::Service;
+use tonic::transport::Endpoint;
+use tonic::{Response, Status};
 
-use crate::connect::Connector;
+use crate::client::MESSAGE_BYTES_MAX;
+use crate::connect::{Connection, Connector, host_of};
 use crate::lane::Lane;
 use crate::login::{Channel, Login};
+use crate::tls::Tls;
 
 /// Most addresses of leaders that a region remembers in addition to its configured nodes. The oldest is
 /// forgotten first.
 const LEARNED_MAX: usize = 16;
+
+/// Number of calls that a node answers by gRPC before a lane is opened. A program that ends soon needs none.
+const LANE_AFTER: u32 = 4;
 
 /// Largest frame that a node may send. Each frame costs the node a write to the socket, and the default is 16 KiB.
 const FRAME_BYTES: u32 = 256 * 1024;
@@ -24,10 +34,11 @@ const CALL_WINDOW_BYTES: u32 = 2_000 * 1024;
 /// Room for all calls that a node allows on one connection. So readers that stall never hold up the other calls.
 const CONNECTION_WINDOW_BYTES: u32 = 1024 * CALL_WINDOW_BYTES;
 
-/// Factory for channels to nodes.
+/// Factory for channels and lanes to nodes.
+#[derive(Clone)]
 pub(crate) struct Dialer {
     pub(crate) connector: Connector,
-    pub(crate) tls: Option<ClientTlsConfig>,
+    pub(crate) tls: Option<Tls>,
     pub(crate) login: Login,
     pub(crate) keep_alive: Duration,
 }
@@ -43,12 +54,22 @@ impl Dialer {
             .initial_stream_window_size(CALL_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         if let Some(tls) = &self.tls {
-            endpoint = endpoint.tls_config(tls.clone())?;
+            endpoint = endpoint.tls_config(tls.for_grpc())?;
         }
         Ok(Channel::new(
             endpoint.connect_with_connector_lazy(self.connector.clone()),
             self.login.clone(),
         ))
+    }
+
+    async fn lane(mut self, address: String) -> io::Result<Wire<Box<dyn Connection>>> {
+        let uri = Uri::try_from(address).map_err(io::Error::other)?;
+        let mut connection = self.connector.call(uri.clone()).await?.into_inner();
+        if let Some(tls) = self.tls.filter(|_| uri.scheme_str() == Some("https")) {
+            connection = tls.secure(host_of(&uri)?, connection).await?;
+        }
+        let authorization = self.login.authorization().unwrap_or_default();
+        Wire::open(connection, &authorization, MESSAGE_BYTES_MAX).await
     }
 
     /// Adds the scheme that an address lacks. Nodes announce their addresses as plain `host:port`.
@@ -70,15 +91,14 @@ pub(crate) struct Node {
 /// Connection to a node.
 struct Way {
     channel: Channel,
-    /// Call that small appends share. It is opened for the first of them.
     lane: Option<Arc<Lane>>,
-    /// True if the node does not support such calls, because it runs an older release.
-    no_lanes: bool,
+    /// Number of answers by gRPC since the last lane has ended.
+    answers: u32,
 }
 
 impl Way {
     fn over(channel: Channel) -> Self {
-        Self { channel, lane: None, no_lanes: false }
+        Self { channel, lane: None, answers: 0 }
     }
 }
 
@@ -90,23 +110,29 @@ impl Node {
     pub(crate) fn channel(&self) -> Channel {
         self.way.lock().channel.clone()
     }
-    /// Returns the call that small appends share, or `None` if the node does not support it.
-    pub(crate) fn lane(&self) -> Option<Arc<Lane>> {
-        let mut way = self.way.lock();
-        if way.no_lanes {
-            return None;
+    /// Makes a call on the lane if it can, or else `by_grpc`.
+    pub(crate) async fn call<Q: Call, F: Future<Output = Result<Response<Q::Answer>, Status>>>(
+        &self,
+        dialer: &Dialer,
+        request: &Q,
+        within: Option<Duration>,
+        by_grpc: impl FnOnce(Channel) -> F,
+    ) -> Result<Response<Q::Answer>, Status> {
+        let lane = self.way.lock().lane.clone();
+        if let Some(lane) = lane
+            && let Some(answer) = lane.call(request, within).await
+        {
+            return answer.map(Response::new);
         }
-        if let Some(lane) = way.lane.as_ref().filter(|lane| !lane.has_ended()) {
-            return Some(lane.clone());
-        }
-        let lane = Arc::new(Lane::open(way.channel.clone()));
-        way.lane = Some(lane.clone());
-        Some(lane)
-    }
-    /// Notes that the node does not support shared calls.
-    pub(crate) fn has_no_lanes(&self) {
+        let answer = Box::pin(by_grpc(self.channel())).await?;
         let mut way = self.way.lock();
-        (way.no_lanes, way.lane) = (true, None);
+        way.lane.take_if(|lane| lane.has_ended());
+        if way.lane.is_none() && request.encoded_len() <= REQUEST_BYTES_MAX {
+            way.answers = (way.answers + 1) % LANE_AFTER;
+            let open = || Lane::open(dialer.clone().lane(self.address.clone()), dialer.keep_alive);
+            way.lane = (way.answers == 0).then(open).map(Arc::new);
+        }
+        Ok(answer)
     }
     /// Replaces a connection that may hang. Calls that already use the old one may still finish.
     pub(crate) fn renew(&self, dialer: &Dialer) {

@@ -3,6 +3,8 @@
 mod support;
 
 use std::future::IntoFuture;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anabranch_client::{AppendError, Client, Doubt, Expect, Refusal, Regions, event};
@@ -10,6 +12,7 @@ use anabranch_proto::convert::refused;
 use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{self, Reason};
 use support::{Answer, Node, SHORT, token};
+use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
 fn gone() -> Answer {
@@ -53,30 +56,19 @@ async fn an_append_sends_the_session_and_names_the_region_that_answered() {
 }
 
 #[tokio::test]
-async fn small_appends_share_a_call_and_an_old_node_gets_each_in_its_own() {
+async fn a_node_without_lanes_gets_all_appends_by_grpc_and_is_asked_for_a_lane_once() {
     let node = Node::start().await;
-    let old = Node::start_old().await;
-    for node in [&node, &old] {
-        let client = client(&[node]);
-        let append = |_| client.append("cart-1", event("Happened")).into_future();
-        let all = futures_util::future::join_all((0..20).map(append)).await;
-        assert!(all.iter().all(Result::is_ok), "{all:?}");
-        let large = event("Happened").payload(vec![0; 100_000]);
-        client.append("cart-1", large).await.unwrap();
-        assert_eq!(node.appended().len(), 21);
+    let connections = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&connections);
+    let dial = move |uri: http::Uri| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        TcpStream::connect(uri.authority().unwrap().to_string())
+    };
+    let client = Client::builder().region("us", [&node.address]).connector(dial).build().unwrap();
+    for _ in 0..50 {
+        assert!(!client.append("cart-1", event("Happened")).await.unwrap().repeated);
     }
-    assert_eq!((node.script.lock().lanes, old.script.lock().lanes), (1, 0));
-}
-
-#[tokio::test]
-async fn appends_of_a_shared_call_that_ends_are_unknown_and_retried_in_a_new_one() {
-    let node = Node::start().await;
-    node.on_append(Answer::Hang).on_append(Answer::Hang).on_append(Answer::EndCall);
-    let client = client(&[&node]);
-    let append = |_| client.append("cart-1", event("Happened")).into_future();
-    let all = futures_util::future::join_all((0..3).map(append)).await;
-    assert!(all.iter().all(|appended| appended.as_ref().is_ok_and(|a| a.repeated)), "{all:?}");
-    assert_eq!((node.appended().len(), node.script.lock().lanes), (6, 2));
+    assert_eq!((node.appended().len(), connections.load(Ordering::Relaxed)), (50, 2));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 pub mod carried;
 pub mod conflicts;
 pub mod convert;
+pub mod lane;
 
 /// Public API, `anabranch.v1`.
 #[allow(missing_docs, clippy::doc_markdown, clippy::large_enum_variant)]

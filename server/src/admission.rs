@@ -207,6 +207,11 @@ impl Account {
         Some((place, self.count(CONNECTION_BYTES)))
     }
 
+    /// Returns true while the caller uses at most half of the connections that it may have.
+    pub fn has_spare_connections(&self) -> bool {
+        self.connections.available_permits() >= CONNECTIONS / 2
+    }
+
     /// Returns bytes to pass on. They count until the last copy is dropped.
     pub fn lend(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         let held = self.count(bytes.len());

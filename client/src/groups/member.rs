@@ -17,6 +17,7 @@ use super::{Group, service};
 use crate::call::Asking;
 use crate::error::ReadError;
 use crate::event::{Event, of_stored};
+use crate::nodes::Node;
 
 /// Longest pause between two attempts. A new leader waits only a moment for members to say what they hold.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -106,17 +107,16 @@ impl Member {
         settled: &[(Bytes, Outcome)],
     ) -> Result<Vec<GroupRefused>, ReadError> {
         let Group { client, name, .. } = &self.group;
-        let ask = |channel| async {
-            let settlements = settled.iter().cloned().map(settlement).collect();
-            service(channel)
-                .settle(v1::SettleRequest {
-                    group: name.clone(),
-                    settlements,
-                    session_token: client.session().to_send(),
-                })
-                .await
+        let ask = |node: Arc<Node>| async move {
+            let request = &v1::SettleRequest {
+                group: name.clone(),
+                settlements: settled.iter().cloned().map(settlement).collect(),
+                session_token: client.session().to_send(),
+            };
+            let by_grpc = |channel| async { service(channel).settle(request.clone()).await };
+            node.call(client.dialer(), request, None, by_grpc).await
         };
-        let answer = client.ask(self.asking(), ask).await?;
+        let answer = client.ask_nodes(self.asking(), ask).await?;
         client.session().merge_answer(&answer.session_token)?;
         let mut held = self.held.lock();
         for (receipt, _) in settled {
@@ -133,7 +133,7 @@ impl Member {
 
     async fn ask(&self, wanted: v1::FetchRequest) -> Result<v1::FetchResponse, ReadError> {
         let Group { client, name, .. } = &self.group;
-        let ask = |channel| {
+        let ask = |node: Arc<Node>| {
             let request = v1::FetchRequest {
                 group: name.clone(),
                 member: self.id,
@@ -143,9 +143,12 @@ impl Member {
                 session_token: client.session().to_send(),
                 ..wanted.clone()
             };
-            async { service(channel).fetch(request).await }
+            async move {
+                let by_grpc = |channel| async { service(channel).fetch(request.clone()).await };
+                node.call(client.dialer(), &request, None, by_grpc).await
+            }
         };
-        let answer = client.ask(self.asking(), ask).await?;
+        let answer = client.ask_nodes(self.asking(), ask).await?;
         client.session().merge_answer(&answer.session_token)?;
         Ok(answer)
     }

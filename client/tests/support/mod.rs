@@ -14,7 +14,6 @@ use anabranch_core::{
 };
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
-use anabranch_proto::v1::append_many_response::Outcome;
 use anabranch_proto::v1::events_server::{Events, EventsServer};
 use anabranch_proto::v1::read_response::{Batch, CaughtUp, Frame};
 use futures_util::stream::iter;
@@ -33,11 +32,7 @@ pub enum Answer {
     Refuse(Status),
     /// The node never answers.
     Hang,
-    /// The node ends the call that several appends share, without an answer.
-    EndCall,
 }
-
-const END_CALL: &str = "end the call";
 
 /// Answer to the next read: the frames, and the end of the stream.
 pub struct Answers {
@@ -57,8 +52,7 @@ pub struct Script {
     pub reads: VecDeque<Answers>,
     pub appended: Vec<v1::AppendRequest>,
     pub read: Vec<v1::ReadRequest>,
-    /// Number of calls that carried many appends.
-    pub lanes: u32,
+
     pub aggregates: AggregateScript,
 }
 
@@ -74,27 +68,21 @@ pub fn vacant() -> (tokio::net::TcpSocket, String) {
 pub struct Node {
     pub address: String,
     pub script: Arc<Mutex<Script>>,
-    /// True if the node supports calls with many appends.
-    lanes: bool,
 }
 
 impl Node {
     /// Starts a node. Without a script, it accepts every append and has no events.
     pub async fn start() -> Self {
-        Self::serve("http", Server::builder(), true).await
-    }
-    /// Starts a node of an older release, which needs a separate call for each append.
-    pub async fn start_old() -> Self {
-        Self::serve("http", Server::builder(), false).await
+        Self::serve("http", Server::builder()).await
     }
     /// Starts a node that uses TLS.
     pub async fn start_tls(tls: ServerTlsConfig) -> Self {
-        Self::serve("https", Server::builder().tls_config(tls).unwrap(), true).await
+        Self::serve("https", Server::builder().tls_config(tls).unwrap()).await
     }
-    async fn serve(scheme: &str, mut server: Server, lanes: bool) -> Self {
+    async fn serve(scheme: &str, mut server: Server) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let node = Self { address, script: Arc::default(), lanes };
+        let node = Self { address, script: Arc::default() };
         let server = server
             .add_service(EventsServer::new(node.clone()))
             .add_service(AggregatesServer::new(node.clone()))
@@ -145,7 +133,6 @@ impl Events for Node {
             (script.appends.pop_front(), repeated)
         };
         match answer {
-            Some(Answer::EndCall) => Err(Status::data_loss(END_CALL)),
             None | Some(Answer::Accept) => Ok(Response::new(self.accepted(&request, repeated))),
             Some(Answer::Refuse(status)) => Err(status),
             Some(Answer::Hang) => std::future::pending().await,
@@ -157,26 +144,9 @@ impl Events for Node {
 
     async fn append_many(
         &self,
-        request: Request<Streaming<v1::AppendManyRequest>>,
+        _: Request<Streaming<v1::AppendManyRequest>>,
     ) -> Result<Response<Self::AppendManyStream>, Status> {
-        if !self.lanes {
-            return Err(Status::unimplemented("no such call"));
-        }
-        self.script.lock().lanes += 1;
-        let node = self.clone();
-        let answers = request.into_inner().map(move |asked| {
-            let node = node.clone();
-            async move {
-                let v1::AppendManyRequest { number, append, .. } = asked?;
-                let outcome = match node.append(Request::new(append.unwrap())).await {
-                    Ok(response) => Outcome::Appended(response.into_inner()),
-                    Err(status) if status.message() == END_CALL => return Err(status),
-                    Err(status) => Outcome::Failed((&status).into()),
-                };
-                Ok(v1::AppendManyResponse { number, outcome: Some(outcome) })
-            }
-        });
-        Ok(Response::new(answers.buffer_unordered(64).boxed()))
+        Err(Status::unimplemented("not in the script"))
     }
 
     async fn list_streams(

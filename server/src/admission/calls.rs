@@ -62,8 +62,12 @@ const METHODS: [(&str, &str); 43] = [
 pub struct Method(usize);
 
 impl Method {
-    /// `Events.Append`, for the appends that share a call.
+    /// `Events.Append`, for those that come without a path.
     pub const APPEND: Self = Self(0);
+    /// `Groups.Fetch`, likewise.
+    pub const FETCH: Self = Self(4);
+    /// `Groups.Settle`, likewise.
+    pub const SETTLE: Self = Self(5);
 
     /// Returns the method with this path; `None` for services that are not ours, such as health checks.
     pub fn at(path: &str) -> Option<Self> {

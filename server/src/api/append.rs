@@ -1,6 +1,5 @@
 //! Append: from the wire to the gateway, and its answer back.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_proto::convert::{LEADER, TRACEPARENT};
@@ -10,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use crate::gateway::forward::{checked_by_version, forwarded_for, hops, was_forwarded};
-use crate::gateway::{Call, Failed, Pass, wire};
+use crate::gateway::{Call, Failed, wire};
 use crate::traces::TraceParent;
 
 impl Api {
@@ -41,16 +40,6 @@ impl Api {
             hops: hops(metadata),
             shard: forwarded_for(metadata),
         }
-    }
-
-    /// Appends for a caller who sends many appends in one call.
-    pub(super) async fn append_within(
-        &self,
-        pass: Arc<Pass>,
-        within: Option<Duration>,
-        message: v1::AppendRequest,
-    ) -> Result<v1::AppendResponse, Status> {
-        Ok(self.append(Call::new(pass, within), None, message).await?)
     }
 
     pub(super) async fn append(
@@ -90,4 +79,9 @@ pub(super) fn within(metadata: &MetadataMap) -> Option<Duration> {
         "n" => Some(Duration::from_nanos(value)),
         _ => None,
     }
+}
+
+/// Returns the time that the caller of one among many calls gives. 0 stands for none.
+pub(super) fn within_ms(ms: u32) -> Option<Duration> {
+    (ms > 0).then(|| Duration::from_millis(ms.into()))
 }

@@ -1,7 +1,6 @@
 //! AppendMany: many appends in one call, so that none pays for a call of its own.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
@@ -9,14 +8,14 @@ use anabranch_proto::v1::append_many_response::Outcome;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, unfold};
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use super::Api;
+use super::append::within_ms;
 use super::malformed::in_words_of_ours;
-use super::measured::outcome_of;
-use crate::admission::{Method, Outcome as CallOutcome};
-use crate::gateway::Pass;
+use super::measured::Counted;
+use crate::admission::Method;
+use crate::gateway::{Call, Pass};
 
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;
@@ -54,20 +53,18 @@ impl Api {
         pass: Arc<Pass>,
         asked: v1::AppendManyRequest,
     ) -> v1::AppendManyResponse {
-        let began = Instant::now();
-        let v1::AppendManyRequest { number, within_ms, append } = asked;
-        let within = (within_ms > 0).then(|| Duration::from_millis(within_ms.into()));
-        let result = match required("append", append) {
-            Ok(message) => self.append_within(Arc::clone(&pass), within, message).await,
+        let counted = Counted::begin(self.admission(), Method::APPEND);
+        let call = Call::new(pass, within_ms(asked.within_ms));
+        let result = match required("append", asked.append) {
+            Ok(message) => self.append(call, None, message).await.map_err(Status::from),
             Err(error) => Err(error.into()),
         };
-        let ended = result.as_ref().map_or_else(outcome_of, |_| CallOutcome::Ok);
-        pass.account.calls().count(Method::APPEND, ended, began.elapsed());
+        counted.end(result.as_ref().err());
         let outcome = match result {
             Ok(response) => Outcome::Appended(response),
             Err(status) => Outcome::Failed((&status).into()),
         };
-        v1::AppendManyResponse { number, outcome: Some(outcome) }
+        v1::AppendManyResponse { number: asked.number, outcome: Some(outcome) }
     }
 }
 

@@ -32,13 +32,15 @@ pub(super) fn in_words_of_ours(status: Status, bytes_max: usize) -> Status {
     refusal(&status, bytes_max).unwrap_or(status)
 }
 
+/// Refuses bytes that are not the message of their call.
+pub(super) fn unreadable(why: &str) -> Status {
+    invalid(FIELD, &format!("cannot be read: {why}"), 0, 0)
+}
+
 fn refusal(status: &Status, bytes_max: usize) -> Option<Status> {
     match status.code() {
         // KurrentDB's clients get this code for bad settings, with the name of an exception.
-        Code::Internal if status.metadata().is_empty() => {
-            let problem = format!("cannot be read: {}", status.message());
-            Some(invalid(FIELD, &problem, 0, 0))
-        }
+        Code::Internal if status.metadata().is_empty() => Some(unreadable(status.message())),
         Code::OutOfRange => {
             let found = found_bytes(status.message());
             let has = found.map_or_else(|| "too many".to_owned(), |found| found.to_string());

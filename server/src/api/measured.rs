@@ -42,12 +42,7 @@ where
         let method = Method::at(request.uri().path());
         // The node that passed it on counts it.
         let method = method.filter(|_| !request.headers().contains_key(FORWARDED));
-        let call = method.map(|method| Call {
-            method,
-            began: Instant::now(),
-            outcome: Outcome::Unknown,
-            admission: self.admission.clone(),
-        });
+        let call = method.map(|method| Counted::begin(&self.admission, method));
         Answering { answer: self.inner.call(request), call }
     }
 }
@@ -55,7 +50,7 @@ where
 /// A call whose answer has not begun.
 pub(super) struct Answering<F> {
     answer: F,
-    call: Option<Call>,
+    call: Option<Counted>,
 }
 
 impl<F, E> Future for Answering<F>
@@ -66,24 +61,38 @@ where
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let answer = ready!(self.answer.poll_unpin(cx));
-        if let (Some(mut call), Ok(response)) = (self.call.take(), &answer) {
+        if let (Some(call), Ok(response)) = (self.call.take(), &answer) {
             // A call that fails has its status in the headers. Any other call has begun to answer.
-            let failed = Status::from_header_map(response.headers());
-            call.outcome = failed.as_ref().map_or(Outcome::Ok, outcome_of);
+            call.end(Status::from_header_map(response.headers()).as_ref());
         }
         Poll::Ready(answer)
     }
 }
 
 /// A call that counts when it is dropped. If its caller gives up first, its outcome is unknown.
-struct Call {
+pub(super) struct Counted {
     method: Method,
     began: Instant,
     outcome: Outcome,
     admission: Admission,
 }
 
-impl Drop for Call {
+impl Counted {
+    pub(super) fn begin(admission: &Admission, method: Method) -> Self {
+        Self {
+            method,
+            began: Instant::now(),
+            outcome: Outcome::Unknown,
+            admission: admission.clone(),
+        }
+    }
+
+    pub(super) fn end(mut self, failure: Option<&Status>) {
+        self.outcome = failure.map_or(Outcome::Ok, outcome_of);
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
         let calls: &Calls = self.admission.calls();
         calls.count(self.method, self.outcome, self.began.elapsed());

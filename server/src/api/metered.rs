@@ -20,7 +20,7 @@ use crate::env::Remote;
 use crate::gateway::Pass;
 
 /// Number of bytes that an open call counts as, even if nothing is sent.
-const CALL_BYTES: usize = 16 * 1024;
+pub(super) const CALL_BYTES: usize = 16 * 1024;
 
 /// Serves what `inner` serves, with an account for each caller.
 #[derive(Clone)]

@@ -25,6 +25,7 @@ mod events;
 mod groups;
 mod guarded;
 mod keda;
+mod lane;
 mod malformed;
 mod measured;
 mod metered;

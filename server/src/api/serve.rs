@@ -1,9 +1,11 @@
 //! Serves the interface on a listener.
 
-use std::future::Future;
+use std::future::{Future, ready};
+use std::io;
 use std::time::Duration;
 
 use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
+use anabranch_proto::lane::GREETING;
 use anabranch_proto::v1::access_server::AccessServer;
 use anabranch_proto::v1::aggregates_server::AggregatesServer;
 use anabranch_proto::v1::classes_server::ClassesServer;
@@ -13,8 +15,10 @@ use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
-use futures_util::FutureExt;
 use futures_util::future::select_all;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
+use tokio_util::task::TaskTracker;
 use tonic::service::InterceptorLayer;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
@@ -27,7 +31,7 @@ use super::malformed::in_our_words;
 use super::measured::Measured;
 use super::metered::Metered;
 use super::{Api, Elsewhere, Guarded, reflection};
-use crate::env::Listener;
+use crate::env::{Connection, Listener};
 use crate::shard::Shard;
 
 /// Largest number of bytes of a request's headers.
@@ -126,13 +130,41 @@ pub async fn serve(
         // A followed read has no end of its own to wait for.
         gateway.stop();
     };
+    let lanes = TaskTracker::new();
     let connections = api.gateway.connections(listener, "api");
-    let serving = router.serve_with_incoming_shutdown(connections, stop);
+    let connections = without_lanes(connections, api.clone(), lanes.clone());
+    let serving = async {
+        router.serve_with_incoming_shutdown(connections, stop).await?;
+        lanes.close();
+        lanes.wait().await;
+        Ok(())
+    };
     tokio::select! {
         biased;
         served = serving => served,
         () = report_health(&api, &health) => unreachable!("health is reported for ever"),
     }
+}
+
+/// Serves the connections that begin as lanes in `tasks`, and returns the others.
+fn without_lanes(
+    connections: BoxStream<'static, io::Result<Connection>>,
+    api: Api,
+    tasks: TaskTracker,
+) -> BoxStream<'static, io::Result<Connection>> {
+    let sort = move |connection: io::Result<Connection>| {
+        let (api, tasks) = (api.clone(), tasks.clone());
+        async move {
+            let mut connection = connection.ok()?;
+            if connection.peek().await.ok()? != GREETING[0] {
+                return Some(Ok(connection));
+            }
+            tasks.spawn(api.serve_lane(connection));
+            None
+        }
+    };
+    // The listener limits the number of connections, and the time until their first bytes.
+    connections.map(sort).buffer_unordered(usize::MAX).filter_map(ready).boxed()
 }
 
 /// Tells those who ask about health whether appends have a chance here, and reads show the present, for

@@ -4,6 +4,7 @@ mod classes;
 mod cluster;
 mod elsewhere;
 mod homed;
+mod lanes;
 mod rights;
 mod roaming;
 mod served;

@@ -19,7 +19,7 @@ pub fn raise_open_files() -> io::Result<u64> {
 
 /// Returns the number of connections that one listener may have open: a third of the process's limit. So the
 /// log can still open files, however many callers there are.
-pub(super) fn connections_max() -> usize {
+pub fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(files / 3).unwrap_or(usize::MAX)
 }

@@ -20,7 +20,7 @@ pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
 pub use dial::{dial, dial_node};
 pub use ed25519::Ed25519;
-pub use files::{forbid_core_dumps, raise_open_files};
+pub use files::{connections_max, forbid_core_dumps, raise_open_files};
 pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet, is_address};
 pub use offset_clock::OffsetClock;
 pub use routes::Routed;

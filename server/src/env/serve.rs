@@ -12,7 +12,7 @@ use std::time::Duration;
 use anabranch_gossip::Certified;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use futures_util::{FutureExt, Stream, stream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
@@ -123,6 +123,8 @@ pub struct Connection {
     /// Number of bytes that the caller still has to send, and the deadline for them. `None` once it has sent
     /// enough.
     greeting: Option<(usize, Pin<Box<Sleep>>)>,
+    /// Byte that was looked at, and is still to be read.
+    ahead: Option<u8>,
     ending: Option<Ending>,
     _kept: Kept,
 }
@@ -134,6 +136,7 @@ impl Connection {
             stream,
             remote: from.into(),
             greeting: Some((GREETING_BYTES, until)),
+            ahead: None,
             ending: None,
             _kept: kept,
         }
@@ -151,6 +154,7 @@ impl Connection {
             stream,
             remote: Remote::UNKNOWN.clone(),
             greeting: None,
+            ahead: None,
             ending: Some(ending),
             _kept: Box::new(()),
         }
@@ -159,6 +163,22 @@ impl Connection {
     /// Returns the other side.
     pub fn remote(&self) -> &Remote {
         &self.remote
+    }
+
+    /// Returns the next byte, and leaves it to be read.
+    ///
+    /// # Errors
+    /// The connection ends first.
+    pub async fn peek(&mut self) -> io::Result<u8> {
+        let byte = self.read_u8().await?;
+        Ok(*self.ahead.insert(byte))
+    }
+
+    /// Returns a future that completes when the connection must end. The caller then has to end it.
+    ///
+    /// This is for protocols that do not read all the time.
+    pub fn take_ending(&mut self) -> impl Future<Output = ()> + use<> {
+        self.ending.take().unwrap_or_else(Fuse::terminated)
     }
 
     /// Counts received bytes. Fails if the caller has been silent for too long.
@@ -194,6 +214,10 @@ impl AsyncRead for Connection {
             .is_some_and(|ending| ending.is_terminated() || ending.poll_unpin(cx).is_ready())
         {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        if let Some(byte) = self.ahead.take_if(|_| buf.remaining() > 0) {
+            buf.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);

@@ -225,7 +225,7 @@ impl Gateway {
                 as_leader.await
             }
             Some(leader) if !call.is_forwarded => {
-                self.append_there(shard, &leader, append, &call, deadline).await
+                Box::pin(self.append_there(shard, &leader, append, &call, deadline)).await
             }
             Some(leader) => Err(Refusal::NotLeader { leader }.into()),
             None => {
@@ -271,9 +271,9 @@ impl Gateway {
                     if hops < HOPS_MAX =>
                 {
                     again.submission.grow_older(began.elapsed());
-                    return self
-                        .append_in_region(shard, &stream, &home, again, hops, deadline)
-                        .await;
+                    let carried =
+                        self.append_in_region(shard, &stream, &home, again, hops, deadline);
+                    return Box::pin(carried).await;
                 }
                 (
                     AppendError::Refused(Refusal::RightsShort { counter, wanted, held, .. }),
@@ -282,7 +282,7 @@ impl Gateway {
                     let missing = u128::from(wanted).saturating_sub(held);
                     let asking =
                         self.ask_for_rights(shard, &again, &counter, missing, &mut asked, deadline);
-                    if !asking.await {
+                    if !Box::pin(asking).await {
                         return Err(Refusal::RightsShort { counter, wanted, held, asked }.into());
                     }
                     append = again;

@@ -130,7 +130,17 @@ impl Gateway {
         credentials: Credentials,
         from: SocketAddr,
     ) -> Result<Arc<Pass>, Refusal> {
-        let address = from.ip();
+        let pass = self.identify(credentials, from.ip()).await?;
+        self.door().gauges.count_connection(from, pass.quotas())?;
+        Ok(pass)
+    }
+
+    /// Does the same as [`log_in`](Self::log_in), but does not count the connection for quotas.
+    pub(crate) async fn identify(
+        &self,
+        credentials: Credentials,
+        address: IpAddr,
+    ) -> Result<Arc<Pass>, Refusal> {
         let as_node = || Ok(self.pass_of_node(Caller::Address(address), ""));
         let Some(settings) = &self.settings().access else { return as_node() };
         let refuse = |why: &str| self.refuse(None, address, why);
@@ -176,7 +186,6 @@ impl Gateway {
                 pass.name()
             ))));
         }
-        self.door().gauges.count_connection(from, pass.quotas())?;
         Ok(pass)
     }
 

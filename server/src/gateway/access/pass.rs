@@ -126,6 +126,11 @@ impl Pass {
             .collect()
     }
 
+    /// Returns true if a quota limits the number of the caller's connections.
+    pub fn limits_connections(&self) -> bool {
+        self.quotas().iter().any(|quota| quota.limit == Limit::Connections)
+    }
+
     /// Returns the text that tells another node for whom a call is made; empty if it is not for a user.
     pub fn on_behalf(&self) -> String {
         let Some(User { login, .. }) = &self.user else { return String::new() };

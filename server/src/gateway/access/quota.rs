@@ -4,7 +4,7 @@
 //! request may exceed a quota, so that even the largest one can be made; later ones then wait longer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Pass;
-use crate::env::Kept;
+use crate::admission::Caller;
+use crate::env::{Kept, connections_max};
 use crate::gateway::{Gateway, Shards};
 use crate::shard::Shard;
 
@@ -303,6 +304,13 @@ impl Gateway {
         let gauges = Arc::clone(&self.door().gauges);
         gauges.connections.lock().entry(from).or_default();
         Box::new(Connection(gauges, from))
+    }
+
+    /// Returns true while an address, and all callers together, use at most half of the connections that they may have.
+    pub fn has_spare_connections(&self, address: IpAddr) -> bool {
+        let open = self.door().gauges.connections.lock().len();
+        open <= self.settings().connections_max.min(connections_max()) / 2
+            && self.admission().account(Caller::Address(address)).has_spare_connections()
     }
 
     /// Returns the figures of the quotas.

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod kurrentdb;
+mod lanes;
 mod methods;
 mod quotas;
 mod tricks;

@@ -1,0 +1,64 @@
+//! Settings of TLS, for gRPC and for lanes.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::TlsConnector;
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+use crate::connect::Connection;
+
+/// Certificates and keys, as PEM.
+#[derive(Clone, Default)]
+pub(crate) struct Tls {
+    pub(crate) authorities: Vec<Vec<u8>>,
+    /// Name in the nodes' certificates, if it differs from their hosts.
+    pub(crate) domain: Option<String>,
+    /// Certificate and key of the client.
+    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Tls {
+    pub(crate) fn for_grpc(&self) -> ClientTlsConfig {
+        let mut config = ClientTlsConfig::new()
+            .ca_certificates(self.authorities.iter().map(Certificate::from_pem));
+        if let Some(domain) = &self.domain {
+            config = config.domain_name(domain);
+        }
+        if let Some((certificate, key)) = &self.identity {
+            config = config.identity(Identity::from_pem(certificate, key));
+        }
+        config
+    }
+
+    /// Shakes hands for a lane. tonic does that only for HTTP/2.
+    pub(crate) async fn secure(
+        &self,
+        host: &str,
+        connection: impl Connection,
+    ) -> io::Result<Box<dyn Connection>> {
+        let name = ServerName::try_from(self.domain.as_deref().unwrap_or(host).to_owned());
+        let connector = TlsConnector::from(Arc::new(self.for_lanes().map_err(io::Error::other)?));
+        Ok(Box::new(connector.connect(name.map_err(io::Error::other)?, connection).await?))
+    }
+
+    fn for_lanes(&self) -> Result<ClientConfig, tonic::codegen::StdError> {
+        let certificates = |pem| CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+        let mut roots = RootCertStore::empty();
+        for pem in &self.authorities {
+            roots.add_parsable_certificates(certificates(pem)?);
+        }
+        let config =
+            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(roots);
+        Ok(match &self.identity {
+            Some((chain, key)) => config
+                .with_client_auth_cert(certificates(chain)?, PrivateKeyDer::from_pem_slice(key)?)?,
+            None => config.with_no_client_auth(),
+        })
+    }
+}
