@@ -428,7 +428,7 @@ impl Region {
                 if event.is_of_the_store() {
                     self.take_in_of_the_store(bundle, event);
                 }
-                last_revisions.note(stream, revision);
+                last_revisions.note(stream, stream.hash(), revision);
                 if let Some(id) = event.id
                     && !planted::is(Bug::EventIdsForgotten)
                 {

@@ -378,8 +378,9 @@ impl Sequencer {
         let applied = region.next_revisions(&streams);
         let mut last_revisions = LastRevisions::new(streams.len());
         for ((stream, events), applied) in streams.into_iter().zip(events).zip(applied) {
-            let claimed = self.overlay.revisions.claim(stream, applied, events, way);
-            last_revisions.note(stream, claimed.end - 1);
+            let hash = self.overlay.revisions.hash(stream);
+            let claimed = self.overlay.revisions.claim((stream, hash), applied, events, way);
+            last_revisions.note(stream, hash, claimed.end - 1);
             revisions.extend(claimed);
         }
         last_revisions.into_boxed()

@@ -5,8 +5,7 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 
@@ -36,6 +35,9 @@ pub struct Head {
 pub(super) struct Place(u32);
 
 impl Place {
+    pub(super) fn hash(self) -> u64 {
+        spread(self.0)
+    }
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.put_varint(self.0.into());
     }
@@ -221,40 +223,41 @@ impl Eq for Streams {}
 /// Last revision of each stream of a request, in the order in which the request first names the
 /// streams. `S` identifies a stream.
 pub(crate) struct LastRevisions<S> {
-    streams: Vec<(S, u64)>,
+    /// Each stream with its hash and its last revision.
+    streams: Vec<(S, u64, u64)>,
     /// Places in `streams`. Empty while there is only one stream, as in most requests.
-    nth: HashMap<S, usize>,
+    nth: HashTable<usize>,
     streams_max: usize,
 }
 
-impl<S: Copy + Eq + Hash> LastRevisions<S> {
+impl<S: Eq> LastRevisions<S> {
     /// Creates the list for a request with at most so many streams.
     pub(crate) fn new(streams_max: usize) -> Self {
-        Self { streams: Vec::new(), nth: HashMap::new(), streams_max }
+        Self { streams: Vec::new(), nth: HashTable::new(), streams_max }
     }
 
-    pub(crate) fn note(&mut self, stream: S, revision: u64) {
-        if let Some(last) = self.streams.last_mut().filter(|(last, _)| *last == stream) {
-            last.1 = revision;
-            return;
+    /// Notes a revision of a stream. Callers have its hash anyway.
+    pub(crate) fn note(&mut self, stream: S, hash: u64, revision: u64) {
+        let Self { streams, nth, streams_max } = self;
+        match streams.last_mut() {
+            None => return streams.push((stream, hash, revision)),
+            Some(last) if last.1 == hash && last.0 == stream => return last.2 = revision,
+            Some(_) => {}
         }
-        let Some((first, _)) = self.streams.first() else {
-            return self.streams.push((stream, revision));
-        };
-        if self.nth.is_empty() {
-            self.nth.reserve(self.streams_max);
-            self.nth.insert(*first, 0);
+        let hash_of = |nth: &usize| streams[*nth].1;
+        if nth.is_empty() {
+            nth.reserve(*streams_max, hash_of);
+            nth.insert_unique(streams[0].1, 0, hash_of);
         }
-        let next = self.streams.len();
-        let nth = *self.nth.entry(stream).or_insert(next);
-        if nth == next {
-            self.streams.push((stream, revision));
-        } else {
-            self.streams[nth].1 = revision;
+        let next = streams.len();
+        let nth = *nth.entry(hash, |nth| streams[*nth].0 == stream, hash_of).or_insert(next).get();
+        match streams.get_mut(nth) {
+            Some(known) => known.2 = revision,
+            None => streams.push((stream, hash, revision)),
         }
     }
 
     pub(crate) fn into_boxed(self) -> Box<[u64]> {
-        self.streams.into_iter().map(|(_, revision)| revision).collect()
+        self.streams.into_iter().map(|(_, _, revision)| revision).collect()
     }
 }

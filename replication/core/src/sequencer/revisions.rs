@@ -27,9 +27,13 @@ struct Foreseen {
 }
 
 impl Revisions {
+    pub(super) fn hash(&self, stream: &str) -> u64 {
+        self.hasher.hash_one(stream)
+    }
+
     /// Returns the next revision of a stream, if a command on its way appends to it.
     pub(super) fn next(&self, stream: &str) -> Option<u64> {
-        let hash = self.hasher.hash_one(stream);
+        let hash = self.hash(stream);
         self.foreseen.find(hash, |known| *known.stream == *stream).map(|known| known.next)
     }
 
@@ -37,12 +41,11 @@ impl Revisions {
     /// `applied` is the stream's next revision in the applied state.
     pub(super) fn claim(
         &mut self,
-        stream: &str,
+        (stream, hash): (&str, u64),
         applied: u64,
         events: u64,
         way: &mut OnItsWay,
     ) -> Range<u64> {
-        let hash = self.hasher.hash_one(stream);
         let ticket = way.ticket;
         let Some(known) = self.foreseen.find_mut(hash, |known| *known.stream == *stream) else {
             let next = applied + events;

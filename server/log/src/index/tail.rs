@@ -1,13 +1,17 @@
 //! The part of the index that is not in a file yet.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::hash::{BuildHasher, RandomState};
 
 use anabranch_core::{Command, Origin, Seq};
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
 use super::frontier::Frontier;
 use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek};
 use super::rows::{NameHash, Rows, bundles_from};
+
+/// Number of events whose streams are looked up together, so that the waits for memory overlap.
+const FETCHED_TOGETHER: usize = 32;
 
 /// Rows of the newest entries. The events of each stream are found by its hash.
 pub(crate) struct Tail {
@@ -17,7 +21,9 @@ pub(crate) struct Tail {
     /// One past the last entry that was processed, accepted or not.
     pub(crate) end_entry: u64,
     /// For each stream hash, the indexes of its events in `rows.events`, ordered by revision, then position.
-    streams: HashMap<u64, Events>,
+    streams: HashTable<(u64, Events)>,
+    /// Random hash seed. Clients choose the names, and can compute their hashes.
+    hasher: RandomState,
     hash: NameHash,
 }
 
@@ -48,7 +54,8 @@ impl Events {
 impl Tail {
     pub(crate) fn new(rows: Rows, end_entry: u64, hash: NameHash) -> Self {
         let frontier = rows.end();
-        let mut tail = Self { rows, frontier, end_entry, streams: HashMap::new(), hash };
+        let (streams, hasher) = Default::default();
+        let mut tail = Self { rows, frontier, end_entry, streams, hasher, hash };
         tail.index_events(0);
         tail
     }
@@ -72,24 +79,39 @@ impl Tail {
         // The next segment will need about as much room, and growing hashes every stream again.
         let streams = self.streams.len();
         self.streams.clear();
-        self.streams.shrink_to(streams);
+        self.streams.shrink_to(streams, |(stream, _)| self.hasher.hash_one(stream));
         self.index_events(0);
     }
 
     fn index_events(&mut self, from: usize) {
+        let end = self.rows.events.len();
+        for first in (from..end).step_by(FETCHED_TOGETHER) {
+            let some = first..end.min(first + FETCHED_TOGETHER);
+            let mut hashes = [0; FETCHED_TOGETHER];
+            for (hash, row) in hashes.iter_mut().zip(&self.rows.events[some.clone()]) {
+                *hash = self.hasher.hash_one(row.stream);
+            }
+            let likely =
+                hashes[..some.len()].iter().filter_map(|hash| self.streams.find(*hash, |_| true));
+            std::hint::black_box(likely.fold(0, |read, (stream, _)| read ^ stream));
+            some.zip(hashes).for_each(|(nth, hash)| self.index_event(nth, hash));
+        }
+    }
+
+    fn index_event(&mut self, nth: usize, hash: u64) {
         let rows = &self.rows.events;
-        for (nth, row) in rows.iter().enumerate().skip(from) {
-            let nth = nth as u32;
-            let after = |other: &u32| rows[*other as usize].revision <= row.revision;
-            match self.streams.entry(row.stream) {
-                Entry::Vacant(first) => drop(first.insert(Events::One(nth))),
-                Entry::Occupied(mut events) => {
-                    // Nearly always the end: only streams with the same hash come out of order.
-                    let known = events.get().as_slice();
-                    let is_last = known.last().is_none_or(after);
-                    let place = if is_last { known.len() } else { known.partition_point(after) };
-                    events.get_mut().insert(place, nth);
-                }
+        let row = rows[nth];
+        let after = |other: &u32| rows[*other as usize].revision <= row.revision;
+        let hash_of = |(stream, _): &(u64, Events)| self.hasher.hash_one(stream);
+        match self.streams.entry(hash, |(stream, _)| *stream == row.stream, hash_of) {
+            Entry::Vacant(first) => drop(first.insert((row.stream, Events::One(nth as u32)))),
+            Entry::Occupied(known) => {
+                let (_, events) = known.into_mut();
+                // Nearly always the end: only streams with the same hash come out of order.
+                let known = events.as_slice();
+                let is_last = known.last().is_none_or(after);
+                let place = if is_last { known.len() } else { known.partition_point(after) };
+                events.insert(place, nth as u32);
             }
         }
     }
@@ -116,7 +138,9 @@ impl Tail {
         direction: Direction,
         limit: usize,
     ) -> Vec<StreamPlace> {
-        let Some(events) = self.streams.get(&seek.hash).map(Events::as_slice) else {
+        let found =
+            self.streams.find(self.hasher.hash_one(seek.hash), |(stream, _)| *stream == seek.hash);
+        let Some(events) = found.map(|(_, events)| events.as_slice()) else {
             return Vec::new();
         };
         let start = self.rows.start.next_position;

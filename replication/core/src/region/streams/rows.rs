@@ -25,13 +25,14 @@ pub(in crate::region) struct Rows {
     len: usize,
 }
 
+/// The name comes first: a comparison loads 32 bytes even of a short one, and would else wait for the next row.
 #[derive(Debug, Clone, Copy)]
-#[repr(align(64))]
+#[repr(C, align(64))]
 struct Row {
-    head: Head,
+    name: Name,
     /// Hash by which the caller finds rows.
     hash: u32,
-    name: Name,
+    head: Head,
 }
 
 const _: () = assert!(size_of::<Row>() == 64);
