@@ -84,14 +84,6 @@ pub async fn serve(
     let of_members = InterceptorLayer::new(move |request| asked.check_member().map(|()| request));
     let cluster = ClusterServer::new(api.clone());
     let (health, health_service) = health_reporter();
-    let server = Server::builder()
-        .max_concurrent_streams(settings.streams_per_connection)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .http2_max_pending_accept_reset_streams(Some(RESETS_PENDING_MAX))
-        .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_WITHIN));
     let admission = api.gateway.admission().clone();
     let metered = layer_fn(move |inner| Metered {
         inner,
@@ -105,7 +97,7 @@ pub async fn serve(
     let door = api.gateway.clone();
     let guarded = layer_fn(move |inner| Guarded { inner, gateway: door.clone() });
     let Beside { routes, reword } = beside;
-    let router = server
+    let router = http2(settings.streams_per_connection)
         .layer(layer_fn(move |inner| Reworded { inner, reword }))
         .layer(measured)
         .layer(guarded)
@@ -144,6 +136,17 @@ pub async fn serve(
         served = serving => served,
         () = report_health(&api, &health) => unreachable!("health is reported for ever"),
     }
+}
+
+fn http2(streams_per_connection: u32) -> Server {
+    Server::builder()
+        .max_concurrent_streams(streams_per_connection)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_max_header_list_size(HEADER_BYTES_MAX)
+        .http2_max_pending_accept_reset_streams(Some(RESETS_PENDING_MAX))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_WITHIN))
 }
 
 /// Serves the connections that begin as lanes in `tasks`, and returns the others.
