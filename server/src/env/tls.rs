@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anabranch_gossip::{Callers, Certified, LiveTls, region_server_name};
 use futures_util::{FutureExt, Stream, StreamExt};
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -55,25 +54,23 @@ impl Secured {
         connections.map(greet).buffer_unordered(usize::MAX).filter_map(std::future::ready).boxed()
     }
 
-    async fn accept(&self, connection: Connection) -> io::Result<Connection> {
+    async fn accept(&self, mut connection: Connection) -> io::Result<Connection> {
         let address = connection.remote().address;
-        let (tls, config, stream): (_, _, BoxStream) = match self {
+        let (tls, config) = match self {
             Self::No => return Ok(connection),
-            Self::Always(tls, callers) => {
-                (tls, tls.now().tcp_server_config(*callers), Box::new(connection))
-            }
+            Self::Always(tls, callers) => (tls, tls.now().tcp_server_config(*callers)),
             Self::ForBrowsers(tls) => {
-                let mut stream = BufReader::new(connection);
-                if stream.fill_buf().await?.first() != Some(&HANDSHAKE) {
-                    return Ok(Connection::within(Box::new(stream), address.into(), None));
+                if connection.peek().await? != HANDSHAKE {
+                    return Ok(connection);
                 }
                 let mut config = tls.now().tcp_server_config(Callers::Anonymous);
                 config.iter_mut().for_each(|config| config.alpn_protocols.clear());
-                (tls, config, Box::new(stream))
+                (tls, config)
             }
         };
-        let stream =
-            TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(stream).await?;
+        let stream = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?))
+            .accept(connection)
+            .await?;
         let (certified, ending) = stream
             .get_ref()
             .1
