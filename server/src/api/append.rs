@@ -80,8 +80,3 @@ pub(super) fn within(metadata: &MetadataMap) -> Option<Duration> {
         _ => None,
     }
 }
-
-/// Returns the time that the caller of one among many calls gives. 0 stands for none.
-pub(super) fn within_ms(ms: u32) -> Option<Duration> {
-    (ms > 0).then(|| Duration::from_millis(ms.into()))
-}

@@ -11,11 +11,10 @@ use futures_util::{FutureExt, StreamExt};
 use tonic::{Status, Streaming};
 
 use super::Api;
-use super::append::within_ms;
 use super::malformed::in_words_of_ours;
 use super::measured::Counted;
 use crate::admission::Method;
-use crate::gateway::{Call, Pass};
+use crate::gateway::{Call, Pass, wire};
 
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;
@@ -54,7 +53,7 @@ impl Api {
         asked: v1::AppendManyRequest,
     ) -> v1::AppendManyResponse {
         let counted = Counted::begin(self.admission(), Method::APPEND);
-        let call = Call::new(pass, within_ms(asked.within_ms));
+        let call = Call::new(pass, wire::duration(asked.within_ms.into()));
         let result = match required("append", asked.append) {
             Ok(message) => self.append(call, None, message).await.map_err(Status::from),
             Err(error) => Err(error.into()),

@@ -22,13 +22,12 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::Api;
-use super::append::within_ms;
 use super::malformed::unreadable;
 use super::measured::Counted;
 use super::metered::CALL_BYTES;
 use crate::admission::Method;
 use crate::env::{Connection, GREETING_WITHIN};
-use crate::gateway::{Call, Credentials, Pass};
+use crate::gateway::{Call, Credentials, Pass, wire};
 
 /// Time that a client has to take the last answers of a lane.
 const LAST_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -110,7 +109,7 @@ impl<'a> Lane<'a> {
     fn take(&mut self, head: Head, message: Bytes, is_open: bool) {
         let api = self.api;
         let is_taken = is_open && api.gateway.renew(&mut self.pass).is_ok();
-        let call = Call::new(Arc::clone(&self.pass), within_ms(head.within_ms));
+        let call = Call::new(Arc::clone(&self.pass), wire::duration(head.within_ms.into()));
         let work = match head.kind {
             PING => return self.wire.put(head.frame(&())),
             CANCEL => return drop(self.fetches.remove(&head.number)),
