@@ -9,6 +9,8 @@ use anabranch_gossip::frame::{Beside, FrameBuffer};
 use anabranch_gossip::question::{Head, Reply};
 use anabranch_login::{Issuer, KeySource, Tokens};
 use anabranch_proto::carried::{self, Carried};
+use anabranch_proto::lane::{self, Call, Wire};
+use anabranch_proto::v1::FetchRequest;
 use anabranch_schema::Schema;
 use anabranch_server::config::Config;
 use anabranch_server::keys::Name;
@@ -17,8 +19,10 @@ use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rand::rngs::SmallRng;
 use serde_json::Value;
+use tokio::io::{join, sink};
 
 use crate::{Target, contents, in_repository};
 
@@ -49,6 +53,25 @@ pub fn gossip(_: &mut SmallRng) -> Result<Target> {
 pub fn raft(_: &mut SmallRng) -> Result<Target> {
     Target::new(contents("server/recorded/raft-")?, |input| {
         anabranch_server::raft::is_message(&input)
+    })
+}
+
+/// Everything that a client sends on a lane.
+pub fn lanes(_: &mut SmallRng) -> Result<Target> {
+    let fetch = FetchRequest { group: "billing".to_owned(), ..FetchRequest::default() };
+    let frame = |kind| lane::Head::new(kind, 1).frame(&fetch);
+    let frames = [frame(0), frame(FetchRequest::KIND), frame(lane::CANCEL)].concat();
+    Target::new(vec![[&lane::GREETING[..], &frames].concat().into()], |input| {
+        let read_all = async {
+            let (mut wire, _) = Wire::accept(join(&input[..], sink())).await.ok()?;
+            let mut bytes = 0;
+            while let Ok(Some((_, message))) = wire.next(true).await {
+                bytes += message.len();
+            }
+            Some(bytes)
+        };
+        let read = read_all.now_or_never().expect("a lane ends with its bytes");
+        read.inspect(|bytes| assert!(*bytes < input.len())).is_some()
     })
 }
 

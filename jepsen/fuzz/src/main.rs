@@ -63,9 +63,10 @@ impl Target {
 type Make = fn(&mut SmallRng) -> Result<Target>;
 
 /// Each target with the number of its inputs in one round.
-const TARGETS: [(&str, u64, Make); 12] = [
+const TARGETS: [(&str, u64, Make); 13] = [
     ("gossip", 300_000, formats::gossip),
     ("raft", 300_000, formats::raft),
+    ("lanes", 100_000, formats::lanes),
     ("records", 300_000, formats::records),
     ("declarations", 20_000, formats::declarations),
     ("tokens", 20_000, formats::tokens),
