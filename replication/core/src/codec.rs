@@ -106,6 +106,8 @@ pub trait Put {
 }
 
 impl Put for Vec<u8> {
+    // Or else each byte of a varint would cost a call and a copy.
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }

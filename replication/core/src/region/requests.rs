@@ -23,7 +23,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::streams::{Place, Streams};
+use super::streams::{Place, Streams, spread};
 use crate::event::{ContentHash, EventId, ProducerTag, category};
 use crate::id::{Origin, ProducerId, Seq};
 use crate::planted::{self, Bug};
@@ -208,6 +208,8 @@ struct Slot {
     share: u32,
     number: u32,
     nth: u32,
+    /// Hash of the key. With it, the index can grow without a look at every record.
+    hash: u32,
 }
 
 impl Slot {
@@ -230,6 +232,10 @@ impl Ids {
     pub(super) fn add(&mut self, stream: &str, place: Place, id: EventId) {
         self.by_share.entry(share_of_ids(stream)).or_default().push((place, id));
     }
+}
+
+fn hash_of(hasher: &RandomState, name: &Name) -> u32 {
+    (hasher.hash_one(name) >> 32) as u32
 }
 
 fn share_of(bytes: &[u8]) -> usize {
@@ -363,9 +369,14 @@ impl Requests {
     }
 
     fn find(&self, name: &Name) -> Option<&Record> {
-        let hash = self.hasher.hash_one(name);
-        let slot = self.index.find(hash, |slot| slot.name(&self.shares) == *name);
-        slot.map(|slot| slot.record(&self.shares))
+        self.slot_of(name).map(|slot| slot.record(&self.shares))
+    }
+
+    fn slot_of(&self, name: &Name) -> Option<Slot> {
+        let hash = hash_of(&self.hasher, name);
+        self.index
+            .find(spread(hash), |slot| slot.hash == hash && slot.name(&self.shares) == *name)
+            .copied()
     }
 
     /// Remembers a request that enters the log. `now` is the present time as a stamp.
@@ -400,6 +411,7 @@ impl Requests {
 
     fn record_sequence(&mut self, tag: ProducerTag, receipt: &Arc<Receipt>) {
         let fresh = Producer { epoch: tag.epoch, remembered: 0, floor: 0 };
+        let first = self.slot_of(&Name::Sequence(tag));
         let producer = self.producers.entry(tag.id).or_insert(fresh);
         if tag.epoch < producer.epoch {
             // An old instance of the producer sent this request. Another region accepted it before
@@ -409,9 +421,6 @@ impl Requests {
         if tag.epoch > producer.epoch {
             (producer.epoch, producer.floor) = (tag.epoch, 0);
         }
-        let name = Name::Sequence(tag);
-        let hash = self.hasher.hash_one(name);
-        let first = self.index.find(hash, |slot| slot.name(&self.shares) == name).copied();
         match first {
             Some(first) => {
                 self.duplicates += 1;
@@ -444,18 +453,16 @@ impl Requests {
     fn push(&mut self, nth: usize, record: Record) {
         let share = &mut self.shares[nth];
         let number = share.first.wrapping_add(share.records.len() as u32);
+        for (of, name) in record.names() {
+            let slot =
+                Slot { share: nth as u32, number, nth: of, hash: hash_of(&self.hasher, &name) };
+            self.index.insert_unique(spread(slot.hash), slot, |slot| spread(slot.hash));
+        }
         let bytes = record.bytes();
         share.records.push_back(record);
         share.bytes += bytes;
         share.note_oldest();
         self.bytes += bytes;
-        let Self { shares, index, hasher, .. } = self;
-        let record = shares[nth].records.back().expect("a record was just added");
-        for (of, name) in record.names() {
-            let slot = Slot { share: nth as u32, number, nth: of };
-            let hash = |slot: &Slot| hasher.hash_one(slot.name(shares));
-            index.insert_unique(hasher.hash_one(name), slot, hash);
-        }
     }
 
     fn forget_oldest(&mut self, nth: usize) {
@@ -469,8 +476,9 @@ impl Requests {
         share.note_oldest();
         self.bytes -= bytes;
         for (of, name) in record.names() {
-            let slot = Slot { share: nth as u32, number, nth: of };
-            let entry = self.index.find_entry(self.hasher.hash_one(name), |other| *other == slot);
+            let slot =
+                Slot { share: nth as u32, number, nth: of, hash: hash_of(&self.hasher, &name) };
+            let entry = self.index.find_entry(spread(slot.hash), |other| *other == slot);
             entry.expect("every remembered key is in the index").remove();
         }
         if let Names::Sequence(tag) = record.names {

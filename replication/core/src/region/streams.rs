@@ -91,7 +91,7 @@ impl Streams {
         for (nth, hash) in likely.iter_mut().zip(&hashes[..streams.len()]) {
             *nth = self.numbers.find(spread(*hash), |_| true).copied();
         }
-        let read = likely.iter().flatten().fold(0, |read, nth| read ^ self.rows.hash(*nth));
+        let read = likely.iter().flatten().fold(0, |read, nth| read ^ self.rows.touch(*nth));
         std::hint::black_box(read);
         hashes
     }
@@ -207,7 +207,7 @@ impl Streams {
 }
 
 /// Spreads a hash over all 64 bits, because the table uses bits from both ends.
-fn spread(hash: u32) -> u64 {
+pub(super) fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
@@ -242,7 +242,7 @@ impl<S: Eq> LastRevisions<S> {
         match streams.last_mut() {
             None => return streams.push((stream, hash, revision)),
             Some(last) if last.1 == hash && last.0 == stream => return last.2 = revision,
-            Some(_) => {}
+            Some(_) => streams.reserve(streams_max.saturating_sub(streams.len())),
         }
         let hash_of = |nth: &usize| streams[*nth].1;
         if nth.is_empty() {

@@ -67,6 +67,11 @@ impl Rows {
         self.row(nth).hash
     }
 
+    /// Reads the memory that a change of row `nth` needs: the row, and the count of its chunk's owners. The result means nothing.
+    pub(super) fn touch(&self, nth: u32) -> usize {
+        self.hash(nth) as usize ^ Arc::strong_count(&self.chunks[nth as usize / CHUNK_ROWS])
+    }
+
     pub(super) fn head(&self, nth: u32) -> &Head {
         &self.row(nth).head
     }
