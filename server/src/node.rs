@@ -538,7 +538,7 @@ async fn close_all(shards: &BTreeMap<ShardId, Shard>) {
 fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
     let log = LogOptions {
         segment_bytes: config.log.segment_size.0,
-        cache_bytes: config.log.cache_size.bytes(),
+        cache_bytes: config.cache_bytes_of_a_shard(),
         queue_bytes: config.log.queue_size.bytes(),
         reserve_bytes: config.log.reserve_size.0,
         // Encrypted zeroes would show the key stream of the records that overwrite them.

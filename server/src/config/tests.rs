@@ -204,3 +204,11 @@ fn units_of_limits_reach_the_node() {
     let valid = config.validate().unwrap();
     assert_eq!((valid.limits().payload_bytes, valid.drift_max), (1000, Duration::from_millis(50)));
 }
+
+#[test]
+fn shards_share_the_cache_down_to_its_least_size() {
+    for (shards, mib) in [(1, 64), (2, 32), (8, 16)] {
+        let config = Config { shards, ..Config::parse(Path::new("node.toml"), GOOD).unwrap() };
+        assert_eq!(config.validate().unwrap().cache_bytes_of_a_shard(), Size::mib(mib).bytes());
+    }
+}

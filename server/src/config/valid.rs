@@ -86,6 +86,11 @@ const MEMORY_MOST: Size = Size::mib(64 << 10);
 const RESERVE_MOST: Size = Size::mib(1 << 10);
 
 impl ValidConfig {
+    /// Returns the part of `log.cache-size` that one shard gets.
+    pub(crate) fn cache_bytes_of_a_shard(&self) -> usize {
+        (self.log.cache_size.bytes() / usize::from(self.shards)).max(MEMORY_LEAST.bytes())
+    }
+
     /// Returns the name of the cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster

@@ -332,7 +332,9 @@ fn open_state(
     loaded: Option<Loaded>,
 ) -> Result<(ShardState, Option<bytes::Bytes>), StoreError> {
     let dir = config.dir.join("index");
-    let options = StoreOptions::new(config.log.log_id);
+    let mut options = StoreOptions::new(config.log.log_id);
+    // A decoded command keeps its record in memory.
+    options.command_cache_bytes = options.command_cache_bytes.min(config.log.cache_bytes);
     let open = |applied: Option<u64>, dir: &Path| {
         Store::open(Arc::clone(&parts.disk), dir, log.clone(), &options, applied)
     };
