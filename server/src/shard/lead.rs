@@ -10,6 +10,7 @@
 //! commands behind a refused one as well. So every caller hears what really became of its append.
 
 mod birth;
+mod collect;
 mod may_write;
 mod turns;
 mod votes;
@@ -35,6 +36,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::collect::collect;
 use self::may_write::{Aside, Memory, changes_class};
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
 use self::votes::Votes;
@@ -323,6 +325,9 @@ impl Reign {
         let inlet = Arc::clone(&lead.inlet);
         // A renewal of an earlier leadership may land late.
         while !self.over && lead.state.region(|region| region.origin() == Some(&self.own)) {
+            if !lead.jobs.is_empty() {
+                collect(&lead.jobs, self.turns.collects_until(Instant::now())).await;
+            }
             self.follow_changes(lead);
             let fitness = self.fill(lead);
             let waits = fitness == Fitness::Waits || self.sequencer.awaits_votes();
@@ -332,6 +337,7 @@ impl Reign {
             let is_idle = !lead.state.holds_siblings_back();
             let look = self.turns.deadline(now, &fitness, || lead.wants_statements());
             self.hand_over(lead, &fitness);
+            let mut first = None;
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
@@ -348,13 +354,17 @@ impl Reign {
                 () = until(gathers) => {}
                 () = inlet.offered.notified(), if look.is_some() => {}
                 job = lead.jobs.recv(), if look.is_some() && !waits => match job {
-                    Some(job) => self.sequence(lead, job),
+                    Some(job) => first = Some(job),
                     None => return,
                 },
                 // Events may need the statements of other regions after an import was applied.
                 moved = applied.changed() => if moved.is_err() { return },
                 () = until(look) => self.close(lead),
                 () = lead.state.siblings().pass(newest), if is_idle && look.is_some() => {}
+            }
+            if let Some(job) = first {
+                collect(&lead.jobs, self.turns.collects_until(Instant::now())).await;
+                self.sequence(lead, job);
             }
         }
     }
@@ -404,6 +414,7 @@ impl Reign {
             bytes += weight(&job.submission);
             jobs.push(job);
         }
+        self.turns.handle(Instant::now(), Fact::Sequenced { appends: jobs.len(), bytes });
         // Callers that gave up need no answer, and some of them were told that nothing was written.
         jobs.retain(|job| !job.reply.is_closed() && job.claim.take());
         if let Some(lack) = lead.log.lack() {

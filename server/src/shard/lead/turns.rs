@@ -4,6 +4,8 @@
 //!
 //! - *Appends gather.* An append that comes alone sets out at once. While a small command is on its way, new
 //!   appends wait for up to [`GATHER`] a shard, so that they share one command and one sync.
+//! - *A crowd is collected.* If the last small command was shared, the node first reads what its clients have sent, for up
+//!   to [`COLLECT`]. It does not wait for them.
 //! - *Appends and imports take turns.* A region that catches up on hours of other regions' events still takes
 //!   its own appends, and a busy region still imports.
 //! - *Promises fill silence.* Other regions can order events only up to the time that every region has
@@ -24,6 +26,8 @@ pub(super) const ON_THEIR_WAY: usize = 4;
 /// On a slow disk, several commands still overlap. Shards share the cores and the disk, so a command takes longer
 /// with more of them: the time counts once for each.
 const GATHER: Duration = Duration::from_millis(2);
+/// Longest time that a command is put off while the node reads more appends.
+const COLLECT: Duration = Duration::from_millis(4);
 /// Size in bytes from which a command is worth a sync of its own: nothing waits behind it.
 const WORTH_A_SYNC: usize = 64 * 1024;
 /// Shortest time between an import and the next one that carries statements only.
@@ -54,6 +58,8 @@ pub(super) enum Turn {
 pub(super) enum Fact {
     /// There was something to do in this turn. Appends had their turn even if all of them were refused.
     Took(Turn),
+    /// So many appends were taken up together, with so many bytes.
+    Sequenced { appends: usize, bytes: usize },
     /// A command of this size set out through Raft.
     Proposed { bytes: usize },
     /// The outcome of a command is known.
@@ -86,6 +92,8 @@ pub(super) struct Turns {
     gather: Duration,
     /// End of the time in which the next command waits for the one before it.
     gather_until: Instant,
+    /// True if the last appends were several, and small.
+    is_crowded: bool,
     next_statement: Instant,
     next_close: Instant,
     /// Number of events at the last look.
@@ -101,6 +109,7 @@ impl Turns {
             first: Turn::Import,
             gather: GATHER * u32::from(shards),
             gather_until: now,
+            is_crowded: false,
             next_statement: now,
             next_close: now,
             position: 0,
@@ -115,6 +124,9 @@ impl Turns {
             Fact::Took(Turn::Import) => {
                 self.first = Turn::Append;
                 self.next_statement = now + STATEMENT_GAP;
+            }
+            Fact::Sequenced { appends, bytes } => {
+                self.is_crowded = appends > 1 && bytes < WORTH_A_SYNC;
             }
             Fact::Proposed { bytes } => {
                 self.on_their_way += 1;
@@ -141,6 +153,11 @@ impl Turns {
     /// Returns the time until which the next command waits for more appends. `None` if it does not wait.
     pub(super) fn gathers_until(&self, now: Instant) -> Option<Instant> {
         (self.on_their_way > 0 && now < self.gather_until).then_some(self.gather_until)
+    }
+
+    /// Returns the time until which appends may be collected for the next command. `None` if it sets out at once.
+    pub(super) fn collects_until(&self, now: Instant) -> Option<Instant> {
+        (self.is_crowded && self.on_their_way == 0).then(|| now + COLLECT)
     }
 
     fn is_busy(&self, now: Instant) -> bool {

@@ -215,3 +215,15 @@ fn a_doubted_leader_only_imports_and_a_forgetful_one_writes_nothing() {
         assert_eq!(next - case.now, looks_after, "{fitness:?}");
     }
 }
+
+#[test]
+fn only_a_crowd_of_small_appends_is_collected_and_only_with_nothing_on_its_way() {
+    let mut case = Case::new();
+    for (appends, bytes, collects) in [(2, SMALL, true), (1, SMALL, false), (2, LARGE, false)] {
+        case.turns.handle(case.now, Fact::Sequenced { appends, bytes });
+        case.take(Turn::Append, bytes);
+        assert_eq!(case.turns.collects_until(case.now), None);
+        case.land();
+        assert_eq!(case.turns.collects_until(case.now), collects.then_some(case.now + COLLECT));
+    }
+}
