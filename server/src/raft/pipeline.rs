@@ -4,6 +4,13 @@
 //! because openraft holds a lock inside its request stream, so that stream must be dropped as soon as
 //! openraft drops ours. If the HTTP connection owned the request stream, it would live until the connection
 //! noticed the end, and openraft would have to wait.
+//!
+//! openraft pairs an answer with every request that ends at the answer's entry, and takes the time of the last one as
+//! proof that it still led then. A [notice](notices) ends at the same entry as the request before it. So an old answer
+//! could confirm a read on a node that has been replaced as leader. Therefore, an answer that a notice has overtaken is
+//! only reported up to the entry before its own.
+
+mod notices;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,8 +28,9 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use self::notices::Notices;
 use super::network::Peer;
-use super::types::{AppendReply, AppendRequest, RpcError, Vote};
+use super::types::{AppendReply, AppendRequest, LogId, RpcError, Vote};
 use super::wire;
 
 /// Largest number of unanswered appends to one node.
@@ -30,7 +38,8 @@ const IN_FLIGHT_MESSAGES: usize = 64;
 /// Bytes of unanswered appends to one node at which no further append is read from the log.
 const IN_FLIGHT_BYTES: usize = 8 * 1024 * 1024;
 
-/// Sends `requests` to `peer`. Yields the answers in order, until the first that is not a match, or an error.
+/// Sends `requests` to `peer`, except for some [notices]. Yields what the answers prove, in order, until the
+/// first that is not a match, or an error.
 pub(super) fn append<'s, S>(
     peer: &'s mut Peer,
     requests: S,
@@ -40,15 +49,7 @@ where
     S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
 {
     let deadline = peer.append_deadline(option);
-    let (outgoing, frames) = mpsc::channel(IN_FLIGHT_MESSAGES);
-    let sending = Sending {
-        requests: Some(requests),
-        outgoing: Some(outgoing),
-        in_flight: VecDeque::new(),
-        bytes: 0,
-        vote: None,
-        done_at: None,
-    };
+    let (sending, frames) = Sending::new(requests);
     let session = Session { peer, sending, frames: Some(frames), replies: None, deadline };
     Box::pin(stream::unfold(Some(session), |session| async move {
         let mut session = session?;
@@ -73,16 +74,40 @@ struct Sending<S> {
     requests: Option<S>,
     /// `None` once the requests have ended, which closes our half of the stream.
     outgoing: Option<mpsc::Sender<Frame>>,
-    /// Size and time of each append without an answer.
-    in_flight: VecDeque<(usize, Instant)>,
+    in_flight: VecDeque<Unanswered>,
     bytes: usize,
     /// Vote of the leader that sends these appends.
     vote: Option<Vote>,
     /// Time at which the last append was answered.
     done_at: Option<Instant>,
+    notices: Notices,
+}
+
+struct Unanswered {
+    bytes: usize,
+    sent: Instant,
+    /// The entry before those of this append.
+    previous: Option<LogId>,
+    has_entries: bool,
+    /// True if openraft has since made a notice that ends at the same entry.
+    is_overtaken: bool,
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
+    fn new(requests: S) -> (Self, mpsc::Receiver<Frame>) {
+        let (outgoing, frames) = mpsc::channel(IN_FLIGHT_MESSAGES);
+        let sending = Self {
+            requests: Some(requests),
+            outgoing: Some(outgoing),
+            in_flight: VecDeque::new(),
+            bytes: 0,
+            vote: None,
+            done_at: None,
+            notices: Notices::default(),
+        };
+        (sending, frames)
+    }
+
     fn has_room(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT_MESSAGES && self.bytes < IN_FLIGHT_BYTES
     }
@@ -99,13 +124,30 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
         }
     }
 
-    fn send(&mut self, peer: &Peer, request: Option<AppendRequest>) {
+    fn on_asked(&mut self, peer: &Peer, request: Option<AppendRequest>) {
         let Some(request) = request else {
+            self.send_notice(peer);
             self.requests = None;
             self.outgoing = None;
             return;
         };
-        let frame = peer.append_frame(&request);
+        if let Some(last) = self.in_flight.back_mut() {
+            last.is_overtaken |= request.entries.is_empty();
+        }
+        if let Some(request) = self.notices.pass(Instant::now(), request) {
+            self.send(peer, &request);
+        }
+    }
+
+    /// Sends the notice that waits. There was room for it when it came, and nothing was sent since.
+    fn send_notice(&mut self, peer: &Peer) {
+        if let Some(notice) = self.notices.take() {
+            self.send(peer, &notice);
+        }
+    }
+
+    fn send(&mut self, peer: &Peer, request: &AppendRequest) {
+        let frame = peer.append_frame(request);
         self.vote = Some(request.vote);
         let bytes = frame.body.len() + frame.keys.len();
         let outgoing = self.outgoing.as_ref();
@@ -115,13 +157,25 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
         if !is_sent {
             self.outgoing = None;
         }
-        self.in_flight.push_back((bytes, Instant::now()));
+        self.in_flight.push_back(Unanswered {
+            bytes,
+            sent: Instant::now(),
+            previous: request.prev_log_id,
+            has_entries: !request.entries.is_empty(),
+            is_overtaken: false,
+        });
         self.bytes += bytes;
     }
 
-    fn on_reply(&mut self) {
-        if let Some((bytes, _)) = self.in_flight.pop_front() {
-            self.bytes -= bytes;
+    /// Returns what openraft may learn from the answer to the oldest append. A later answer brings the rest.
+    fn on_reply(&mut self, reply: AppendReply) -> Option<AppendReply> {
+        let Some(answered) = self.in_flight.pop_front() else { return Some(reply) };
+        self.bytes -= answered.bytes;
+        match reply {
+            Ok(matching) if answered.is_overtaken => {
+                answered.has_entries.then(|| Ok(matching.min(answered.previous)))
+            }
+            reply => Some(reply),
         }
     }
 
@@ -135,7 +189,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
     /// limit.
     fn waits_since(&mut self) -> Option<Instant> {
         match self.in_flight.front() {
-            Some((_, sent)) => Some(*sent),
+            Some(oldest) => Some(oldest.sent),
             None if planted::is(Bug::AppendStreamEndAwaited) => None,
             None if self.is_done() => Some(*self.done_at.get_or_insert_with(Instant::now)),
             None => None,
@@ -146,6 +200,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Sending<S> {
 enum Happened {
     Replied(Result<Option<Frame>, Status>),
     Asked(Option<AppendRequest>),
+    NoticeDue,
     Silent,
 }
 
@@ -160,14 +215,20 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
         }
         loop {
             let overdue_at = self.sending.waits_since().map(|since| since + self.deadline);
+            let notice_at = self.sending.notices.due();
             let happened = tokio::select! {
                 biased;
                 reply = next_frame(&mut self.replies) => Happened::Replied(reply),
                 request = self.sending.next_request() => Happened::Asked(request),
+                () = until(notice_at) => Happened::NoticeDue,
                 () = until(overdue_at) => Happened::Silent,
             };
             match happened {
-                Happened::Replied(Ok(Some(frame))) => return Some(self.on_reply(frame)),
+                Happened::Replied(Ok(Some(frame))) => {
+                    if let Some(reply) = self.on_reply(frame).transpose() {
+                        return Some(reply);
+                    }
+                }
                 Happened::Replied(Ok(None)) if self.sending.in_flight.is_empty() => return None,
                 Happened::Replied(Ok(None)) => {
                     self.peer.link.on_broken();
@@ -175,7 +236,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
                     return Some(Err(NetworkError::from_string(reason).into()));
                 }
                 Happened::Replied(Err(status)) => return Some(Err(self.peer.on_status(&status))),
-                Happened::Asked(request) => self.sending.send(self.peer, request),
+                Happened::Asked(request) => self.sending.on_asked(self.peer, request),
+                Happened::NoticeDue => self.sending.send_notice(self.peer),
                 Happened::Silent => {
                     let silent = self.peer.on_silence(RPCTypes::AppendEntries, self.deadline);
                     // Everything was answered. Only the end of one half of the stream was lost.
@@ -191,7 +253,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
     /// the stream earlier would call an unreachable node without any pause.
     async fn open(&mut self) -> Option<Result<Streaming<Frame>, RpcError>> {
         let first = self.sending.next_request().await?;
-        self.sending.send(self.peer, Some(first));
+        self.sending.send(self.peer, &first);
         let frames = self.frames.take()?;
         let mut client = match self.peer.client() {
             Ok(client) => client,
@@ -205,9 +267,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
         })
     }
 
-    fn on_reply(&mut self, frame: Frame) -> Result<AppendReply, RpcError> {
+    fn on_reply(&mut self, frame: Frame) -> Result<Option<AppendReply>, RpcError> {
         self.peer.on_heard();
-        self.sending.on_reply();
         let reply = wire::take_append_reply(frame.body);
         let reply = reply.map_err(|error| self.peer.on_nonsense(&error))?;
         match (&reply, self.sending.vote) {
@@ -217,7 +278,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
             }
             _ => {}
         }
-        Ok(reply)
+        Ok(self.sending.on_reply(reply))
     }
 }
 

@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use super::super::identity::Identity;
 use super::super::link::Dialer;
 use super::super::network::{Factory, Use};
-use super::super::types::{LeaderId, Node, Vote, VoteReply, VoteRequest};
+use super::super::types::{Entry, LeaderId, Node, Payload, Vote, VoteReply, VoteRequest};
 use super::*;
 use crate::env::TokioNet;
 
@@ -103,7 +103,7 @@ async fn a_stream_ends_when_all_is_answered_though_the_other_side_never_ends_it(
     let mut tasks = JoinSet::new();
     let mut peer = peer_of(Endless(Ok(None)), &mut tasks).await;
     let option = RPCOption::new(SOON);
-    let three = stream::iter([request(), request(), request()]);
+    let three = stream::iter([with_an_entry(), with_an_entry(), request()]);
     let replies = append(&mut peer, three, &option).collect::<Vec<_>>();
     let replies = timeout(SOON, replies).await.expect("it ends by itself");
     assert_eq!(replies.len(), 3);
@@ -131,4 +131,81 @@ async fn the_reason_of_a_refusal_is_reported_once_until_the_node_accepts_somethi
     assert_eq!(news.map(|reason| peer.is_news(reason)), [true, false, true]);
     peer.on_heard();
     assert!(peer.is_news("it is another node"));
+}
+
+fn with_an_entry() -> AppendRequest {
+    entry_after(None)
+}
+
+fn id(index: u64) -> LogId {
+    LogId::new(LeaderId { term: 1, node_id: 1 }, index)
+}
+
+fn entry_after(previous: Option<u64>) -> AppendRequest {
+    let entry =
+        Entry { log_id: id(previous.map_or(0, |index| index + 1)), payload: Payload::Blank };
+    AppendRequest { prev_log_id: previous.map(id), entries: vec![entry], ..request() }
+}
+
+fn notice(last: u64, committed: u64) -> AppendRequest {
+    AppendRequest { prev_log_id: Some(id(last)), leader_commit: Some(id(committed)), ..request() }
+}
+
+#[tokio::test]
+async fn an_answer_never_vouches_for_a_notice_that_was_made_after_its_request() {
+    let mut tasks = JoinSet::new();
+    let peer = peer_of(Endless(Ok(None)), &mut tasks).await;
+    let (mut sending, _frames) = Sending::new(stream::empty());
+    for request in [entry_after(Some(4)), entry_after(Some(5)), notice(6, 4), notice(6, 5)] {
+        sending.on_asked(&peer, Some(request));
+    }
+    let reported = [5, 6, 6, 6].map(|index| sending.on_reply(Ok(Some(id(index)))));
+    assert_eq!(reported, [Some(5), Some(5), None, Some(6)].map(|at| Some(Ok(Some(id(at?))))));
+}
+
+#[test]
+fn a_notice_does_not_wait_behind_entries_that_are_not_committed() {
+    let (now, mut notices) = (Instant::now(), Notices::default());
+    let requests = [notice(4, 4), entry_after(Some(4)), notice(5, 4), notice(5, 5)];
+    let sent = requests.map(|request| notices.pass(now, request).is_some());
+    assert_eq!(sent, [true, true, true, false]);
+}
+
+#[test]
+fn a_notice_waits_only_while_entries_follow_closely() {
+    let began = Instant::now();
+    let at = |us| began + Duration::from_micros(us);
+    let mut notices = Notices::default();
+    // Time, whether it has entries, whether it is sent at once, and the end of a wait.
+    let steps = [
+        (0, false, true, None),
+        (2_000, true, true, None),
+        (2_500, false, true, None),
+        (4_499, true, true, None),
+        (4_600, true, true, None),
+        (5_000, false, false, Some(7_000)),
+        (6_000, false, false, Some(7_000)),
+        (6_500, true, true, None),
+        (7_000, false, false, Some(9_000)),
+        (9_000, false, true, None),
+        (9_001, true, true, None),
+        (9_002, false, true, None),
+    ];
+    for (us, has_entries, is_sent, due) in steps {
+        let request = if has_entries { with_an_entry() } else { request() };
+        assert_eq!(notices.pass(at(us), request).is_some(), is_sent, "at {us} µs");
+        assert_eq!(notices.due(), due.map(at), "at {us} µs");
+    }
+}
+
+#[tokio::test]
+async fn the_last_notice_is_sent_whether_the_requests_end_or_pause() {
+    let mut tasks = JoinSet::new();
+    let mut peer = peer_of(Endless(Ok(None)), &mut tasks).await;
+    let option = RPCOption::new(SOON);
+    let requests = || stream::iter([with_an_entry(), request(), with_an_entry(), request()]);
+    let ended = append(&mut peer, requests(), &option).count();
+    assert_eq!(timeout(SOON, ended).await, Ok(4));
+    let paused = append(&mut peer, requests().chain(stream::pending()), &option).take(4).count();
+    assert_eq!(timeout(SOON, paused).await, Ok(4));
 }
