@@ -38,7 +38,6 @@ mod streams;
 pub use checkpoint::Snapshot;
 pub use fingerprint::{BUCKETS, Fingerprint, bucket_of};
 pub use requests::{Known, REMEMBERED_BYTES, Receipt, Remembered, RequestKey};
-pub(crate) use streams::LastRevisions;
 pub use streams::{Head, Listed, ListedPage, Listing};
 
 use std::collections::BTreeMap;
@@ -65,7 +64,7 @@ use crate::stamp::Stamp;
 use fingerprint::Buckets;
 use requests::{Ids, Requests};
 use signatures::Signatures;
-use streams::{Place, Streams};
+use streams::{LastRevisions, Place, Streams};
 
 /// Result of applying one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -417,18 +416,18 @@ impl Region {
         let own = self.identity.as_ref().is_some_and(|id| id.origin == *bundle.origin());
         for request in requests {
             let first = self.position;
-            let mut last_revisions = LastRevisions::new(request.events.len());
+            let mut last_revisions = LastRevisions::new(first, request.events.len());
             let mut ids = Ids::default();
             for event in &request.events {
                 let (revision, stream) =
                     claimed.next().expect("every event has a claimed revision");
                 let print = fingerprint::of_event(seed, event);
-                self.streams.record(stream, self.position, print);
+                let before = self.streams.record(stream, self.position, print);
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
                     self.take_in_of_the_store(bundle, event);
                 }
-                last_revisions.note(stream, stream.hash(), revision);
+                last_revisions.note(stream, before, revision);
                 if let Some(id) = event.id
                     && !planted::is(Bug::EventIdsForgotten)
                 {

@@ -33,7 +33,7 @@ use crate::event::{ContentHash, Event, Request};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::refusal::{Refusal, WrongRevision};
-use crate::region::{Known, LastRevisions, Receipt, Region, RequestKey};
+use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::signing::Secret;
 use crate::stamp::{ClockBehind, Stamp, StampClock};
 pub use admit::ClassRefused;
@@ -350,7 +350,8 @@ impl Sequencer {
         let position = self.position + draft.revisions.len() as u64;
         let first = draft.first.plus(draft.revisions.len() as u64);
         let streams = request.events.iter().map(|event| event.stream.as_str());
-        let last_revisions = self.claim(region, streams, &mut draft.way, &mut draft.revisions);
+        let last_revisions =
+            self.overlay.revisions.claim(region, draft.ticket, streams, &mut draft.revisions);
         self.note_own(region, request, draft);
         Receipt {
             origin: self.own.clone(),
@@ -361,29 +362,6 @@ impl Sequencer {
             stamp: draft.stamp,
             last_revisions,
         }
-    }
-
-    /// Gives each event the next revision of its stream. Returns the last revision of each stream,
-    /// in the order in which the events first name the streams.
-    fn claim<'a>(
-        &mut self,
-        region: &Region,
-        streams: impl Iterator<Item = &'a str>,
-        way: &mut OnItsWay,
-        revisions: &mut Vec<u64>,
-    ) -> Box<[u64]> {
-        let streams: Vec<_> = streams.collect();
-        let runs = streams.chunk_by(|a, b| a == b).map(|run| (run[0], run.len() as u64));
-        let (streams, events): (Vec<_>, Vec<_>) = runs.unzip();
-        let applied = region.next_revisions(&streams);
-        let mut last_revisions = LastRevisions::new(streams.len());
-        for ((stream, events), applied) in streams.into_iter().zip(events).zip(applied) {
-            let hash = self.overlay.revisions.hash(stream);
-            let claimed = self.overlay.revisions.claim((stream, hash), applied, events, way);
-            last_revisions.note(stream, hash, claimed.end - 1);
-            revisions.extend(claimed);
-        }
-        last_revisions.into_boxed()
     }
 
     fn finish(&mut self, draft: Draft) -> Option<Ticketed> {
@@ -433,7 +411,8 @@ impl Sequencer {
                         self.overlay.note(region, &dot, bundle.stamp(), what, &mut way);
                     }
                     let streams = request.events.iter().map(|event| event.stream);
-                    let last = self.claim(region, streams, &mut way, &mut revisions);
+                    let last =
+                        self.overlay.revisions.claim(region, way.ticket, streams, &mut revisions);
                     let receipt = Receipt {
                         origin: bundle.origin().clone(),
                         first: bundle.first().plus(first),

@@ -35,9 +35,6 @@ pub struct Head {
 pub(super) struct Place(u32);
 
 impl Place {
-    pub(super) fn hash(self) -> u64 {
-        spread(self.0)
-    }
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.put_varint(self.0.into());
     }
@@ -156,11 +153,11 @@ impl Streams {
         self.rows.pop();
     }
 
-    /// Records one event whose revision was claimed.
-    pub(super) fn record(&mut self, place: Place, position: u64, print: Fingerprint) {
+    /// Records one event whose revision was claimed. Returns the stream's last position before it.
+    pub(super) fn record(&mut self, place: Place, position: u64, print: Fingerprint) -> u64 {
         let head = self.rows.head_mut(place.0);
-        head.last_position = position;
         head.fingerprint = head.fingerprint.plus(print);
+        std::mem::replace(&mut head.last_position, position)
     }
 
     pub(super) fn of_buckets(
@@ -221,43 +218,35 @@ impl PartialEq for Streams {
 impl Eq for Streams {}
 
 /// Last revision of each stream of a request, in the order in which the request first names the
-/// streams. `S` identifies a stream.
-pub(crate) struct LastRevisions<S> {
-    /// Each stream with its hash and its last revision.
-    streams: Vec<(S, u64, u64)>,
-    /// Places in `streams`. Empty while there is only one stream, as in most requests.
-    nth: HashTable<usize>,
-    streams_max: usize,
+/// streams.
+pub(super) struct LastRevisions {
+    /// Position of the request's first event.
+    first: u64,
+    /// For each event so far: its stream, and that stream's place in `last`.
+    events: Vec<(Place, usize)>,
+    last: Vec<u64>,
 }
 
-impl<S: Eq> LastRevisions<S> {
-    /// Creates the list for a request with at most so many streams.
-    pub(crate) fn new(streams_max: usize) -> Self {
-        Self { streams: Vec::new(), nth: HashTable::new(), streams_max }
+impl LastRevisions {
+    /// Creates the list for a request with so many `events`, from the position `first` on.
+    pub(super) fn new(first: u64, events: usize) -> Self {
+        Self { first, events: Vec::with_capacity(events), last: Vec::new() }
     }
 
-    /// Notes a revision of a stream. Callers have its hash anyway.
-    pub(crate) fn note(&mut self, stream: S, hash: u64, revision: u64) {
-        let Self { streams, nth, streams_max } = self;
-        match streams.last_mut() {
-            None => return streams.push((stream, hash, revision)),
-            Some(last) if last.1 == hash && last.0 == stream => return last.2 = revision,
-            Some(_) => streams.reserve(streams_max.saturating_sub(streams.len())),
+    /// Notes the next event. `before` is the last position of its stream before it, which leads to the stream's place
+    /// without a search.
+    pub(super) fn note(&mut self, stream: Place, before: u64, revision: u64) {
+        let earlier = before.checked_sub(self.first).and_then(|nth| self.events.get(nth as usize));
+        // A new stream has the last position 0, too.
+        let nth = earlier.filter(|(of, _)| *of == stream).map_or(self.last.len(), |(_, nth)| *nth);
+        match self.last.get_mut(nth) {
+            Some(last) => *last = revision,
+            None => self.last.push(revision),
         }
-        let hash_of = |nth: &usize| streams[*nth].1;
-        if nth.is_empty() {
-            nth.reserve(*streams_max, hash_of);
-            nth.insert_unique(streams[0].1, 0, hash_of);
-        }
-        let next = streams.len();
-        let nth = *nth.entry(hash, |nth| streams[*nth].0 == stream, hash_of).or_insert(next).get();
-        match streams.get_mut(nth) {
-            Some(known) => known.2 = revision,
-            None => streams.push((stream, hash, revision)),
-        }
+        self.events.push((stream, nth));
     }
 
-    pub(crate) fn into_boxed(self) -> Box<[u64]> {
-        self.streams.into_iter().map(|(_, _, revision)| revision).collect()
+    pub(super) fn into_boxed(self) -> Box<[u64]> {
+        self.last.into()
     }
 }

@@ -40,8 +40,6 @@ pub(super) struct Overlay {
 /// Changes that one command makes.
 pub(super) struct OnItsWay {
     pub(super) ticket: Ticket,
-    /// Streams that it appends to, by their hashes in [`Revisions`].
-    pub(super) streams: Vec<u64>,
     pub(super) tags: Vec<ProducerTag>,
     pub(super) ids: Vec<Name>,
     /// Categories whose home it changes, streams that it hands over, and counters whose rights it
@@ -62,7 +60,6 @@ impl OnItsWay {
     pub(super) fn new(ticket: Ticket) -> Self {
         Self {
             ticket,
-            streams: Vec::new(),
             tags: Vec::new(),
             ids: Vec::new(),
             categories: Vec::new(),
@@ -140,7 +137,7 @@ impl Overlay {
     /// Removes the changes of a command that was applied, except those that a later command on its
     /// way has changed again.
     pub(super) fn land(&mut self, way: &OnItsWay) {
-        self.revisions.land(way);
+        self.revisions.land(way.ticket);
         for tag in &way.tags {
             self.sequences.remove(tag);
             if self.epochs.get(&tag.id).is_some_and(|(_, ticket)| *ticket == way.ticket) {

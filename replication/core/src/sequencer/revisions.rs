@@ -1,76 +1,112 @@
 //! Next revisions of the streams that commands on their way append to.
 //!
-//! A command may name thousands of streams. So each name is hashed once, and its hash is kept until the
-//! command has landed.
+//! A command may name thousands of streams. So each command has its own table, which is dropped as a whole when the
+//! command lands. Only a few commands are on their way at once.
 
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use hashbrown::HashTable;
 
 use super::Ticket;
-use super::overlay::OnItsWay;
+use crate::region::Region;
 
 #[derive(Default)]
 pub(super) struct Revisions {
-    foreseen: HashTable<Foreseen>,
+    /// The oldest command comes first.
+    commands: VecDeque<Claimed>,
     /// Random hash seed, because clients choose the names.
     hasher: RandomState,
 }
 
+/// Streams that one command appends to.
+struct Claimed {
+    ticket: Ticket,
+    streams: HashTable<Foreseen>,
+    /// Names of the streams, one after the other.
+    names: String,
+    /// Number of last revisions that the requests of the command were given.
+    listed: usize,
+}
+
 struct Foreseen {
     hash: u64,
-    stream: Box<str>,
+    name: Range<usize>,
     next: u64,
-    /// Last command that appends to the stream.
-    ticket: Ticket,
+    /// Place of the stream among the [`listed`](Claimed::listed) revisions, when it was last named.
+    nth: usize,
 }
 
 impl Revisions {
-    pub(super) fn hash(&self, stream: &str) -> u64 {
-        self.hasher.hash_one(stream)
-    }
-
     /// Returns the next revision of a stream, if a command on its way appends to it.
     pub(super) fn next(&self, stream: &str) -> Option<u64> {
-        let hash = self.hash(stream);
-        self.foreseen.find(hash, |known| *known.stream == *stream).map(|known| known.next)
+        self.find(stream, self.hasher.hash_one(stream))
     }
 
-    /// Returns the revisions of so many further `events` of a stream, and records them for the command `way`.
-    /// `applied` is the stream's next revision in the applied state.
-    pub(super) fn claim(
+    fn find(&self, stream: &str, hash: u64) -> Option<u64> {
+        self.commands.iter().rev().find_map(|Claimed { streams, names, .. }| {
+            Some(streams.find(hash, |known| known.is_of(stream, names))?.next)
+        })
+    }
+
+    /// Gives each event of a request in the command `ticket` the next revision of its stream, and adds those to
+    /// `revisions`. Returns the last revision of each stream, in the order in which the events first name the streams.
+    pub(super) fn claim<'a>(
         &mut self,
-        (stream, hash): (&str, u64),
-        applied: u64,
-        events: u64,
-        way: &mut OnItsWay,
-    ) -> Range<u64> {
-        let ticket = way.ticket;
-        let Some(known) = self.foreseen.find_mut(hash, |known| *known.stream == *stream) else {
-            let next = applied + events;
-            let new = Foreseen { hash, stream: stream.into(), next, ticket };
-            self.foreseen.insert_unique(hash, new, |known| known.hash);
-            way.streams.push(hash);
-            return applied..next;
-        };
-        if std::mem::replace(&mut known.ticket, ticket) != ticket {
-            way.streams.push(hash);
-        }
-        let first = known.next;
-        known.next += events;
-        first..known.next
-    }
+        region: &Region,
+        ticket: Ticket,
+        streams: impl Iterator<Item = &'a str>,
+        revisions: &mut Vec<u64>,
+    ) -> Box<[u64]> {
+        let streams: Vec<_> = streams.collect();
+        let runs = streams.chunk_by(|a, b| a == b).map(|run| (run[0], run.len() as u64));
+        let (streams, events): (Vec<_>, Vec<_>) = runs.unzip();
+        let applied = region.next_revisions(&streams);
 
-    /// Forgets the streams of a command that was applied, unless a later command appends to them.
-    ///
-    /// Names need not be compared: if two streams of the command have the same hash, it is listed twice.
-    pub(super) fn land(&mut self, way: &OnItsWay) {
-        for hash in &way.streams {
-            let is_landed = |known: &Foreseen| known.hash == *hash && known.ticket == way.ticket;
-            if let Ok(landed) = self.foreseen.find_entry(*hash, is_landed) {
-                landed.remove();
+        let begun = self.commands.pop_back_if(|command| command.ticket == ticket);
+        let mut command = begun.unwrap_or_else(|| Claimed::new(ticket));
+        let Claimed { streams: table, names, listed, .. } = &mut command;
+        table.reserve(streams.len(), |known| known.hash);
+        let mut last = Vec::with_capacity(streams.len());
+        for ((stream, events), applied) in streams.into_iter().zip(events).zip(applied) {
+            let (hash, nth) = (self.hasher.hash_one(stream), *listed + last.len());
+            let entry = table.entry(hash, |known| known.is_of(stream, names), |known| known.hash);
+            let begin = || {
+                names.push_str(stream);
+                let name = names.len() - stream.len()..names.len();
+                Foreseen { hash, name, next: self.find(stream, hash).unwrap_or(applied), nth }
+            };
+            let known = entry.or_insert_with(begin).into_mut();
+            revisions.extend(known.next..known.next + events);
+            known.next += events;
+            match known.nth.checked_sub(*listed).and_then(|nth| last.get_mut(nth)) {
+                Some(of_this_request) => *of_this_request = known.next - 1,
+                None => {
+                    known.nth = nth;
+                    last.push(known.next - 1);
+                }
             }
         }
+        *listed += last.len();
+        self.commands.push_back(command);
+        last.into()
+    }
+
+    /// Forgets the streams of a command that was applied. Commands land in their order.
+    pub(super) fn land(&mut self, ticket: Ticket) {
+        self.commands.pop_front_if(|command| command.ticket == ticket);
+    }
+}
+
+impl Claimed {
+    fn new(ticket: Ticket) -> Self {
+        Self { ticket, streams: HashTable::new(), names: String::new(), listed: 0 }
+    }
+}
+
+impl Foreseen {
+    fn is_of(&self, stream: &str, names: &str) -> bool {
+        names[self.name.clone()] == *stream
     }
 }

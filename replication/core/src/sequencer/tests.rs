@@ -183,6 +183,39 @@ fn a_retry_joins_its_first_and_later_repeats_it() {
 }
 
 #[test]
+fn a_receipt_names_each_stream_once_whatever_shares_its_command() {
+    let mut region = born("eu");
+    let mut sequencer = leading(&region);
+    let cases: [(&[&str], &[u64]); 4] = [
+        (&["a", "b", "a", "a", "c", "b"], &[2, 1, 0]),
+        (&["c", "d", "a", "c", "d"], &[2, 1, 3]),
+        (&["d", "b", "d"], &[3, 2]),
+        (&["e", "b", "a", "e", "b"], &[1, 4, 4]),
+    ];
+    let asked =
+        |nth: usize| plain(Request { producer: Some(tag(1, nth as u64)), ..request(cases[nth].0) });
+    let mut on_their_way = Vec::new();
+    for first in [0, 2] {
+        let (ticketed, verdicts) =
+            sequencer.sequence(NOW, &region, vec![asked(first), asked(first + 1)]).unwrap();
+        assert!(
+            verdicts.iter().map(last_revisions).eq([cases[first].1, cases[first + 1].1]),
+            "{verdicts:?}"
+        );
+        on_their_way.extend(ticketed);
+    }
+    for landed in on_their_way {
+        accept(&mut region, &landed.command);
+        sequencer.applied(landed.ticket);
+    }
+    for (nth, (_, expected)) in cases.into_iter().enumerate() {
+        let verdict = ask(&mut sequencer, &region, asked(nth)).1;
+        let Verdict::Repeated(applied) = verdict else { panic!("{verdict:?}") };
+        assert_eq!(*applied.last_revisions, *expected);
+    }
+}
+
+#[test]
 fn a_retry_joins_an_import_that_is_on_its_way() {
     let mut region = born("eu");
     let mut sequencer = leading(&region);
