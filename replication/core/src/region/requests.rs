@@ -17,13 +17,13 @@
 mod stored;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::RandomState;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::streams::{Place, Streams, spread};
+use super::streams::{Place, Streams, hash_of, spread};
 use crate::event::{ContentHash, EventId, ProducerTag, category};
 use crate::id::{Origin, ProducerId, Seq};
 use crate::planted::{self, Bug};
@@ -150,12 +150,16 @@ impl Record {
             Names::Events(ids) => Name::Event(ids[nth].0, ids[nth].1),
         }
     }
-    fn names(&self) -> impl Iterator<Item = (u32, Name)> {
+    /// Returns the slots of all keys, if this is record `number` of a share.
+    fn slots(&self, hasher: &RandomState, share: usize, number: u32) -> impl Iterator<Item = Slot> {
         let count = match &self.names {
             Names::Sequence(_) => 1,
             Names::Events(ids) => ids.len(),
         };
-        (0..count).map(|nth| (nth as u32, self.name(nth)))
+        (0..count).map(move |nth| {
+            let hash = hash_of(hasher, self.name(nth));
+            Slot { share: share as u32, number, nth: nth as u32, hash }
+        })
     }
     fn bytes(&self) -> usize {
         let ids = match &self.names {
@@ -232,10 +236,6 @@ impl Ids {
     pub(super) fn add(&mut self, stream: &str, place: Place, id: EventId) {
         self.by_share.entry(share_of_ids(stream)).or_default().push((place, id));
     }
-}
-
-fn hash_of(hasher: &RandomState, name: &Name) -> u32 {
-    (hasher.hash_one(name) >> 32) as u32
 }
 
 fn share_of(bytes: &[u8]) -> usize {
@@ -453,9 +453,7 @@ impl Requests {
     fn push(&mut self, nth: usize, record: Record) {
         let share = &mut self.shares[nth];
         let number = share.first.wrapping_add(share.records.len() as u32);
-        for (of, name) in record.names() {
-            let slot =
-                Slot { share: nth as u32, number, nth: of, hash: hash_of(&self.hasher, &name) };
+        for slot in record.slots(&self.hasher, nth, number) {
             self.index.insert_unique(spread(slot.hash), slot, |slot| spread(slot.hash));
         }
         let bytes = record.bytes();
@@ -475,9 +473,7 @@ impl Requests {
         share.forgotten = share.forgotten.max(record.receipt.stamp);
         share.note_oldest();
         self.bytes -= bytes;
-        for (of, name) in record.names() {
-            let slot =
-                Slot { share: nth as u32, number, nth: of, hash: hash_of(&self.hasher, &name) };
+        for slot in record.slots(&self.hasher, nth, number) {
             let entry = self.index.find_entry(spread(slot.hash), |other| *other == slot);
             entry.expect("every remembered key is in the index").remove();
         }

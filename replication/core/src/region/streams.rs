@@ -5,7 +5,7 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, RandomState};
 
 use hashbrown::HashTable;
 
@@ -63,7 +63,7 @@ impl Streams {
     }
 
     pub(super) fn head(&self, stream: &str) -> Option<Head> {
-        self.find(stream, self.hash(stream)).map(|nth| *self.rows.head(nth))
+        self.find(stream, hash_of(&self.hasher, stream)).map(|nth| *self.rows.head(nth))
     }
 
     /// Returns the revision that the next event of each stream gets.
@@ -83,7 +83,10 @@ impl Streams {
     /// before. The loops here are so short that the processor waits for several streams at once.
     fn fetch(&self, streams: &[&str]) -> [u32; FETCHED_TOGETHER] {
         let mut hashes = [0; FETCHED_TOGETHER];
-        hashes.iter_mut().zip(streams).for_each(|(hash, stream)| *hash = self.hash(stream));
+        hashes
+            .iter_mut()
+            .zip(streams)
+            .for_each(|(hash, stream)| *hash = hash_of(&self.hasher, stream));
         let mut likely = [None; FETCHED_TOGETHER];
         for (nth, hash) in likely.iter_mut().zip(&hashes[..streams.len()]) {
             *nth = self.numbers.find(spread(*hash), |_| true).copied();
@@ -95,7 +98,7 @@ impl Streams {
 
     /// Returns the place of a stream, if it has events.
     pub(super) fn place(&self, stream: &str) -> Option<Place> {
-        self.find(stream, self.hash(stream)).map(Place)
+        self.find(stream, hash_of(&self.hasher, stream)).map(Place)
     }
 
     /// Claims the given revisions if each is the next one of its stream, and returns the places of
@@ -180,7 +183,7 @@ impl Streams {
     }
 
     pub(super) fn restore(&mut self, stream: &str, head: Head) {
-        let place = self.find_or_begin(stream, self.hash(stream));
+        let place = self.find_or_begin(stream, hash_of(&self.hasher, stream));
         *self.rows.head_mut(place.0) = head;
     }
 
@@ -197,10 +200,11 @@ impl Streams {
     fn find(&self, stream: &str, hash: u32) -> Option<u32> {
         self.numbers.find(spread(hash), |nth| self.rows.is_of(*nth, stream, hash)).copied()
     }
+}
 
-    fn hash(&self, stream: &str) -> u32 {
-        (self.hasher.hash_one(stream) >> 32) as u32
-    }
+/// Returns a hash that is short enough to be stored beside its key.
+pub(super) fn hash_of(hasher: &RandomState, key: impl Hash) -> u32 {
+    (hasher.hash_one(key) >> 32) as u32
 }
 
 /// Spreads a hash over all 64 bits, because the table uses bits from both ends.
