@@ -9,6 +9,7 @@
 //! unknown, the prediction no longer holds, and the leader starts over with a new sequencer. Apply refuses the
 //! commands behind a refused one as well. So every caller hears what really became of its append.
 
+mod answers;
 mod birth;
 mod collect;
 mod may_write;
@@ -23,11 +24,10 @@ use std::time::Duration;
 
 use anabranch_core::import::Importer;
 use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
-use anabranch_core::planted::{self, Bug};
-use anabranch_core::region::{Outcome, Receipt, Region};
-use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed, Verdict};
+use anabranch_core::region::{Receipt, Region};
+use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed};
 use anabranch_core::signing::Scheme;
-use anabranch_core::{Origin, Refusal, RegionName};
+use anabranch_core::{Origin, RegionName};
 use anabranch_gossip::{Gossip, Sink};
 use anabranch_log::{Log, Room};
 use futures_util::future::BoxFuture;
@@ -36,6 +36,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use self::answers::Waiter;
 use self::collect::collect;
 use self::may_write::{Aside, Memory, changes_class};
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
@@ -47,7 +48,7 @@ use super::state::ShardState;
 use super::tally::Size;
 use super::wishes::Wishes;
 use crate::env::{Clock, Seeds};
-use crate::raft::{Leadership, ProposeError, Proposed, RaftGroup, ReadIndexError};
+use crate::raft::{Leadership, ProposeError, Proposed, RaftGroup};
 
 /// Longest time that a quorum may take to confirm a refusal.
 const CONFIRM: Duration = Duration::from_secs(2);
@@ -299,24 +300,6 @@ struct Reign {
     over: bool,
 }
 
-/// Caller that waits for a command, and its answer once the command is accepted.
-struct Waiter {
-    reply: Reply,
-    answer: Result<Done, AppendError>,
-}
-
-impl Waiter {
-    /// Answers after a command that is not known to be committed. An append that was to be refused was not
-    /// part of that command, so it is still refused. But the reason that was found may no longer hold.
-    fn fail(self, error: AppendError) {
-        let answer = match self.answer {
-            Ok(_) => error,
-            Err(_) => AppendError::not_leader(None),
-        };
-        let _ = self.reply.send(Err(answer));
-    }
-}
-
 impl Reign {
     async fn run(&mut self, lead: &mut Lead, leadership: &mut watch::Receiver<Leadership>) {
         let mut applied = lead.state.applied();
@@ -325,9 +308,6 @@ impl Reign {
         let inlet = Arc::clone(&lead.inlet);
         // A renewal of an earlier leadership may land late.
         while !self.over && lead.state.region(|region| region.origin() == Some(&self.own)) {
-            if !lead.jobs.is_empty() {
-                collect(&lead.jobs, self.turns.collects_until(Instant::now())).await;
-            }
             self.follow_changes(lead);
             let fitness = self.fill(lead);
             let waits = fitness == Fitness::Waits || self.sequencer.awaits_votes();
@@ -362,8 +342,10 @@ impl Reign {
                 () = until(look) => self.close(lead),
                 () = lead.state.siblings().pass(newest), if is_idle && look.is_some() => {}
             }
-            if let Some(job) = first {
+            if first.is_some() || !lead.jobs.is_empty() {
                 collect(&lead.jobs, self.turns.collects_until(Instant::now())).await;
+            }
+            if let Some(job) = first {
                 self.sequence(lead, job);
             }
         }
@@ -452,68 +434,6 @@ impl Reign {
         }
     }
 
-    fn hear(&mut self, lead: &Lead, verdict: Verdict, reply: Reply) {
-        let refused = match verdict {
-            Verdict::Sequenced { ticket, receipt } => {
-                let answer = Ok(Done { receipt, repeated: false, entry: None });
-                return self.wait(ticket, Waiter { reply, answer });
-            }
-            Verdict::Joined { ticket, receipt } => {
-                let answer = Ok(Done { receipt, repeated: true, entry: None });
-                return self.wait(ticket, Waiter { reply, answer });
-            }
-            Verdict::Repeated(receipt) => {
-                let _ = reply.send(Ok(Done { receipt, repeated: true, entry: None }));
-                return;
-            }
-            Verdict::Refused(Refusal::NotHome { stream, home }) => {
-                // No quorum has to confirm this refusal: the home decides for itself.
-                let _ = reply.send(Err(Refusal::NotHome { stream, home }.into()));
-                return;
-            }
-            Verdict::Refused(refusal) => refusal.into(),
-            Verdict::Forgotten { until } => AppendError::Forgotten { until },
-        };
-        self.refuse(lead, refused, reply);
-    }
-
-    fn wait(&mut self, ticket: Ticket, waiter: Waiter) {
-        if planted::is(Bug::AcknowledgedWhenProposed) {
-            let _ = waiter.reply.send(waiter.answer);
-            return;
-        }
-        self.waiting.entry(ticket).or_default().push(waiter);
-    }
-
-    /// Refuses an append, but only once the state that the refusal is based on is certain.
-    ///
-    /// If commands are on their way, the refusal waits for the last of them. Otherwise a quorum has to
-    /// confirm that no other node leads. Without this, a refused expectation could report a revision that
-    /// never comes to exist, or one that is long past.
-    fn refuse(&mut self, lead: &Lead, refused: AppendError, reply: Reply) {
-        if planted::is(Bug::ConflictUnconfirmed) {
-            let _ = reply.send(Err(refused));
-            return;
-        }
-        if !self.on_their_way.is_empty() {
-            return self.wait(self.last_ticket, Waiter { reply, answer: Err(refused) });
-        }
-        let raft = lead.raft.clone();
-        self.aside.push(
-            async move {
-                let answer = match raft.read_index(CONFIRM).await {
-                    Ok(_) => refused,
-                    Err(ReadIndexError::NotLeader { leader }) => AppendError::not_leader(leader),
-                    Err(ReadIndexError::NoQuorum { .. }) => AppendError::no_quorum(),
-                    Err(ReadIndexError::Stopped { reason }) => AppendError::stopped(&reason),
-                };
-                let _ = reply.send(Err(answer));
-                Aside::Done
-            }
-            .boxed(),
-        );
-    }
-
     /// Puts what other regions sent into the log, as one command. Returns false if nothing can be imported,
     /// or if the log has no room. The events then wait, and in the end their senders wait too.
     fn import(&mut self, lead: &Lead, time_ms: u64) -> bool {
@@ -564,64 +484,6 @@ impl Reign {
             (ticket, result)
         };
         self.on_their_way.push_back(landing.boxed());
-    }
-
-    fn landed(&mut self, ticket: Ticket, result: Result<Proposed, ProposeError>) {
-        self.turns.handle(Instant::now(), Fact::Landed);
-        let waiters = self.waiting.remove(&ticket).unwrap_or_default();
-        let error = match result {
-            Ok(Proposed { outcome: Outcome::Accepted, index, .. }) => {
-                self.sequencer.applied(ticket);
-                for waiter in waiters {
-                    let answer = waiter.answer.map(|done| Done { entry: Some(index), ..done });
-                    let _ = waiter.reply.send(answer);
-                }
-                return;
-            }
-            Ok(Proposed { outcome: Outcome::Refused(refused), index, .. }) => {
-                tracing::warn!(index, %refused, "a command was refused, so the leader starts over");
-                AppendError::not_leader(None)
-            }
-            Err(error) => {
-                tracing::debug!(%error, "a command is not known to be committed");
-                refusal(error)
-            }
-        };
-        self.over = true;
-        waiters.into_iter().for_each(|waiter| waiter.fail(error.clone()));
-    }
-
-    /// Ends a leadership: tells all callers that still wait what became of their commands.
-    ///
-    /// A leader that was cut off may not learn that for long. After a while, callers are told that the
-    /// outcome is unknown.
-    async fn settle(mut self) {
-        let deadline = Instant::now() + SETTLE;
-        while let Ok(Some((ticket, result))) =
-            tokio::time::timeout_at(deadline, self.on_their_way.next()).await
-        {
-            self.landed(ticket, result);
-        }
-        while let Ok(Some(_)) = tokio::time::timeout_at(deadline, self.aside.next()).await {}
-        let reason = "leadership was lost while the append was on its way".to_owned();
-        let unknown = AppendError::Unknown { reason };
-        let waiters = self.waiting.into_values().flatten();
-        waiters.for_each(|waiter| waiter.fail(unknown.clone()));
-    }
-}
-
-/// Time that a lost leadership waits to learn what became of its last commands.
-const SETTLE: Duration = Duration::from_millis(500);
-
-fn refusal(error: ProposeError) -> AppendError {
-    match error {
-        ProposeError::NotLeader { leader } => AppendError::not_leader(leader),
-        ProposeError::NoQuorum => AppendError::no_quorum(),
-        ProposeError::Busy => {
-            Refusal::too_many("commands waiting", Duration::from_millis(100)).into()
-        }
-        ProposeError::Stopped { reason } => AppendError::stopped(&reason),
-        ProposeError::Unknown { reason } => AppendError::Unknown { reason },
     }
 }
 
