@@ -1,13 +1,14 @@
-//! A network whose connections can fall silent: nothing is refused, and nothing arrives.
+//! A network whose connections can fall silent: nothing is refused, and nothing arrives. It can also delay bytes.
 
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker, ready};
 
 use anabranch_server::env::{BoxStream, Listener, Net, TokioNet};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
@@ -16,11 +17,33 @@ use tokio::sync::watch;
 pub struct Cuttable {
     /// Number of cuts so far, and true while the node is cut off.
     state: Arc<watch::Sender<(u64, bool)>>,
+    pub incoming: Valve,
+    pub outgoing: Valve,
+}
+
+/// Delays the bytes of one direction. While it is shut, it knows the tasks that wait for it.
+#[derive(Clone, Default)]
+pub struct Valve(Arc<Mutex<Option<Vec<Waker>>>>);
+
+impl Valve {
+    pub fn shut(&self) {
+        self.0.lock().get_or_insert_default();
+    }
+    pub fn open(&self) {
+        self.0.lock().take().into_iter().flatten().for_each(Waker::wake);
+    }
+
+    fn poll_open(&self, cx: &Context<'_>) -> Poll<()> {
+        let Some(waiting) = &mut *self.0.lock() else { return Poll::Ready(()) };
+        waiting.push(cx.waker().clone());
+        Poll::Pending
+    }
 }
 
 impl Cuttable {
     pub fn new() -> Self {
-        Self { state: Arc::new(watch::Sender::new((0, false))) }
+        let (incoming, outgoing) = Default::default();
+        Self { state: Arc::new(watch::Sender::new((0, false))), incoming, outgoing }
     }
     /// Makes every connection fall silent for ever. New connections hang.
     pub fn cut(&self) {
@@ -37,7 +60,7 @@ impl Cuttable {
     async fn wrap(&self, stream: BoxStream) -> BoxStream {
         let mut state = self.state.subscribe();
         let born = state.wait_for(|(_, cut)| !cut).await.expect("the sender is here").0;
-        Box::new(Silenced { stream, state: Arc::clone(&self.state), born })
+        Box::new(Silenced { stream, net: self.clone(), born })
     }
 }
 
@@ -71,13 +94,13 @@ impl Listener for Accepting {
 
 struct Silenced {
     stream: BoxStream,
-    state: Arc<watch::Sender<(u64, bool)>>,
+    net: Cuttable,
     born: u64,
 }
 
 impl Silenced {
     fn dead(&self) -> bool {
-        self.state.borrow().0 != self.born
+        self.net.state.borrow().0 != self.born
     }
 }
 
@@ -87,6 +110,7 @@ impl AsyncRead for Silenced {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        ready!(self.net.incoming.poll_open(cx));
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if self.dead() {
@@ -103,6 +127,7 @@ impl AsyncWrite for Silenced {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.net.outgoing.poll_open(cx));
         if self.dead() {
             return Poll::Ready(Ok(buf.len()));
         }

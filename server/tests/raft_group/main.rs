@@ -320,6 +320,36 @@ async fn reads_are_confirmed_by_a_quorum_at_the_last_write() {
     assert!(index >= written.index, "{index} is before {}", written.index);
 }
 
+/// The first of two old answers commits an entry, so the leader makes a notice. The second must not count for that notice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_from_before_a_read_do_not_confirm_it() {
+    let mut cluster = Cluster::start(3).await;
+    let other = cluster.follower().await;
+    cluster.node(other).stop().await;
+    let index = cluster.write(text(0)).await.unwrap().index;
+    let leader = &cluster.nodes[&cluster.leader().await];
+    let follower = cluster.nodes.values().find(|node| node.runs() && node.id != leader.id).unwrap();
+    follower.wait_applied(index).await;
+    // On a very slow machine, the lease ends before these steps. The read must fail then too.
+    let step = TIMINGS.election_min / 4;
+    leader.net.incoming.shut();
+    let _first = leader.group().propose(text(1));
+    sleep(step).await;
+    follower.net.outgoing.shut();
+    let _second = leader.group().propose(text(2));
+    sleep(step).await;
+
+    // From now on no node hears the leader, so they could have elected another.
+    leader.net.outgoing.shut();
+    let deliver = async {
+        leader.net.incoming.open();
+        sleep(step).await;
+        follower.net.outgoing.open();
+    };
+    let (read, ()) = tokio::join!(biased; leader.group().read_index(TIMINGS.election_max), deliver);
+    assert!(read.is_err(), "{read:?}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_machine_stops_the_shard_and_says_why() {
     let cluster = Cluster::start(1).await;
