@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use anabranch_core::planted::{self, Bug};
 use anabranch_proto::Message;
 use anabranch_proto::lane::{
     ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, REQUEST_BYTES_MAX, USED_FOR, Wire,
@@ -112,6 +113,7 @@ impl Lane {
             Ok((kind, _)) => {
                 Ok(Err(Status::unknown(format!("the answer is of the unknown kind {kind}"))))
             }
+            Err(_) if planted::is(Bug::LaneEndIsNotTaken) => return None,
             Err(_) => Ok(Err(Status::unavailable("the connection ended before the answer"))),
         };
         Some(read.unwrap_or_else(|error| Err(Status::internal(error.to_string()))))

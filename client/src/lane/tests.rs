@@ -3,7 +3,7 @@ use anabranch_proto::v1::{FetchRequest, FetchResponse};
 use tokio::io::{DuplexStream, duplex};
 use tokio::join;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use super::*;
@@ -101,4 +101,17 @@ async fn a_node_that_owes_an_answer_is_waited_for_as_long_as_it_replies_to_pings
     };
     let (answer, ()) = timeout(USED_FOR, async { join!(fetch(&lane, 1), replying) }).await.unwrap();
     assert!(is_in_doubt(&answer.unwrap().unwrap_err()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lane_ends_after_its_time_whether_it_has_opened_or_not() {
+    let second = Duration::from_secs(1);
+    let refused = std::future::ready(Err(io::ErrorKind::ConnectionRefused.into()));
+    let (open, mut node) = lane(second).await;
+    let lanes = [open, Lane::open::<DuplexStream>(refused, second)];
+    sleep(USED_FOR - second).await;
+    assert_eq!(lanes.each_ref().map(Lane::has_ended), [false; 2]);
+    sleep(2 * second).await;
+    assert_eq!(lanes.each_ref().map(Lane::has_ended), [true; 2]);
+    assert!(node.next(true).await.is_err(), "the client closes the connection");
 }

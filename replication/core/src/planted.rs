@@ -90,6 +90,8 @@ bugs! {
     SilenceIsRefusal = "silence-is-refusal",
     /// The client believes a refusal although an earlier attempt got no answer (law 11).
     RefusalBelievedInDoubt = "refusal-believed-in-doubt",
+    /// The client takes a call for never sent if its lane ends before the answer (laws 2, 11).
+    LaneEndIsNotTaken = "lane-end-is-not-taken",
     /// An append is acknowledged when it is proposed, not when it is committed (laws 1, 11).
     AcknowledgedWhenProposed = "acknowledged-when-proposed",
     /// The log reports records as durable before it has synced them (law 1).

@@ -3,14 +3,14 @@
 use std::io;
 
 use anabranch_proto::Message;
-use anabranch_proto::lane::{ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, Wire};
+use anabranch_proto::lane::{ANSWER, CANCEL, Call, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire};
 use anabranch_proto::v1::append_many_response::{Failed, Outcome};
 use anabranch_proto::v1::groups_client::GroupsClient;
 use anabranch_proto::v1::{self, AppendRequest, FetchRequest, SettleRequest, settlement};
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{advance, pause, resume, timeout};
 use tonic::Code;
 
 use super::cluster::{Cluster, SOON};
@@ -147,6 +147,21 @@ async fn a_node_that_stops_takes_no_more_calls_and_answers_those_it_has_begun() 
     lane.expect::<()>(1, FAILED).await;
     assert!(timeout(SOON, lane.0.next(true)).await.unwrap().is_err());
     assert_eq!(cluster.shards[0].state().region(|region| region.position()), 3);
+}
+
+#[tokio::test]
+async fn a_node_ends_a_lane_that_its_client_keeps_for_too_long() {
+    let (_cluster, mut lane) = Lane::start(Settings::default(), &["eu"]).await;
+    let skip = async |time| {
+        pause();
+        advance(time).await;
+        resume();
+    };
+    skip(USED_FOR).await;
+    lane.0.put(Head::new(PING, 0).frame(&()));
+    lane.expect::<()>(0, PING).await;
+    skip(USED_FOR).await;
+    assert!(timeout(SOON, lane.0.next(true)).await.unwrap().is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

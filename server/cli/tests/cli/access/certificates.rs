@@ -5,6 +5,7 @@ use anabranch_client::wire::events_client::EventsClient;
 use anabranch_client::wire::read_request::{All, Target};
 use tonic::transport::Identity;
 
+use super::lanes::{append, on_lane_alone};
 use super::*;
 
 fn withdraw(list: &Path, certificate: &[u8]) {
@@ -12,7 +13,7 @@ fn withdraw(list: &Path, certificate: &[u8]) {
 }
 
 #[tokio::test]
-async fn a_withdrawn_user_loses_her_open_connection_and_gets_no_other() {
+async fn a_withdrawn_user_loses_her_open_connections_and_gets_no_other() {
     let dir = tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     certificates(dir.path(), "eu");
@@ -25,8 +26,10 @@ async fn a_withdrawn_user_loses_her_open_connection_and_gets_no_other() {
         config.tls.withdrawn = Some(at("withdrawn.pem"));
     });
     node.done("access allow readers read orders");
-    let follow = async |user: &str| {
-        let [cert, key] = ["", "-key"].map(|end| read(&at(&format!("users/{user}{end}.pem"))));
+    node.done("access allow readers append orders");
+    let identity = |user| ["", "-key"].map(|end| read(&at(&format!("users/{user}{end}.pem"))));
+    let follow = async |user| {
+        let [cert, key] = identity(user);
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(read(&at("ca.pem"))))
             .identity(Identity::from_pem(cert, key));
@@ -41,14 +44,19 @@ async fn a_withdrawn_user_loses_her_open_connection_and_gets_no_other() {
     };
     node.done("access assign ann readers");
     node.done("access assign bob readers");
+    let [cert, key] = identity("ann");
+    let builder = node.builder().identity_pem(cert, key).timeout(Duration::from_secs(4));
+    let lane = on_lane_alone(&node, builder).await;
+    append(&lane).await.unwrap();
     let mut ann = follow("ann").await.unwrap();
     let mut bob = follow("bob").await.unwrap();
 
     withdraw(&at("withdrawn.pem"), &read(&at("users/ann.pem")));
     tokio::time::timeout(SOON, async { while ann.message().await.is_ok() {} }).await.unwrap();
     assert!(follow("ann").await.is_err());
-    node.done("append orders-1 Placed");
-    while !format!("{:?}", bob.message().await.unwrap().unwrap()).contains("Placed") {}
+    assert!(append(&lane).await.is_err());
+    node.done("append orders-1 Paid");
+    while !format!("{:?}", bob.message().await.unwrap().unwrap()).contains("Paid") {}
 }
 
 #[test]

@@ -8,7 +8,7 @@ use anabranch_client::AppendError;
 use super::*;
 
 /// Client that has opened a lane, if it got one, and whose connection for gRPC was cut after that.
-async fn on_lane_alone(node: &Node, builder: Builder) -> Client {
+pub(super) async fn on_lane_alone(node: &Node, builder: Builder) -> Client {
     let address = node.url.trim_start_matches("https://").to_owned();
     let opened = Arc::new(Mutex::new(Vec::new()));
     let all = Arc::clone(&opened);
@@ -35,7 +35,7 @@ async fn on_lane_alone(node: &Node, builder: Builder) -> Client {
     client
 }
 
-async fn append(client: &Client) -> Result<(), AppendError> {
+pub(super) async fn append(client: &Client) -> Result<(), AppendError> {
     client.append("orders-1", event("Placed")).await.map(drop)
 }
 
