@@ -74,10 +74,14 @@ impl Dialer {
 
     /// Adds the scheme that an address lacks. Nodes announce their addresses as plain `host:port`.
     pub(crate) fn with_scheme(&self, address: &str) -> String {
+        format!("{}{address}", self.scheme_for(address))
+    }
+
+    fn scheme_for(&self, address: &str) -> &'static str {
         match (address.contains("://"), self.tls.is_some()) {
-            (true, _) => address.to_owned(),
-            (false, true) => format!("https://{address}"),
-            (false, false) => format!("http://{address}"),
+            (true, _) => "",
+            (false, true) => "https://",
+            (false, false) => "http://",
         }
     }
 }
@@ -191,12 +195,12 @@ impl Region {
         address: &str,
         dialer: &Dialer,
     ) -> Option<Arc<Node>> {
-        let full = dialer.with_scheme(address);
-        let full = full.trim_end_matches('/');
-        if let Some(known) = self.leader(stream).filter(|node| node.address == full) {
+        let (scheme, rest) = (dialer.scheme_for(address), address.trim_end_matches('/'));
+        let is_it = |node: &Arc<Node>| node.address.strip_prefix(scheme) == Some(rest);
+        if let Some(known) = self.leader(stream).filter(is_it) {
             return Some(known);
         }
-        let node = self.find_or_add(full, dialer)?;
+        let node = self.find_or_add(&format!("{scheme}{rest}"), dialer)?;
         *self.leader_of(stream) = Some(node.clone());
         Some(node)
     }

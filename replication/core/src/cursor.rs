@@ -113,7 +113,9 @@ impl SessionToken {
 }
 
 fn encode(kind: u8, context: &Context) -> Bytes {
-    let mut out = vec![VERSION, kind];
+    // Every append encodes two tokens. This is enough unless the names of regions are long.
+    let mut out = Vec::with_capacity(8 + 48 * context.iter().count());
+    out.put(&[VERSION, kind]);
     context.encode(&mut out);
     out.put_u16(check(&out));
     out.into()

@@ -403,8 +403,7 @@ pub(crate) fn in_some_shards(shard: ShardId, why: &str) -> String {
 
 /// Returns the address of the shard's leader, as the shard's members know it.
 pub(super) fn leader_of(shard: &Shard) -> Option<String> {
-    let leader = shard.raft().leadership().borrow().leader.clone();
-    leader.map(|(_, node)| node.api_address)
+    shard.raft().leadership().borrow().leader.as_ref().map(|(_, node)| node.api_address.clone())
 }
 
 fn trace_outcome(span: &Span, result: &Result<Appended, Failed>) {

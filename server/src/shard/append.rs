@@ -17,7 +17,7 @@ use super::Shard;
 use super::clock_guard::ClockDoubted;
 use super::fitness::Forgetful;
 use super::lead::{Claim, Done, Job};
-use crate::raft::Node;
+use crate::raft::{Leadership, Node};
 
 /// Result of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,9 +162,8 @@ impl Shard {
         if let Some(lack) = self.inner.log.lack() {
             return Err(lack.into());
         }
-        let leadership = self.inner.raft.leadership().borrow().clone();
-        if !leadership.mine {
-            return Err(AppendError::not_leader(leadership.leader));
+        if let Leadership { mine: false, leader, .. } = &*self.inner.raft.leadership().borrow() {
+            return Err(AppendError::not_leader(leader.clone()));
         }
         let (reply, replied) = oneshot::channel();
         let claim = Claim::default();
