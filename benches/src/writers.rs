@@ -138,19 +138,32 @@ pub(crate) async fn write_to(
 /// # Errors
 /// The first append that fails. None is expected to.
 pub async fn write_by(
-    writers: Vec<(String, Box<dyn Writer>)>,
+    mut writers: Vec<(String, Box<dyn Writer>)>,
+    load: Load,
+) -> anyhow::Result<Written> {
+    write_and_keep(&mut writers, load).await
+}
+
+/// Does the same as [`write_by`], but leaves the writers connected for another run.
+pub(crate) async fn write_and_keep(
+    writers: &mut Vec<(String, Box<dyn Writer>)>,
     load: Load,
 ) -> anyhow::Result<Written> {
     let started = Instant::now();
     let left = Arc::new(AtomicU64::new(load.at_most));
     let mut running = JoinSet::new();
-    for (name, writer) in writers {
-        running.spawn(one_writer(writer, name, load, started, Arc::clone(&left)));
+    for (name, mut writer) in writers.drain(..) {
+        let left = Arc::clone(&left);
+        running.spawn(async move {
+            (one_writer(&mut *writer, &name, load, started, &left).await, (name, writer))
+        });
     }
     let mut latency = empty();
     let mut bytes = 0;
     while let Some(done) = running.join_next().await {
-        let (own, written) = done??;
+        let (result, writer) = done?;
+        writers.push(writer);
+        let (own, written) = result?;
         latency.add(&own)?;
         bytes += written;
     }
@@ -177,17 +190,17 @@ fn take(left: &AtomicU64) -> bool {
 
 /// Runs one writer. Returns the times of its appends, and the number of bytes in its events.
 async fn one_writer(
-    mut writer: Box<dyn Writer>,
-    name: String,
+    writer: &mut dyn Writer,
+    name: &str,
     load: Load,
     started: Instant,
-    left: Arc<AtomicU64>,
+    left: &AtomicU64,
 ) -> anyhow::Result<(Histogram<u64>, u64)> {
     let mut payloads = Payloads::new(load.payload);
     let mut latency = empty();
     let mut bytes = 0;
     for nth in 0.. {
-        if started.elapsed() >= load.within || !take(&left) {
+        if started.elapsed() >= load.within || !take(left) {
             break;
         }
         let events = payloads.by_ref().take(load.batch).collect();

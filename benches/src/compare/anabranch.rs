@@ -148,7 +148,7 @@ mod tests {
 
         let within = Duration::from_secs(60);
         let load = Load { batch: 10, clients: 2, payload: 16, within, at_most: 6 };
-        let written = write_by(writers(&region, "load", 2).await?, load).await?;
+        let written = write_by(writers(&region, 2).await?, load).await?;
         assert_eq!(written.events, 6 * 10);
         assert_eq!(region.replay().await?, before + 4 + written.events);
         region.0.end().await;

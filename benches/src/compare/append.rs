@@ -10,7 +10,7 @@ use super::case::Shape;
 use super::peer::{Peer, Running, ready};
 use super::{Run, remove, servers};
 use crate::cpu;
-use crate::writers::{Load, Writer, Written, write_by};
+use crate::writers::{Load, Writer, Written, write_and_keep};
 
 /// Time of writing before the measurement. After it, connections, files and leaders are in place.
 const WARM_UP: Duration = Duration::from_millis(300);
@@ -82,12 +82,11 @@ pub async fn end(running: Box<dyn Running>, place: &Path) -> anyhow::Result<()> 
 
 async fn write(running: &dyn Running, shape: Shape, within: Duration) -> anyhow::Result<Turn> {
     ready(running).await?;
-    let warm = load(shape, WARM_UP);
-    write_by(writers(running, "warm", shape.clients).await?, warm).await.context("warm up")?;
-    let writers = writers(running, "load", shape.clients).await?;
+    let mut writers = writers(running, shape.clients).await?;
+    write_and_keep(&mut writers, load(shape, WARM_UP)).await.context("warm up")?;
     let pids = running.pids()?;
     let before = (servers::cpu(&pids)?, cpu::used()?);
-    let written = write_by(writers, load(shape, within)).await?;
+    let written = write_and_keep(&mut writers, load(shape, within)).await?;
     let clients = cpu::used()? - before.1;
     sleep(AFTER).await;
     let servers = servers::cpu(&pids)? - before.0;
@@ -102,12 +101,11 @@ fn load(shape: Shape, within: Duration) -> Load {
 /// Returns writers, each with a name.
 pub async fn writers(
     running: &dyn Running,
-    name: &str,
     count: usize,
 ) -> anyhow::Result<Vec<(String, Box<dyn Writer>)>> {
     let mut writers = Vec::new();
     for nth in 0..count {
-        writers.push((format!("{name}-{nth}"), running.writer().await?));
+        writers.push((format!("load-{nth}"), running.writer().await?));
     }
     Ok(writers)
 }

@@ -86,7 +86,7 @@ impl Run<'_> {
         let at_most = self.events.div_ceil(BATCH as u64);
         let within = WRITTEN_WITHIN;
         let load = Load { batch: BATCH, clients: CLIENTS, payload: PAYLOAD, within, at_most };
-        let written = write_by(writers(running.as_ref(), "load", CLIENTS).await?, load).await?;
+        let written = write_by(writers(running.as_ref(), CLIENTS).await?, load).await?;
         ensure!(
             written.events >= self.events,
             "only {} events were written in time",
