@@ -23,8 +23,15 @@ ODD_RECORDS = [
     {"key": b"k", "value": b"v", "timestamp": 5, "headers": [("", ALL_BYTES), ("größe", b"\xff"), ("$time", b"x")]},
     {"key": b"k", "value": b"v", "timestamp": 5, "headers": [(f"h{nth}", b"x") for nth in range(200)]},
 ]
-# With these settings, all that is produced before a flush is one batch.
+# With these settings, records wait for a flush, and no size divides them.
 ONE_BATCH = {"linger_ms": SOON * 500, "batch_size": 8 * MIB, "message_max_bytes": 8 * MIB, "batch_num_messages": 20_000}
+
+
+def send_as_one_batch(region, topic, records, **settings):
+    producer = region.producer(**ONE_BATCH, **settings)
+    # Records wait aside until their topic is known, and then move to its partition one by one. A flush would send a part of them.
+    producer.list_topics(topic, SOON)
+    send(producer, topic, records)
 
 
 def fields(message):
@@ -51,7 +58,7 @@ def compressed_batches_are_read(world):
     # The batch is above the limit of 1 MiB, unless the client really compresses it.
     batch = ODD_RECORDS + [{"key": b"large", "value": os.urandom(100) * 3_000, "timestamp": 7} for _ in range(4)]
     for codec in codecs:
-        send(world.us.producer(compression_type=codec, **ONE_BATCH), topic, batch)
+        send_as_one_batch(world.us, topic, batch, compression_type=codec)
     for found, sent in zip(world.us.messages(topic, len(codecs) * len(batch)), len(codecs) * batch):
         assert fields(found) == sent, f"{codecs[found.offset() // len(batch)]} changed offset {found.offset()}"
     return ", ".join(codecs)
@@ -76,9 +83,7 @@ def events_are_records_of_their_category(world):
 def limits_have_their_errors(world):
     us = world.us
     topic = us.create("limits")
-    write = lambda records, **settings: send(
-        us.producer(enable_idempotence=False, **ONE_BATCH, **settings), topic, records
-    )
+    write = lambda records, **settings: send_as_one_batch(us, topic, records, enable_idempotence=False, **settings)
     too_large = lambda records, **settings: refused(lambda: write(records, **settings), "MSG_SIZE_TOO_LARGE")
     too_large([{"value": bytes(MIB // 2)}] * 2)
     too_large([{"value": bytes(MIB - 1_000)}] * 5, compression_type="zstd")
