@@ -17,6 +17,7 @@ use crate::event::EventId;
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::region::Region;
+use crate::stamp::Stamp;
 
 /// Time that a new dispatch gives the members to say what they hold.
 const GRACE: Duration = Duration::from_millis(300);
@@ -98,6 +99,21 @@ struct Lease {
     since: Duration,
     /// Size and place of the event, if it has left its lane for this lease.
     taken: Option<(usize, u64)>,
+    /// Time of the event's last failure before this lease.
+    failed: Option<Stamp>,
+}
+
+impl Lease {
+    fn new(now: Duration, group: &Group, receipt: Receipt, taken: Option<(usize, u64)>) -> Self {
+        let failed = group.failed.get(&receipt.dot).map(|failed| failed.stamp);
+        Self { receipt, since: now, taken, failed }
+    }
+
+    /// Returns true if the event was parked and replayed during this lease. The receipt may then fit again.
+    fn is_replayed(&self, group: &Group) -> bool {
+        let failed = group.failed.get(&self.receipt.dot);
+        failed.is_some_and(|failed| failed.attempts == 0 && Some(failed.stamp) != self.failed)
+    }
 }
 
 #[derive(Default)]
@@ -241,7 +257,7 @@ impl Dispatch {
             let Waiting { event: Found { dot, lane, bytes: size }, from, nth } = first;
             bytes += if goes_alone { ANSWER_BYTES } else { size };
             let receipt = Receipt { dot, attempt, from, lane, start: group.start };
-            leases.push(Lease { receipt, since: now, taken: Some((size, nth)) });
+            leases.push(Lease::new(now, group, receipt, Some((size, nth))));
         }
         let receipts = leases.iter().map(|lease| lease.receipt.clone()).collect();
         if !leases.is_empty() {
@@ -330,7 +346,7 @@ impl Dispatch {
     /// Frees the lanes whose pause is over, and those whose event the log has settled.
     ///
     /// With many members, checking all leases takes long. So while `wanted` events are ready, a lease waits for its
-    /// member's next request or the next sweep. Not so if events have failed: a replay could hide that one was parked.
+    /// member's next request or the next sweep.
     fn follow(&mut self, now: Duration, group: &Group, wanted: usize) {
         while let Some(&(until, lane)) = self.paused.first()
             && until <= now
@@ -341,7 +357,7 @@ impl Dispatch {
         if self.replays.replace(group.replays) != Some(group.replays) {
             self.check_leases(now, group);
             self.replay(group);
-        } else if self.ready.len() < wanted || !group.failed.is_empty() {
+        } else if self.ready.len() < wanted {
             self.check_leases(now, group);
         }
     }
@@ -352,8 +368,10 @@ impl Dispatch {
             return;
         }
         let mut out = std::mem::take(&mut self.out);
+        let is_over =
+            |lease: &mut Lease| group.check(&lease.receipt).is_err() || lease.is_replayed(group);
         out.retain(|_, leases| {
-            for lease in leases.extract_if(.., |lease| group.check(&lease.receipt).is_err()) {
+            for lease in leases.extract_if(.., is_over) {
                 self.release(now, group, lease);
             }
             !leases.is_empty()
@@ -385,11 +403,7 @@ impl Dispatch {
                 *first = First::Ahead(0);
             }
         }
-        self.out.entry(member).or_default().push(Lease {
-            receipt: receipt.clone(),
-            since: now,
-            taken: None,
-        });
+        self.out.entry(member).or_default().push(Lease::new(now, group, receipt.clone(), None));
     }
 
     /// Lets the lane of a settled attempt go on: at once, or after a pause if the event comes again.
@@ -397,6 +411,13 @@ impl Dispatch {
         let Receipt { attempt, lane, .. } = lease.receipt;
         if group.attempt(&lease.receipt.dot).is_none() {
             self.waiting -= usize::from(lease.taken.is_some());
+            return self.wake(group, lane);
+        }
+        if lease.is_replayed(group) {
+            // The replay brings it back, behind the events that were parked before it.
+            let dot = lease.receipt.dot.clone();
+            let parked = self.give_back(lease).events.pop_front_if(|first| first.event.dot == dot);
+            self.waiting -= usize::from(parked.is_some());
             return self.wake(group, lane);
         }
         let own = self.give_back(lease);

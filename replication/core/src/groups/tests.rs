@@ -393,24 +393,72 @@ fn a_stream_goes_on_although_the_member_that_settled_never_asks_again() {
     assert_eq!(dispatch.take(world.now, &group, &request).len(), 1);
 }
 
+/// Parks the next two events. The dispatch has not seen the second one parked.
+fn park_two(world: &mut World, after_millis: u64) {
+    for millis in [after_millis, 0] {
+        let receipt = world.fetch_after(millis).remove(0);
+        world.write(0, &Record::Settled(vec![(receipt, Outcome::Park("bad".into()))])).unwrap();
+    }
+    world.flush();
+}
+
+/// Replays what is parked, and returns the events that a member then handles.
+fn handled_after_replay(world: &mut World) -> Vec<Seq> {
+    world.replay(0);
+    let mut handled = Vec::new();
+    for _ in 0..3 {
+        for receipt in world.fetch_after(1_000) {
+            handled.push(receipt.dot.seq);
+            world.write(0, &Record::Settled(vec![(receipt, Outcome::Done)])).unwrap();
+        }
+    }
+    handled
+}
+
 #[test]
-fn a_replay_keeps_the_order_although_the_member_that_parked_never_asks_again() {
+fn a_replay_keeps_the_order_although_no_request_came_since_the_last_event_was_parked() {
+    for earlier_replays in 0..3 {
+        let mut world = World::new(0, false);
+        ["order-1", "order-1"].into_iter().for_each(|stream| world.produce(0, stream));
+        park_two(&mut world, 300);
+        for _ in 0..earlier_replays {
+            world.replay(0);
+            park_two(&mut world, 0);
+        }
+        assert_eq!(handled_after_replay(&mut world), [Seq(2), Seq(3)], "{earlier_replays}");
+    }
+}
+
+#[test]
+fn a_replay_keeps_the_order_although_an_operator_parked_the_last_event() {
     let mut world = World::new(0, false);
     ["order-1", "order-1"].into_iter().for_each(|stream| world.produce(0, stream));
-    let parked = [300, 0].map(|millis| {
-        let receipt = world.fetch_after(millis).remove(0);
-        world
-            .write(0, &Record::Settled(vec![(receipt.clone(), Outcome::Park("bad".into()))]))
-            .unwrap();
-        receipt.dot
-    });
+    let [_, failed] =
+        [Outcome::Park("bad".into()), Outcome::Retry("later".into())].map(|outcome| {
+            let receipt = world.fetch_after(300).remove(0);
+            world.write(0, &Record::Settled(vec![(receipt.clone(), outcome)])).unwrap();
+            receipt.dot
+        });
     world.flush();
-    let busy = Request { credits: 0, ..world.request(1) };
-    world.serve(0, &busy);
+    let group = world.sites[0].group().clone();
+    let (dispatch, ..) = world.sites[0].dispatch.as_mut().unwrap();
+    let receipt = dispatch.seize(world.now, &group, 9, &failed).unwrap();
+    world.write(0, &Record::Settled(vec![(receipt, Outcome::Park("by hand".into()))])).unwrap();
+    world.flush();
+    assert_eq!(handled_after_replay(&mut world), [Seq(2), Seq(3)]);
+}
+
+#[test]
+fn a_replay_leaves_a_member_the_event_that_an_earlier_replay_gave_it() {
+    let mut world = World::new(0, false);
+    ["order-1", "order-1"].into_iter().for_each(|stream| world.produce(0, stream));
+    park_two(&mut world, 300);
     world.replay(0);
     world.flush();
     world.fetch(0, 1);
-    assert_eq!(Vec::from_iter(world.members[1].held.iter().map(|one| &one.dot)), [&parked[0]]);
+    world.replay(0);
+    assert_eq!(world.fetch_after(0), []);
+    assert_eq!(world.members[1].held.len(), 1);
 }
 
 #[test]
