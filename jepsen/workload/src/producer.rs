@@ -93,9 +93,14 @@ impl Maker {
 
     /// Makes the first attempt. Some attempts are given up before an answer can arrive.
     async fn first(&mut self, sent: &Sent) -> Told {
-        if !self.scribe.rng.random_bool(0.25) {
-            return self.scribe.send(sent).await;
+        if self.scribe.rng.random_bool(0.25) {
+            self.hastily(sent).await
+        } else {
+            self.scribe.send(sent).await
         }
+    }
+
+    async fn hastily(&mut self, sent: &Sent) -> Told {
         let patience = Duration::from_micros(self.scribe.rng.random_range(200..20_000));
         let deadline = self.scribe.set_deadline(patience);
         let told = self.scribe.send(sent).await;
@@ -136,12 +141,22 @@ impl Maker {
     }
 
     /// Starts a new life under the next epoch. Appends of the old life must then be refused.
+    ///
+    /// The old life often ends with an append that got no answer. The refusal of its retry does not mean that it is unwritten.
     async fn live_again(&mut self) {
+        let wish = self.draw();
+        let sent = self.scribe.begin(wish, false);
+        let told = self.hastily(&sent).await;
+        self.scribe.settle(&sent, &told);
         let old = self.scribe.producer.clone();
         let new = self.scribe.client.producer_with(old.id(), old.epoch() + 1, 1);
         self.scribe.producer = new.clone();
         self.make_plainly().await;
         if self.last.as_ref().is_some_and(|(sent, _)| sent.tag.epoch == new.epoch()) {
+            if let Some(retry_key) = told.retry_key {
+                let told = self.scribe.send_again(&self.scribe.client, &sent, retry_key).await;
+                self.scribe.settle(&sent, &told);
+            }
             self.zombie(old).await;
         }
         self.scribe.producer = new;
