@@ -95,6 +95,7 @@ impl Plan {
                     lasts,
                     lost,
                 ));
+                faults.extend(scene::of_lost_answers(seeds::rng(seed, "answers"), shape, lasts));
             }
         }
         // Lies are told between regions that stay. The other kinds of runs have laws of their own.

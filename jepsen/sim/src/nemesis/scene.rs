@@ -106,6 +106,29 @@ pub(super) fn of_operators(
     stage.faults
 }
 
+/// Draws the end of all processes of a region, in one run of five. Before that, clients send more and disks are slow.
+/// So many appends are written and not yet answered. The nodes are back at once, and refuse the retries for want of a leader.
+pub(super) fn of_lost_answers(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
+    if !random.random_bool(0.2) || lasts < CALM_BEFORE * 4 {
+        return Vec::new();
+    }
+    let region = random.random_range(0..shape.regions());
+    let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
+    let at = stage.begin();
+    // The additional clients need some answers before they open lanes.
+    let ends = at + Duration::from_secs(3);
+    stage.put(at, ends - at, What::Overload);
+    // With slower disks, they would give up before the processes end.
+    let (pace, slow_for) = (Duration::from_millis(100), Duration::from_millis(500));
+    let nodes: Vec<NodeAt> = shape.nodes_of(region).collect();
+    for node in &nodes {
+        stage.put(ends - slow_for, slow_for * 3, What::SlowDisk(*node, pace));
+    }
+    let down = stage.millis(20, 100);
+    stage.put(ends, down, What::Down { kind: Kind::Kill, nodes, power: false });
+    stage.faults
+}
+
 /// Draws a time in which a region lies. Two other regions are cut apart then, so they need it as a relay.
 pub(super) fn of_a_liar(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
     if lasts < CALM_BEFORE * 4 {
