@@ -200,7 +200,7 @@ impl Region {
         if let Some(known) = self.leader(stream).filter(is_it) {
             return Some(known);
         }
-        let node = self.find_or_add(&format!("{scheme}{rest}"), dialer)?;
+        let node = self.find_or_add(&dialer.with_scheme(rest), dialer)?;
         *self.leader_of(stream) = Some(node.clone());
         Some(node)
     }

@@ -205,10 +205,14 @@ impl Gateway {
         } else {
             self.permit(shard, &call, &append, deadline).await?
         };
-        let leadership = shard.raft().leadership().borrow().clone();
-        let leader = leadership.leader.map(|(_, node)| node.api_address);
+        let (is_leader, leader) = {
+            let watch = shard.raft().leadership();
+            let leadership = watch.borrow();
+            let other = leadership.leader.as_ref().filter(|_| !leadership.mine);
+            (leadership.mine, other.map(|(_, node)| node.api_address.clone()))
+        };
         let result = match leader {
-            _ if leadership.mine => {
+            _ if is_leader => {
                 let as_leader = async {
                     let _in_flight = call
                         .pass
