@@ -22,7 +22,7 @@ use crate::feed::{Direction, Feed, Frames, Plan};
 pub enum From {
     /// Before the first event.
     Start,
-    /// After the last event. A backward read starts with the last event.
+    /// After the last event that the node shows. A backward read starts with the last event.
     End,
     /// Revision in a stream, from 0. Only for regional order.
     Revision(u64),

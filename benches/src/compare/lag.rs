@@ -19,6 +19,8 @@ const PACE: Duration = Duration::from_millis(20);
 const COUNT: u64 = 75;
 /// Longest time for the arrival of an event.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(30);
+/// Payload of the event that is written before the subscription.
+const FIRST: &[u8] = b"first";
 
 /// Delays of one store in milliseconds, one for each round.
 pub struct Lags {
@@ -64,7 +66,7 @@ async fn measure(running: &dyn Running) -> anyhow::Result<Histogram<u64>> {
     ready(running).await?;
     let mut writer = running.writer().await?;
     // Some stores create a stream's structures with its first event.
-    writer.append(LAG_STREAM, vec![Bytes::from_static(b"first")]).await?;
+    writer.append(LAG_STREAM, vec![Bytes::from_static(FIRST)]).await?;
     let mut subscriber = running.subscriber().await?;
     let started = Instant::now();
     let mut pace = interval(PACE);
@@ -83,6 +85,10 @@ async fn measure(running: &dyn Running) -> anyhow::Result<Histogram<u64>> {
         while lag.len() < COUNT {
             let next = timeout(ARRIVES_WITHIN, subscriber.next()).await;
             let payload = next.with_context(|| format!("event {} did not arrive", lag.len()))??;
+            // The subscription may have begun on a node that did not show this event yet.
+            if payload == FIRST && last.is_none() {
+                continue;
+            }
             let sent_us =
                 u64::from_le_bytes(payload[..].try_into().context("read the time in the payload")?);
             ensure!(last < Some(sent_us), "an event came twice or out of order");
