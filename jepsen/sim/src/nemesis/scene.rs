@@ -106,8 +106,8 @@ pub(super) fn of_operators(
     stage.faults
 }
 
-/// Draws the end of all processes of a region, in one run of five. Before that, clients send more and disks are slow.
-/// So many appends are written and not yet answered. The nodes are back at once, and refuse the retries for want of a leader.
+/// Draws a restart of all nodes of a region, in one run of five. Before it, clients send more and disks are slow.
+/// So many appends are written and not yet answered. Their retries then reach nodes that have no leader.
 pub(super) fn of_lost_answers(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
     if !random.random_bool(0.2) || lasts < CALM_BEFORE * 4 {
         return Vec::new();
@@ -118,11 +118,12 @@ pub(super) fn of_lost_answers(mut random: SmallRng, shape: &Shape, lasts: Durati
     // The additional clients need some answers before they open lanes.
     let ends = at + Duration::from_secs(3);
     stage.put(at, ends - at, What::Overload);
-    // With slower disks, they would give up before the processes end.
-    let (pace, slow_for) = (Duration::from_millis(100), Duration::from_millis(500));
     let nodes: Vec<NodeAt> = shape.nodes_of(region).collect();
+    // The disks stay slow during the election. With slower ones, those clients would give up before the restart.
+    let slow_from = ends - Duration::from_millis(500);
     for node in &nodes {
-        stage.put(ends - slow_for, slow_for * 3, What::SlowDisk(*node, pace));
+        let slow = What::SlowDisk(*node, Duration::from_millis(100));
+        stage.put(slow_from, Duration::from_millis(1_500), slow);
     }
     let down = stage.millis(20, 100);
     stage.put(ends, down, What::Down { kind: Kind::Kill, nodes, power: false });
