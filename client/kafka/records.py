@@ -29,7 +29,8 @@ ONE_BATCH = {"linger_ms": SOON * 500, "batch_size": 8 * MIB, "message_max_bytes"
 
 def send_as_one_batch(region, topic, records, **settings):
     producer = region.producer(**ONE_BATCH, **settings)
-    # Records wait aside until their topic is known, and then move to its partition one by one. A flush would send a part of them.
+    # Records wait aside until their topic is known, and then move to its partition one by one.
+    # A flush at that moment would send a part of them.
     producer.list_topics(topic, SOON)
     send(producer, topic, records)
 
