@@ -79,6 +79,14 @@ pub enum StoreError {
         /// Position of the event according to the index.
         position: u64,
     },
+    /// An event was applied, but the index does not have it.
+    #[error("the index does not fit the log: it lacks revision {revision} of stream {stream}")]
+    Unindexed {
+        /// Stream of the event.
+        stream: String,
+        /// Revision of the event.
+        revision: u64,
+    },
 }
 
 impl StoreError {

@@ -104,8 +104,10 @@ impl<V: View> Walk<V> for StreamWalk {
                 events,
                 bytes,
             )?;
-            if events.is_empty() {
-                return Ok(Step::More);
+            // The store holds every applied event, so another try would find no more.
+            if events.first().is_none_or(|first| first.revision >= end.revision) {
+                let stream = self.stream.clone();
+                return Err(StoreError::Unindexed { stream, revision: self.next });
             }
             for event in events {
                 if event.revision >= end.revision {
@@ -197,5 +199,25 @@ pub fn newest(store: &Store, stream: &str) -> Result<Option<Bytes>, StoreError> 
         }
         from += page.len() as u64;
         newest = page.into_iter().chain(newest).max_by_key(|one| (one.stamp(), one.dot()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{Site, event};
+    use super::super::{Filter, Target};
+    use super::*;
+
+    #[test]
+    fn a_walk_fails_where_the_index_lacks_an_event() {
+        let site = Site::new("eu", &["eu"], 4);
+        site.append(1, vec![vec![event("cart-1", "Added", 1)]]);
+        let end = Some(StreamEnd { revision: 2, frontier: site.frontier() });
+        let target = Target::Stream("cart-1".into());
+        let selection = Selection { target, filter: Filter::default() };
+        let mut walk =
+            StreamWalk::new("cart-1".into(), 0, First::default(), end, Context::new(), selection);
+        let stepped = walk.step(&*site, &mut Batch::new(10, 1024));
+        assert!(matches!(stepped, Err(StoreError::Unindexed { revision: 1, .. })));
     }
 }
