@@ -156,7 +156,7 @@ impl Environment {
     /// If the address cannot be bound.
     pub fn udp(address: SocketAddr, clock: WallClock) -> io::Result<Self> {
         let runtime: Arc<dyn Runtime> = Arc::new(TokioRuntime);
-        let socket = runtime.wrap_udp_socket(std::net::UdpSocket::bind(address)?)?;
+        let socket = runtime.wrap_udp_socket(transport::bind(address)?)?;
         Ok(Self { socket, runtime, resolver: Arc::new(SystemResolver), clock })
     }
 }

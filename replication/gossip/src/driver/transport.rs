@@ -1,5 +1,7 @@
-//! Settings of QUIC: keys, congestion control, windows.
+//! Settings of QUIC: the socket, keys, congestion control, windows.
 
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -12,6 +14,7 @@ use quinn::{
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
+use socket2::SockRef;
 
 use super::StartError;
 use crate::config::{GossipConfig, Tuning};
@@ -19,6 +22,9 @@ use crate::session::server::BLOCKS_UNDER_WAY;
 use crate::tls::TlsIdentity;
 use crate::traits::WallClock;
 
+/// Room for the packets that arrive while the node is busy. The system drops what does not fit, and its default
+/// is less than one block.
+const SOCKET_BYTES: usize = 4 * 1024 * 1024;
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Receive window of a puller's connection. The session's own stream and every block may each fill a
@@ -102,6 +108,17 @@ impl TimeSource for Clock {
     }
 }
 
+/// Opens this node's socket.
+pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind(address)?;
+    let options = SockRef::from(&socket);
+    if options.recv_buffer_size()? < SOCKET_BYTES {
+        // Above their limit, some systems give less and others refuse. A smaller buffer only costs speed.
+        let _ = options.set_recv_buffer_size(SOCKET_BYTES);
+    }
+    Ok(socket)
+}
+
 /// Returns the settings of this node's endpoint.
 ///
 /// The keys of stateless resets and of connection ids are kept across restarts. A restarted node
@@ -169,6 +186,15 @@ fn transport(window_bytes: u32) -> TransportConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_socket_holds_more_packets_than_a_plain_one() {
+        let address = "127.0.0.1:0".parse().unwrap();
+        let bytes = |socket: UdpSocket| SockRef::from(&socket).recv_buffer_size().unwrap();
+        let plain = bytes(UdpSocket::bind(address).unwrap());
+        let ours = bytes(bind(address).unwrap());
+        assert!(ours > plain || ours >= SOCKET_BYTES, "{ours} bytes, and {plain} in a plain one");
+    }
 
     #[test]
     fn connection_ids_follow_from_the_seed_and_are_known_after_a_restart() {
