@@ -7,6 +7,7 @@
 mod certificates;
 mod drain;
 mod error;
+mod recover;
 mod restore;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use tonic::service::Routes;
 
 pub use certificates::Certificates;
 pub use error::StartError;
+pub use recover::{LogEnd, RecoverError, Survivor};
 pub use restore::{Restore, RestoreError, Scope};
 
 use crate::api::{self, Api};
@@ -132,7 +134,7 @@ struct Serving {
 
 impl Node {
     /// Starts a node. When this returns, it serves requests as far as possible: there may be no leader yet,
-    /// and a node of a new region waits for a majority of the first members.
+    /// and a node of a new region waits for all first members.
     ///
     /// Must be called within a tokio runtime.
     /// # Errors
@@ -284,10 +286,7 @@ impl Node {
                 node.inner.ended.clone().run_until_cancelled_owned(at_rest.follow(source)),
             );
         }
-        if let Err(error) = node.bootstrap().await {
-            node.drain().await;
-            return Err(error);
-        }
+        node.bootstrap();
         let region = node.inner.config.region();
         let id = node.inner.config.node();
         tracing::info!(%region, node = %id, "the node has started and accepts requests");
@@ -319,26 +318,23 @@ impl Node {
 
     /// Gives a new region its members. The first member with the lowest id does this. All other nodes wait
     /// for a message from a leader.
-    async fn bootstrap(&self) -> Result<(), StartError> {
+    fn bootstrap(&self) {
         let config = &self.inner.config;
         let first = config.voters.first_key_value().map(|(id, _)| *id);
         if config.join || first != Some(config.node.0) {
-            return Ok(());
+            return;
         }
-        for shard in self.inner.shards.values() {
-            if shard.last_index() > 0 {
-                continue;
-            }
-            let members: Vec<_> = config.voters.keys().collect();
-            tracing::info!(
-                region = %config.region,
-                ?members,
-                "giving the region its first members"
-            );
+        for shard in self.inner.shards.values().filter(|shard| shard.last_index() == 0) {
+            let raft = shard.raft().clone();
             let voters = config.voters.clone();
-            shard.raft().initialize(voters).await.map_err(StartError::Bootstrap)?;
+            let failed = self.inner.failed.clone();
+            tokio::spawn(self.inner.ended.clone().run_until_cancelled_owned(async move {
+                if let Err(error) = raft.found(voters).await {
+                    let error = anyhow::Error::from(StartError::Bootstrap(error));
+                    fail(&failed, format!("{error:#}"));
+                }
+            }));
         }
-        Ok(())
     }
 
     /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, enforce retention, and react to
@@ -476,18 +472,21 @@ async fn parts(
     })
 }
 
+fn open_archive(
+    config: &ValidConfig,
+    storage: &dyn Storage,
+) -> Result<Option<ArchiveOptions>, StartError> {
+    let Some(archive) = &config.archive else { return Ok(None) };
+    let store = storage.archive(&archive.to).map_err(StartError::Archive)?;
+    Ok(Some(ArchiveOptions { store, cache_bytes: archive.cache_size.0 }))
+}
+
 async fn open_shards(
     config: &ValidConfig,
     folder: &DataFolder,
     parts: ShardParts,
 ) -> Result<BTreeMap<ShardId, Shard>, StartError> {
-    let archive = config.archive.as_ref().map(|archive| {
-        parts
-            .storage
-            .archive(&archive.to)
-            .map(|store| ArchiveOptions { store, cache_bytes: archive.cache_size.0 })
-    });
-    let archive = archive.transpose().map_err(StartError::Archive)?;
+    let archive = open_archive(config, &*parts.storage)?;
     let mut shards = BTreeMap::new();
     for id in (0..config.shards).map(ShardId) {
         let mut config = shard_config(config, id);

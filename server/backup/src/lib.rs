@@ -24,5 +24,5 @@ pub use archive::RealArchive;
 pub use chunk::{Chunk, newest_stamp};
 pub use copy::{Copied, Source, check_continues, copy};
 pub use error::Error;
-pub use manifest::{Manifest, Owner};
+pub use manifest::{Anchor, Manifest, Owner};
 pub use place::Place;

@@ -30,14 +30,16 @@ impl fmt::Display for Owner {
 
 /// Entry by which a log is recognised. The default stands for no entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Anchor {
-    pub(crate) index: u64,
-    hash: [u8; 32],
+pub struct Anchor {
+    /// Index of the entry.
+    pub index: u64,
+    /// Hash of its content.
+    pub hash: [u8; 32],
 }
 
 impl Anchor {
     /// Hashes the parts of an entry that never change. Chain hashes stand for events, which may be deleted.
-    pub(crate) fn of(record: &Record) -> Self {
+    pub fn of(record: &Record) -> Self {
         let mut parts = Vec::new();
         parts.put_u64(record.term);
         parts.put_u64(record.leader);
@@ -50,7 +52,8 @@ impl Anchor {
         Self { index: record.index, hash: blake3::hash(&parts).into() }
     }
 
-    fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Reads the index as a varint, and then the hash.
+    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self { index: reader.varint("index of an anchor")?, hash: reader.array("anchor")? })
     }
 }

@@ -262,16 +262,34 @@ impl Log {
     /// Reported through `done`: the errors of a stopped log, and [`LogError::TooLarge`] beyond
     /// [`HARD_STATE_PART_MAX`].
     pub fn save_vote(&self, vote: Bytes, done: Done) {
-        let refused = check_part("vote", &vote).and_then(|()| {
-            let state = self.shared.state.lock();
-            state.refuses().map_or(Ok(state), Err)
+        if let Err(error) = check_part("vote", &vote) {
+            return done(Err(error));
+        }
+        self.enqueue(done, |state, done| {
+            state.hard_state.vote = vote.clone();
+            Op::Vote { vote, done }
         });
-        let mut state = match refused {
-            Ok(state) => state,
-            Err(error) => return done(Err(error)),
-        };
-        state.hard_state.vote = vote.clone();
-        state.push(Op::Vote { vote, done });
+    }
+
+    /// Writes the commit mark without waiting for the next batch. It is not synced.
+    pub fn write_committed(&self, done: Done) {
+        self.enqueue(done, |_, done| Op::Nothing { done });
+    }
+
+    /// Makes the commit mark durable, as far as it is written.
+    pub fn sync_hard_state(&self, done: Done) {
+        self.enqueue(done, |state, done| Op::Vote { vote: state.hard_state.vote.clone(), done });
+    }
+
+    /// Gives the writer a change without records, unless the log has stopped.
+    fn enqueue(&self, done: Done, change: impl FnOnce(&mut State, Done) -> Op) {
+        let mut state = self.shared.state.lock();
+        if let Some(error) = state.refuses() {
+            drop(state);
+            return done(Err(error));
+        }
+        let op = change(&mut state, done);
+        state.push(op);
         let wake = state.wake.clone();
         drop(state);
         self.shared.wake(wake);

@@ -34,10 +34,13 @@ impl Backup for Operator {
             reached.map_err(unavailable)?.map_err(unavailable)?;
         }
         let identity = shard.raft().identity();
+        let last = applied.borrow().index;
+        let held = if shard.raft().is_in_touch() { last } else { shard.last_index() };
         Ok(Response::new(BeginResponse {
             cluster: identity.cluster().to_owned(),
             region: identity.region().to_string(),
-            end: applied.borrow().index + 1,
+            end: last + 1,
+            unconfirmed: held.saturating_sub(last),
         }))
     }
 

@@ -54,6 +54,9 @@ where
         // The service that is ready goes with the call.
         let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
         async move {
+            if let Err(status) = super::withheld::check(&gateway, request.uri().path()).await {
+                return Ok(status.into_http());
+            }
             let mut pass = match log_in(&gateway, &mut request).await {
                 Ok(pass) => pass,
                 Err(refusal) => return Ok(refusal_status(refusal).into_http()),

@@ -46,6 +46,7 @@ mod subjects;
 mod tests;
 mod transactions;
 mod upcast;
+mod withheld;
 
 pub use beside::Beside;
 pub use elsewhere::{Elsewhere, answer_call};

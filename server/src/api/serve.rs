@@ -183,7 +183,7 @@ async fn report_health(api: &Api, health: &HealthReporter) {
         let why_not = shards.iter().find_map(Shard::why_not_healthy);
         let all_born = shards.iter().all(Shard::is_born);
         let has_left = shards.iter().any(|shard| shard.raft().has_left());
-        api.gateway.set_left(has_left);
+        api.gateway.set_left(has_left || shards.iter().any(|shard| shard.why_withheld().is_some()));
         if said != Some(why_not) {
             match why_not {
                 None => tracing::info!("healthy"),

@@ -32,6 +32,8 @@ pub struct ValidConfig {
     pub(crate) master_key: Option<MasterSource>,
     pub(crate) disk_key: Option<MasterSource>,
     pub(crate) voters: BTreeMap<u64, Node>,
+    /// Addresses of this node.
+    pub(crate) addresses: Node,
     pub(crate) access: Option<AccessSettings>,
     pub(crate) join: bool,
     pub(crate) is_guest: bool,
@@ -200,6 +202,7 @@ impl Config {
             master_key: self.master_key()?,
             disk_key: self.disk_key()?,
             voters: voters(&self)?,
+            addresses: addresses(own),
             access: self.access.validate()?,
             join: self.join,
             is_guest: self.guest,
@@ -409,11 +412,11 @@ fn voters(config: &Config) -> Result<BTreeMap<u64, Node>, ConfigError> {
         return Err(ConfigError::invalid("bootstrap", format!("{:?}", config.bootstrap), allowed));
     }
     let voters = config.nodes.iter().filter(|member| named(member.id));
-    let node = |member: &Member| Node {
-        raft_address: member.raft.clone(),
-        api_address: member.api.clone(),
-    };
-    Ok(voters.map(|member| (member.id, node(member))).collect())
+    Ok(voters.map(|member| (member.id, addresses(member))).collect())
+}
+
+fn addresses(member: &Member) -> Node {
+    Node { raft_address: member.raft.clone(), api_address: member.api.clone() }
 }
 
 fn peers(config: &Config, own: &RegionName) -> Result<Vec<PeerRegion>, ConfigError> {

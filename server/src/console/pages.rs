@@ -34,7 +34,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 30] = files! {
+static FILES: [(&str, &str, &str); 31] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -59,6 +59,7 @@ static FILES: [(&str, &str, &str); 30] = files! {
     "/runbooks/does-not-start.md", TEXT, "../../../docs/runbooks/does-not-start.md";
     "/runbooks/groups.md", TEXT, "../../../docs/runbooks/groups.md";
     "/runbooks/lost-disk.md", TEXT, "../../../docs/runbooks/lost-disk.md";
+    "/runbooks/lost-majority.md", TEXT, "../../../docs/runbooks/lost-majority.md";
     "/runbooks/node-hangs.md", TEXT, "../../../docs/runbooks/node-hangs.md";
     "/runbooks/open-files.md", TEXT, "../../../docs/runbooks/open-files.md";
     "/runbooks/region-set-back.md", TEXT, "../../../docs/runbooks/region-set-back.md";

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
 use anabranch_log::disk::Disk;
-use anabranch_log::{Done, Log, LogError, OpenError, Record, RecordKind};
+use anabranch_log::{Log, LogError, OpenError, Record, RecordKind};
 use tokio::sync::oneshot;
 
 use super::shard_config;
@@ -17,7 +17,7 @@ use crate::config::ValidConfig;
 use crate::env::{OsSeeds, RealStorage, Seeds, Storage};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
-use crate::raft::restore::{hard_state, nodes_in, take_over};
+use crate::raft::restore::{TakeOver, commit_all, nodes_in};
 
 /// Folder of the shards' folders until all their logs are whole.
 const UNFINISHED: &str = "restoring";
@@ -31,6 +31,26 @@ pub enum Scope {
     Region,
     /// The first node after all regions were lost
     Installation,
+}
+
+impl Scope {
+    /// Returns the start of a new incarnation, unless the region still runs. The old one may have given out more numbers.
+    pub(super) fn take_over(self, config: &ValidConfig, seeds: &dyn Seeds) -> Option<TakeOver> {
+        let incarnation = match self {
+            Self::Node => return None,
+            Self::Region => Incarnation::of_guest(seeds.next_u64()),
+            Self::Installation => Incarnation::of_restorer(seeds.next_u64()),
+        };
+        let command = Command::Renew { incarnation }.encode();
+        Some(TakeOver { id: config.node.0, node: config.addresses.clone(), command })
+    }
+
+    pub(super) fn check_peers(self, config: &ValidConfig) -> Result<(), RestoreError> {
+        if self == Self::Region && config.peers.is_empty() {
+            return Err(RestoreError::NoOtherRegion);
+        }
+        Ok(())
+    }
 }
 
 /// Reason why no data folder was made.
@@ -59,9 +79,7 @@ pub enum RestoreError {
         first: u64,
     },
     /// No region could admit the restored one.
-    #[error(
-        "the configuration names no other region; restore the only region with `--as installation`"
-    )]
+    #[error("the configuration names no other region; the only region needs `--as installation`")]
     NoOtherRegion,
     /// The entries end before the first command.
     #[error("the backup ends before its region was born")]
@@ -150,7 +168,11 @@ impl Restore {
         {
             self.claim.folder.record(self.shard, origin.incarnation)?;
         }
-        self.write(|log, done| log.append(records, done)).await
+        self.await_written().await?;
+        let (done, written) = oneshot::channel();
+        self.log.append(records, Box::new(move |result| drop(done.send(result))));
+        self.written = Some(written);
+        Ok(())
     }
 
     /// Ends the log of the last shard, and makes the folder durable. A node can start with it then.
@@ -170,19 +192,8 @@ impl Restore {
 
     async fn end_log(&mut self) -> Result<(), RestoreError> {
         self.claim.folder.incarnation(self.shard)?.ok_or(RestoreError::Unborn)?;
-        let last = |log: &Log| log.last().ok_or(RestoreError::Unborn);
-        if let Some(incarnation) = self.new_life() {
-            let id = self.config.node.0;
-            let node = self.config.voters[&id].clone();
-            let records =
-                take_over(last(&self.log)?, id, node, Command::Renew { incarnation }.encode());
-            self.write(|log, done| log.append(records, done)).await?;
-        }
-        let last = last(&self.log)?;
-        let state = hard_state(last);
-        self.log.save_committed(last.index, state.committed)?;
-        self.write(|log, done| log.save_vote(state.vote, done)).await?;
         self.await_written().await?;
+        commit_all(&self.log, self.scope.take_over(&self.config, &OsSeeds)).await?;
         self.log.close();
         Ok(())
     }
@@ -192,24 +203,6 @@ impl Restore {
             Scope::Node => id == self.config.node.0,
             Scope::Region | Scope::Installation => self.config.voters.contains_key(&id),
         }
-    }
-
-    /// Draws the incarnation of a restored region. The old one may have given out numbers after the backup.
-    fn new_life(&self) -> Option<Incarnation> {
-        match self.scope {
-            Scope::Node => None,
-            Scope::Region => Some(Incarnation::of_guest(OsSeeds.next_u64())),
-            Scope::Installation => Some(Incarnation::of_restorer(OsSeeds.next_u64())),
-        }
-    }
-
-    /// Begins a change of the log, once the one before it is durable.
-    async fn write(&mut self, change: impl FnOnce(&Log, Done)) -> Result<(), RestoreError> {
-        self.await_written().await?;
-        let (done, written) = oneshot::channel();
-        change(&self.log, Box::new(move |result| drop(done.send(result))));
-        self.written = Some(written);
-        Ok(())
     }
 
     async fn await_written(&mut self) -> Result<(), LogError> {
@@ -260,10 +253,7 @@ fn check(config: &ValidConfig, scope: Scope) -> Result<(), RestoreError> {
     if scope != Scope::Node && first != config.node.0 {
         return Err(RestoreError::NotFirst { first });
     }
-    if scope == Scope::Region && config.peers.is_empty() {
-        return Err(RestoreError::NoOtherRegion);
-    }
-    Ok(())
+    scope.check_peers(config)
 }
 
 /// Returns true if a folder is missing or empty. An empty volume may have `lost+found`.

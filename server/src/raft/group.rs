@@ -26,6 +26,7 @@ use super::config::{GroupConfig, InvalidTimings};
 use super::encoding::vote_from;
 use super::fatal::Fatal;
 use super::healing::{self, Accounts, Debt};
+use super::history::{Diverged, History};
 use super::identity::Identity;
 use super::link::Dialer;
 use super::machine::{Machine, StateMachine};
@@ -40,6 +41,7 @@ use super::types::{
     AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest, index_of,
 };
 use super::vacancy::{Heard, Lookout};
+use super::{commit_mark, roll_call};
 use crate::env::Net;
 use crate::keys::{KeyError, Keys};
 
@@ -76,6 +78,7 @@ struct Inner {
     members_without: Arc<AtomicU64>,
     passages: Passages,
     debt: Debt,
+    peers: Factory,
 }
 
 /// Reason why a group did not start.
@@ -148,6 +151,7 @@ impl RaftGroup {
             voters: voters.subscribe(),
             accounts: accounts.clone(),
             debt: debt.clone(),
+            history: History::new(log.clone(), voters.subscribe()),
             set_back,
             whole: Arc::clone(&whole),
             members_without: Arc::clone(&members_without),
@@ -162,7 +166,14 @@ impl RaftGroup {
         let metrics = raft.metrics();
         let seen = Leadership::of(&metrics.borrow_watched());
         let (publish, leadership) = watch::channel(seen);
-        voters.send_replace(voters_of(&metrics.borrow_watched()));
+        // openraft's metrics are empty for a moment after the start. If Raft has stopped, `follow` reports it.
+        let members =
+            raft.with_raft_state(|state| state.membership_state.effective().membership().clone());
+        let members = members.await.unwrap_or_default();
+        voters.send_replace(members.voter_ids().collect());
+        let nodes = members.nodes().map(|(id, node)| (*id, node.clone())).collect();
+        let comparing = roll_call::compare_with(nodes, factory.clone());
+        let marking = commit_mark::keep(log.clone(), fatal.clone());
         let tasks = TaskTracker::new();
         let following = follow(metrics, publish, voters, fatal.clone());
         let forgiving = healing::forgive(raft.clone(), accounts, reported);
@@ -172,11 +183,11 @@ impl RaftGroup {
             raft: raft.clone(),
             log: log.clone(),
             net,
-            peers: factory,
+            peers: factory.clone(),
             heard: heard.clone(),
             timings,
         };
-        let helping = future::join(forgiving, lookout.run());
+        let helping = future::join4(forgiving, lookout.run(), comparing, marking);
         tasks.spawn(future::select(Box::pin(following), Box::pin(helping)).map(drop));
         tasks.close();
         let inner = Inner {
@@ -196,6 +207,7 @@ impl RaftGroup {
             members_without,
             passages,
             debt,
+            peers: factory,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -227,6 +239,10 @@ impl RaftGroup {
     /// Returns true if this node's disk was set back, and the node has not caught up yet.
     pub fn is_healing(&self) -> bool {
         self.inner.debt.is_open()
+    }
+    /// Returns the reason if this node has halted, because its region holds two histories.
+    pub fn diverged(&self) -> Option<Diverged> {
+        self.inner.peers.history.check().err()
     }
     /// Sets the flag that this node sends to the others while it is the leader: true if the region's log has
     /// forgotten nothing, as far as other regions know.
@@ -415,6 +431,10 @@ impl RaftGroup {
             _ => {}
         }
         checked
+    }
+
+    pub(super) fn peers(&self) -> &Factory {
+        &self.inner.peers
     }
 
     pub(super) fn raft(&self) -> &Raft {

@@ -51,11 +51,13 @@ pub(super) struct Link {
     patience: Duration,
     client: Option<RaftClient<Channel>>,
     heard: Instant,
+    /// True once the [histories](super::history) of both ends were compared over this connection.
+    pub(super) is_compared: bool,
 }
 
 impl Link {
     pub(super) fn new(dialer: Dialer, address: String, patience: Duration) -> Self {
-        Self { dialer, address, patience, client: None, heard: Instant::now() }
+        Self { dialer, address, patience, client: None, heard: Instant::now(), is_compared: false }
     }
 
     /// Returns the connection, and creates it if there is none. It connects when it is first used.
@@ -80,12 +82,13 @@ impl Link {
     /// be half open, and TCP would keep it for minutes.
     pub(super) fn on_silence(&mut self) {
         if self.heard.elapsed() >= self.patience {
-            self.client = None;
+            self.on_broken();
         }
     }
 
     /// Drops a broken connection.
     pub(super) fn on_broken(&mut self) {
         self.client = None;
+        self.is_compared = false;
     }
 }

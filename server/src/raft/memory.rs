@@ -35,7 +35,8 @@ pub(super) enum Forgotten {
     #[error(
         "the log of this node is empty, but node {told_by} knows it as a voter: its disk was lost. \
          The node has forgotten what it acknowledged, so it must not vote. Stop it, and let it join \
-         with an empty data folder under a new node id (docs/runbooks/lost-disk.md)"
+         with an empty data folder under a new node id (docs/runbooks/lost-disk.md). If most nodes of the region \
+         say this, see docs/runbooks/lost-majority.md"
     )]
     Lost {
         /// Node that reported it.

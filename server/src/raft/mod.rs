@@ -6,6 +6,7 @@
 //! - storage.rs connects openraft's log to ours, and machine.rs applies committed entries.
 //! - network.rs and pipeline.rs send messages to the other nodes, and service.rs receives them.
 //! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
+//! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
 //! - vacancy.rs replaces a leader whose process has ended.
 //! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
 //!
@@ -14,11 +15,13 @@
 //! nothing here reads them.
 
 mod caller;
+mod commit_mark;
 mod config;
 mod encoding;
 mod fatal;
 mod group;
 mod healing;
+mod history;
 mod identity;
 mod link;
 mod listen;
@@ -30,6 +33,7 @@ mod passage;
 mod pipeline;
 mod propose;
 pub(crate) mod restore;
+mod roll_call;
 mod service;
 mod status;
 mod storage;
@@ -40,6 +44,7 @@ mod wire;
 
 pub use config::{GroupConfig, InvalidTimings, Timings};
 pub use group::{RaftGroup, StartError};
+pub use history::Diverged;
 pub use identity::{Identity, Misdirected};
 pub use listen::{serve, serve_beside};
 pub use machine::{Machine, MachineFailed, Resume};

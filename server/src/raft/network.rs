@@ -22,10 +22,11 @@ use tonic::{Code, Response, Status};
 
 use super::caller::Alarm;
 use super::healing::{Accounts, Debt};
+use super::history::{History, Witness};
 use super::identity::Identity;
 use super::link::{Dialer, Link};
 use super::machine::no_snapshots;
-use super::memory::Forgotten;
+use super::memory::{Forgotten, HELD_AT_BIRTH};
 use super::types::{
     AppendReply, AppendRequest, LogId, Node, Payload, RpcError, TypeConfig, Vote, VoteReply,
     VoteRequest, index_of,
@@ -52,6 +53,7 @@ pub(super) struct Factory {
     pub(super) voters: watch::Receiver<BTreeSet<u64>>,
     pub(super) accounts: Accounts,
     pub(super) debt: Debt,
+    pub(super) history: History,
     /// Takes the ids of nodes that say that their disk was set back.
     pub(super) set_back: mpsc::Sender<u64>,
     /// True if the region's log has forgotten nothing. This node tells the others while it is the leader.
@@ -82,6 +84,7 @@ impl Factory {
             voters: self.voters.clone(),
             accounts: self.accounts.clone(),
             debt: self.debt.clone(),
+            history: self.history.clone(),
             set_back: self.set_back.clone(),
             whole: Arc::clone(&self.whole),
             members_without: Arc::clone(&self.members_without),
@@ -113,6 +116,7 @@ pub(super) struct Peer {
     voters: watch::Receiver<BTreeSet<u64>>,
     accounts: Accounts,
     debt: Debt,
+    history: History,
     set_back: mpsc::Sender<u64>,
     whole: Arc<AtomicBool>,
     members_without: Arc<AtomicU64>,
@@ -134,7 +138,7 @@ impl Peer {
             Payload::Blank | Payload::Membership(_) => None,
         });
         Frame {
-            voter: self.voters.borrow().contains(&self.target),
+            voter: self.is_voter(),
             acknowledged: account.acknowledged,
             owed: account.owed,
             keys: self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).unwrap_or_default(),
@@ -158,6 +162,7 @@ impl Peer {
     }
 
     pub(super) fn client(&mut self) -> Result<RaftClient<Channel>, RpcError> {
+        self.history.check().map_err(|halted| Unreachable::new(&halted))?;
         self.link.client().map_err(|error| Unreachable::new(&error).into())
     }
 
@@ -198,10 +203,61 @@ impl Peer {
             }
             // If the queue is full, the node says it again with the next heartbeat.
             Code::DataLoss => drop(self.set_back.try_send(self.target)),
+            Code::Aborted => return self.on_diverged(),
             Code::NotFound => self.link.on_heard(),
             _ => self.link.on_broken(),
         }
         Unreachable::new(status).into()
+    }
+
+    fn on_diverged(&mut self) -> RpcError {
+        let diverged = self.history.on_diverged(self.target);
+        if self.is_news("diverged") {
+            tracing::warn!(
+                peer = self.target,
+                "another node holds another history, and gets no entries"
+            );
+        }
+        Unreachable::new(&diverged).into()
+    }
+
+    /// Compares the [histories](super::history) of both nodes, once for each connection. `leading` is this node's vote,
+    /// if it is about to replicate.
+    pub(super) async fn compare(&mut self, leading: Option<&Vote>) -> Result<(), RpcError> {
+        if self.link.is_compared {
+            return Ok(());
+        }
+        let mut client = self.client()?;
+        let frame = self.frame(self.history.witness().encode());
+        let frame = Frame { voter: leading.is_some() && self.is_voter(), ..frame };
+        match tokio::time::timeout(self.patience, client.compare(frame)).await {
+            Ok(Ok(answer)) => {
+                let theirs = Witness::decode(answer.into_inner().body);
+                let theirs = theirs.map_err(|error| self.on_nonsense(&error))?;
+                self.history
+                    .compare(self.target, &theirs, leading)
+                    .map_err(|_| self.on_diverged())?;
+            }
+            // Earlier releases do not compare.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {}
+            Ok(Err(status)) => return Err(self.on_status(&status)),
+            Err(_) => return Err(self.on_silence(RPCTypes::AppendEntries, self.patience)),
+        }
+        self.link.on_heard();
+        self.link.is_compared = true;
+        Ok(())
+    }
+
+    /// Asks if the other node holds entries of a leader. A pre-vote changes nothing, and every release answers it.
+    pub(super) async fn has_log(&mut self, option: &RPCOption) -> Result<bool, RpcError> {
+        let vote = Vote::new(0, self.identity.node().0);
+        let request = VoteRequest { vote, last_log_id: None, leadership_transfer: false };
+        let reply = self.pre_vote(request, option.clone()).await?;
+        Ok(reply.last_log_id.is_some_and(|last| index_of(&last) >= HELD_AT_BIRTH))
+    }
+
+    fn is_voter(&self) -> bool {
+        self.voters.borrow().contains(&self.target)
     }
 
     pub(super) fn on_nonsense(&mut self, error: &DecodeError) -> RpcError {
@@ -224,8 +280,9 @@ impl Peer {
     }
 
     fn take_vote_reply(&mut self, asked: &VoteRequest, body: Bytes) -> Result<VoteReply, RpcError> {
-        let reply = wire::take_vote_reply(body).map_err(|error| self.on_nonsense(&error))?;
+        let mut reply = wire::take_vote_reply(body).map_err(|error| self.on_nonsense(&error))?;
         self.check_term(&asked.vote, &reply.vote)?;
+        reply.vote_granted &= self.history.may_lead(asked.last_log_id);
         Ok(reply)
     }
 

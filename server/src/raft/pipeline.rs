@@ -253,6 +253,9 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
     /// the stream earlier would call an unreachable node without any pause.
     async fn open(&mut self) -> Option<Result<Streaming<Frame>, RpcError>> {
         let first = self.sending.next_request().await?;
+        if let Err(error) = self.peer.compare(Some(&first.vote)).await {
+            return Some(Err(error));
+        }
         self.sending.send(self.peer, &first);
         let frames = self.frames.take()?;
         let mut client = match self.peer.client() {

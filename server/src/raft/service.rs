@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::{Alarm, address};
 use super::group::RaftGroup;
+use super::history::{Diverged, Witness};
 use super::identity::{Identity, Misdirected};
 use super::link::MESSAGE_BYTES;
 use super::memory::Forgotten;
@@ -59,9 +60,19 @@ impl RaftService {
 
     /// Returns the shard that a frame is for, if the frame may reach it.
     fn route(&self, frame: &Frame) -> Result<RaftGroup, Status> {
-        let shard = self.identity.admit(frame).map_err(|error| refuse(&error))?;
-        let group = self.shards.read().get(&shard).cloned();
-        group.ok_or_else(|| refuse(&Misdirected::Shard { shard: frame.shard }))
+        let shard = u16::try_from(frame.shard).ok();
+        let group = shard.and_then(|shard| self.shards.read().get(&ShardId(shard)).cloned());
+        let admitted = self.identity.admit(frame);
+        // The region runs under another log, and counts on this node: it has begun anew after it lost its disk.
+        if let (Err(Misdirected::Incarnation { .. }), Some(group)) = (&admitted, &group)
+            && frame.voter
+        {
+            group.peers().history.halt(frame.from);
+        }
+        admitted.map_err(|error| refuse(&error))?;
+        let group = group.ok_or_else(|| refuse(&Misdirected::Shard { shard: frame.shard }))?;
+        group.peers().history.check().map_err(diverged)?;
+        Ok(group)
     }
 
     /// Refuses an impossibly high term before Raft stores it, and reports the sender.
@@ -201,6 +212,7 @@ impl Incoming {
 
     async fn take(&mut self, frame: Frame) -> Result<AppendRequest, Status> {
         self.service.identity.admit(&frame).map_err(|error| refuse(&error))?;
+        self.group.peers().history.check().map_err(diverged)?;
         if (frame.from, frame.shard) != (self.from, self.shard) {
             return Err(Status::invalid_argument(
                 "the sender or the shard changed within a stream",
@@ -238,6 +250,10 @@ fn forgot(error: &Forgotten) -> Status {
     }
 }
 
+fn diverged(error: Diverged) -> Status {
+    Status::aborted(error.to_string())
+}
+
 fn undecodable(error: &DecodeError) -> Status {
     Status::invalid_argument(error.to_string())
 }
@@ -270,6 +286,15 @@ impl RaftRpc for RaftService {
         let (frame, group, asked) = self.take_vote(request)?;
         let reply = group.pre_vote(asked).await.map_err(|error| stopped(&error))?;
         Ok(self.reply_to_candidate(&group, &frame, &reply))
+    }
+
+    async fn compare(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let frame = request.into_inner();
+        let group = self.route(&frame)?;
+        let history = &group.peers().history;
+        let theirs = Witness::decode(frame.body.clone()).map_err(|error| undecodable(&error))?;
+        history.compare(frame.from, &theirs, None).map_err(diverged)?;
+        Ok(self.reply(&frame, history.witness().encode()))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

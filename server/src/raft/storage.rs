@@ -22,6 +22,7 @@ use super::encoding::{
 use super::fatal::Fatal;
 use super::machine::no_snapshots;
 use super::passage::Passages;
+use super::restore::committed_index;
 use super::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote, index_of};
 use crate::env::blocking;
 
@@ -297,6 +298,14 @@ impl RaftLogStorage<TypeConfig> for Storage {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let committed = committed_index(&self.reader.log);
+        if last.as_ref().map_or(0, index_of) < committed {
+            let why = format!(
+                "the leader lacks entry {committed}, which is committed; this node keeps its log \
+                 (docs/runbooks/lost-majority.md)"
+            );
+            return Err(self.reader.stop("follow the leader", &why));
+        }
         if let Some(last) = &last {
             // The log reads this entry too, and would refuse the cut if it could not open the segment.
             self.reader.read(last.index..last.index + 1, 0).await?;

@@ -8,9 +8,31 @@ impl Shard {
         self.state().region(|region| region.origin().is_some())
     }
 
+    /// Waits until the log has its first command.
+    pub async fn born(&self) {
+        let mut applied = self.state().applied();
+        while !self.is_born() && applied.changed().await.is_ok() {}
+    }
+
+    /// Returns the reason if this node knows that its history is not the whole one. It serves no clients then.
+    pub fn why_withheld(&self) -> Option<&'static str> {
+        if self.raft().diverged().is_some() {
+            return Some(
+                "the logs of this region's nodes have diverged, because disks were lost or rolled back \
+                 (docs/runbooks/lost-majority.md)",
+            );
+        }
+        self.raft().is_healing().then_some(
+            "the disk of this node was set back, and the node has not caught up (docs/runbooks/lost-disk.md)",
+        )
+    }
+
     /// Returns why appends cannot succeed on this node, or why reads show the past. `None` if the node is
     /// healthy. A cut between regions changes nothing: each region serves by itself.
     pub fn why_not_healthy(&self) -> Option<&'static str> {
+        if let Some(why) = self.why_withheld() {
+            return Some(why);
+        }
         if !self.is_born() {
             return Some("the region is not born yet");
         }

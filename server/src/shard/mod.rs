@@ -191,6 +191,9 @@ impl Shard {
     /// Returns what is wrong, if this node leads: why the region writes no events of its own, or why other
     /// regions do not take in yet what it writes. `None` if all is well.
     pub fn trouble(&self) -> Option<String> {
+        if let Some(diverged) = self.raft().diverged() {
+            return Some(diverged.to_string());
+        }
         let name = self.raft().identity().region();
         let is_new = self.state().region(|region| {
             region.status().is_none()

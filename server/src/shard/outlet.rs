@@ -81,9 +81,9 @@ impl Outlet {
 
 impl Source for Outlet {
     fn origin(&self) -> Option<Origin> {
-        // A node that has left its Raft group gets no new events. No other region should pull from it.
+        // A node that has left its Raft group, or has halted, gets no new events. No other region should pull from it.
         let origin = self.state.region(|region| region.origin().cloned());
-        origin.filter(|_| !self.raft.has_left())
+        origin.filter(|_| !self.raft.has_left() && self.raft.diverged().is_none())
     }
 
     fn digests(&self) -> Vec<Digest> {

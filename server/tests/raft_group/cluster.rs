@@ -172,6 +172,9 @@ impl Cluster {
     pub async fn start(count: u64) -> Self {
         let mut cluster = Self::stopped(count).await;
         cluster.begin().await;
+        // As before the birth of a region: a voter with an empty log could elect no later leader.
+        let has_entries = |node: &TestNode| node.log().durable_index() >= Some(2);
+        eventually("all voters are there", || cluster.nodes.values().all(has_entries)).await;
         cluster
     }
 

@@ -11,7 +11,7 @@ use anabranch_core::RegionName;
 use anabranch_core::signing::Insecure;
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
-use anabranch_server::node::{Environment, Node};
+use anabranch_server::node::{Environment, Node, Scope, Survivor};
 use anabranch_server::raft::Node as Member;
 use anabranch_server::regions::{self, Goal};
 use anabranch_workload::liar::Liar;
@@ -212,6 +212,13 @@ impl Seat {
         }
         self.vacate();
         Ok(())
+    }
+
+    /// Does what `anabranch recover --as installation` does. No process may run here.
+    pub async fn recover(self: Arc<Self>) -> anyhow::Result<()> {
+        let (config, life) = self.begin().expect("the node is configured");
+        let survivor = Survivor::open(config, &self.environment(life)).await?;
+        Ok(survivor.recover(Scope::Installation).await?)
     }
 
     /// Follows orders, and returns when the order is to stop.

@@ -159,8 +159,15 @@ impl RemoteLog {
         let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let begun =
             client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
-        let BeginResponse { cluster, region, end } =
+        let BeginResponse { cluster, region, end, unconfirmed } =
             begun.map_err(|status| answered(&at, status))?.into_inner();
+        if node.is_some() && unconfirmed > 0 {
+            eprintln!(
+                "warning: the backup leaves out {unconfirmed} entries of shard {shard} that the node does not know to \
+                 be committed. They may hold acknowledged events; `anabranch recover` keeps them \
+                 (docs/runbooks/lost-majority.md)"
+            );
+        }
         Ok(Self { at, shard, client, owner: Owner { cluster, region: region.parse()? }, end })
     }
 

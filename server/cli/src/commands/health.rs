@@ -76,7 +76,7 @@ fn reason(status: &StatusResponse) -> String {
     if status.incarnation.is_empty() {
         let region = &status.region;
         return format!(
-            "region {region} is not born yet; it waits until a majority of its nodes runs"
+            "region {region} is not born yet; it waits until all of its first nodes run"
         );
     }
     match own {

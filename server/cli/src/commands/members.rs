@@ -179,6 +179,13 @@ impl Region {
         }
     }
 
+    /// Returns the ids of the nodes that answer, and whose log is not empty.
+    pub(super) async fn running_with_a_log(&self) -> Vec<u64> {
+        let answers = join_all(self.nodes.iter().map(|node| self.ask(node, 0))).await;
+        let running = answers.into_iter().flatten().map(|(_, status)| status);
+        running.filter(|status| !status.incarnation.is_empty()).map(|status| status.node).collect()
+    }
+
     /// Returns the address and status of a node.
     async fn ask(&self, node: &config::Member, shard: u16) -> Result<(String, StatusResponse)> {
         let at = self.url(node);

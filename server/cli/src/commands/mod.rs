@@ -24,6 +24,7 @@ mod login;
 mod members;
 mod print;
 mod read;
+mod recover;
 mod regions;
 mod restore;
 mod retention;
@@ -107,6 +108,7 @@ enum Command {
     #[command(subcommand)]
     Backup(backup::Command),
     Restore(restore::Args),
+    Recover(recover::Args),
     Members(members::Args),
     #[command(subcommand)]
     Regions(regions::Command),
@@ -214,6 +216,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Verify(args) => verify::run(args).await,
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(args) => restore::run(args).await,
+        Command::Recover(args) => recover::run(args).await,
         Command::Members(args) => members::run(args).await,
         Command::Regions(command) => regions::run(command).await,
         Command::Certs(command) => certs::run(command),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anabranch_backup::{Manifest, Owner, Place, check_continues, newest_stamp};
-use anabranch_core::{NodeId, Stamp};
+use anabranch_core::{NodeId, RegionName, Stamp};
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::node::{Restore, RestoreError, Scope};
 use anabranch_server::utc::utc;
@@ -82,16 +82,21 @@ pub async fn run(args: Args) -> Result<Exit> {
     if has_keys {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }
-    match args.scope {
-        Scope::Node => println!("start node {node}, and name it in `anabranch members --voters`"),
-        Scope::Region => println!(
+    println!("{}", next_step(args.scope, node, &region));
+    Ok(Exit::Done)
+}
+
+/// Tells the operator how to go on with a finished data folder.
+pub(super) fn next_step(scope: Scope, node: NodeId, region: &RegionName) -> String {
+    match scope {
+        Scope::Node => format!("start node {node}, and name it in `anabranch members --voters`"),
+        Scope::Region => format!(
             "start node {node}, and run `anabranch regions renew {region}` in another region"
         ),
         Scope::Installation => {
-            println!("start node {node}; it seals all other regions, and accepts appends")
+            format!("start node {node}; it seals all other regions, and accepts appends")
         }
     }
-    Ok(Exit::Done)
 }
 
 /// Checks the backup against the running region. Raft compares terms only, so it could miss another history.

@@ -29,6 +29,7 @@ mod rules;
 mod schemas;
 mod session;
 mod shards;
+mod survivor;
 mod traces;
 mod transactions;
 mod usage;

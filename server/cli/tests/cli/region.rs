@@ -127,6 +127,13 @@ impl Region {
         process.wait().unwrap();
     }
 
+    /// Waits until the node stops by itself, and returns the exit code.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        let process = self.process.as_mut().unwrap();
+        eventually("the node stops", || process.try_wait().unwrap().is_some());
+        process.wait().unwrap().code()
+    }
+
     /// Sends SIGTERM, and returns the exit code.
     pub fn stop(&mut self) -> Option<i32> {
         terminate(self.process.take().unwrap())

@@ -62,6 +62,9 @@ impl Raft for Endless {
     async fn pre_vote(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         self.voted()
     }
+    async fn compare(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("as in earlier releases"))
+    }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
     }
@@ -76,7 +79,12 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
         .serve_with_incoming(TcpListenerStream::new(listener));
     tasks.spawn(async move { serving.await.unwrap() });
     let region = RegionName::new("us").unwrap();
+    let options =
+        anabranch_log::LogOptions { reserve_bytes: 0, ..anabranch_log::LogOptions::new([7; 16]) };
+    let disk = Arc::new(anabranch_log::disk::MemoryDisk::new(0));
+    let (log, ..) = anabranch_log::Log::open(disk, "log".as_ref(), options).unwrap();
     let factory = Factory {
+        history: super::super::history::History::new(log, watch::channel(Default::default()).1),
         keys: None,
         identity: Arc::new(Identity::new(region, NodeId(1))),
         shard: ShardId(0),

@@ -1,0 +1,243 @@
+//! Faults beyond the fault model: a majority of a region's disks is lost or rolled back, and the nodes start in any order.
+//!
+//! The region may stop. But the surviving copy stays whole, and no node that can reach it serves a shorter history.
+//! `DISASTER_SEEDS=100..500` runs other seeds.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_proto::v1::events_client::EventsClient;
+use anabranch_proto::v1::{AppendRequest, ListStreamsRequest, NewEvent};
+use anabranch_server::env::{Net, dial};
+use anabranch_sim::cluster::{API_PORT, Cluster, NodeAt, Shape};
+use anabranch_sim::journal::Journal;
+use anabranch_sim::world::{SimNet, seeds};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tonic::transport::{Channel, Endpoint};
+
+const ELECTION: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Fate {
+    Lost,
+    RolledBack,
+}
+
+struct Trial {
+    cluster: Cluster,
+    nodes: Vec<NodeAt>,
+    random: SmallRng,
+    calls: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
+    /// Streams with an acknowledged event. Each append has a stream of its own.
+    acknowledged: BTreeSet<String>,
+}
+
+impl Trial {
+    fn start(seed: u64) -> Self {
+        let mut random = seeds::rng(seed, "disaster");
+        let shape = Shape {
+            nodes: vec![*[3, 3, 3, 5].choose(&mut random).unwrap()],
+            shards: random.random_bool(0.2).then_some(2),
+            encrypts: random.random_bool(0.2),
+            tick: Duration::from_millis(5),
+            near: Duration::from_millis(1),
+            sync: Duration::from_millis(1),
+            ..Shape::draw(1)
+        };
+        let mut cluster = Cluster::new(seed, shape, false, Journal::new(true)).unwrap();
+        let (calls, mut called) = mpsc::unbounded_channel::<LocalBoxFuture<()>>();
+        cluster.client_host(0, async move {
+            while let Some(call) = called.recv().await {
+                call.await;
+            }
+            Ok(())
+        });
+        let nodes = cluster.region_nodes(0);
+        Self { cluster, nodes, random, calls, acknowledged: BTreeSet::new() }
+    }
+
+    fn wait(&mut self, lasts: Duration) {
+        let until = self.cluster.elapsed() + lasts;
+        while self.cluster.elapsed() < until {
+            self.cluster.step().unwrap();
+        }
+    }
+
+    fn call<T: 'static>(&mut self, call: impl Future<Output = Option<T>> + 'static) -> Option<T> {
+        let (answer, mut answered) = oneshot::channel();
+        let call = async move { drop(answer.send(timeout(PATIENCE, call).await)) };
+        self.calls.send(call.boxed_local()).unwrap();
+        loop {
+            self.cluster.step().unwrap();
+            if let Ok(answer) = answered.try_recv() {
+                return answer.ok().flatten();
+            }
+        }
+    }
+
+    fn address(&self, at: NodeAt) -> String {
+        format!("{}:{API_PORT}", self.cluster.seat(at).ip)
+    }
+
+    fn try_append(&mut self, at: NodeAt) -> bool {
+        let stream = format!("pay-{}", self.cluster.elapsed().as_millis());
+        let event =
+            NewEvent { stream: stream.clone(), r#type: "Paid".into(), ..Default::default() };
+        let request = AppendRequest { events: vec![event], ..Default::default() };
+        let address = self.address(at);
+        self.call(async move {
+            connect(&address).append(request).await.inspect_err(|why| println!("{why}")).ok()
+        })
+        .is_some()
+            && self.acknowledged.insert(stream)
+    }
+
+    fn append_some(&mut self, at: NodeAt) {
+        self.wait(ELECTION);
+        for _ in 0..self.random.random_range(1..6) {
+            let until = self.cluster.elapsed() + 3 * PATIENCE;
+            while !self.try_append(at) {
+                assert!(self.cluster.elapsed() < until, "{at} accepts no appends");
+                self.wait(Duration::from_millis(200));
+            }
+        }
+    }
+
+    /// Returns the streams that a node shows, or `None` if it refuses.
+    fn read(&mut self, at: NodeAt) -> Option<BTreeSet<String>> {
+        let address = self.address(at);
+        let request = ListStreamsRequest { prefix: "pay-".into(), ..Default::default() };
+        let listed =
+            self.call(async move { connect(&address).list_streams(request).await.ok() })?;
+        Some(listed.into_inner().streams.into_iter().map(|listed| listed.name).collect())
+    }
+
+    fn stop(&mut self, nodes: &[NodeAt]) {
+        for at in nodes {
+            if self.random.random() { self.cluster.kill(*at) } else { self.cluster.power_off(*at) }
+        }
+    }
+
+    fn restart(&mut self, nodes: &[NodeAt]) {
+        self.stop(nodes);
+        nodes.iter().for_each(|at| self.cluster.restart(*at));
+    }
+
+    /// Writes events, and lets all nodes but the first one forget some or all of them.
+    fn strike(&mut self, fates: &[Fate]) {
+        self.nodes.shuffle(&mut self.random);
+        let nodes = self.nodes.clone();
+        self.append_some(nodes[0]);
+        let copy = |at: &NodeAt| self.cluster.seat(*at).storage.disk.fork(0);
+        let copies: Vec<_> = nodes.iter().map(copy).collect();
+        // The copies will hold elections in these terms again.
+        for _ in 0..self.random.random_range(0..3) {
+            self.restart(&nodes);
+            self.append_some(nodes[0]);
+        }
+        self.append_some(nodes[0]);
+        self.wait(Duration::from_secs(2));
+        let keeps_running = self.random.random_bool(0.25);
+        self.stop(&nodes[usize::from(keeps_running)..]);
+        for (at, copy) in nodes.iter().zip(copies).skip(1) {
+            let fate = fates.choose(&mut self.random).unwrap();
+            self.cluster.journal().note(format!("the disk of {at}: {fate:?}"));
+            match fate {
+                Fate::Lost => self.cluster.seat(*at).storage.lose(),
+                Fate::RolledBack => self.cluster.seat(*at).storage.set_back(&copy),
+            }
+        }
+    }
+
+    /// Starts nodes in any order, with appends in between. In the end, each has been started.
+    fn stir(&mut self) {
+        let mut order = self.nodes[1..].to_vec();
+        for _ in 0..self.random.random_range(0..4) {
+            order.push(*self.nodes[1..].choose(&mut self.random).unwrap());
+        }
+        if !self.cluster.runs(self.nodes[0]) {
+            let nth = self.random.random_range(0..=2 * order.len()).min(order.len());
+            order.insert(nth, self.nodes[0]);
+        }
+        for at in order {
+            self.restart(&[at]);
+            let pause = self.random.random_range(Duration::ZERO..ELECTION);
+            self.wait(pause);
+            while self.random.random_bool(0.7) && self.try_append(at) {}
+        }
+        self.wait(2 * ELECTION);
+    }
+}
+
+fn connect(address: &str) -> EventsClient<Channel> {
+    let net: Arc<dyn Net> = Arc::new(SimNet::default());
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+    EventsClient::new(dial(&endpoint, &net, address))
+}
+
+fn check(usual: Range<u64>, fates: &[Fate]) {
+    let asked = std::env::var("DISASTER_SEEDS").ok().map(|seeds| {
+        let (first, end) = seeds.split_once("..").expect("FIRST..END");
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+    let log = tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::ERROR)
+        .without_time()
+        .with_ansi(false);
+    let _logging = tracing::subscriber::set_default(log.with_test_writer().finish());
+    for seed in asked.unwrap_or(usual) {
+        println!("seed {seed}");
+        let mut trial = Trial::start(seed);
+        trial.strike(fates);
+        let saved = trial.acknowledged.clone();
+        trial.stir();
+        let nodes = trial.nodes.clone();
+        for at in &nodes {
+            let Some(shown) = trial.read(*at) else { continue };
+            assert!(
+                shown.is_superset(&trial.acknowledged),
+                "seed {seed}: {at} shows only {shown:?}"
+            );
+        }
+        let survivor = nodes[0];
+        trial.stop(&nodes);
+        trial.cluster.restart(survivor);
+        trial.wait(ELECTION);
+        let kept = trial.read(survivor).expect("the survivor can be read alone");
+        assert!(kept.is_superset(&saved), "seed {seed}: the survivor has kept only {kept:?}");
+
+        trial.stop(&[survivor]);
+        let recovering = Arc::clone(trial.cluster.seat(survivor)).recover();
+        trial.call(recovering.map(Some)).unwrap().unwrap();
+        // The old nodes come back too, although the runbook forbids it.
+        trial.restart(&nodes);
+        trial.acknowledged = kept;
+        trial.append_some(survivor);
+        let shown = trial.read(survivor).expect("the recovered node serves");
+        assert!(shown.is_superset(&trial.acknowledged), "seed {seed}: recovered only {shown:?}");
+    }
+}
+
+#[test]
+fn the_last_copy_survives_nodes_with_empty_disks() {
+    check(0..6, &[Fate::Lost]);
+}
+
+#[test]
+fn the_last_copy_survives_nodes_with_older_disks() {
+    check(10..22, &[Fate::RolledBack]);
+}
+
+#[test]
+fn the_last_copy_survives_nodes_of_both_kinds() {
+    check(30..36, &[Fate::Lost, Fate::RolledBack]);
+}

@@ -1,0 +1,77 @@
+//! Drills of docs/runbooks/lost-majority.md, with real processes.
+
+use std::fs;
+
+use tempfile::tempdir;
+
+use crate::anabranch;
+use crate::backup::{begins_with, destroy};
+use crate::lifecycle::{agree, at, refused, try_at};
+use crate::page::{blocks, run_block};
+use crate::region::{Region, eventually, three_regions};
+
+fn follow(words: &str, node: &Region) {
+    let block = blocks("docs/runbooks/lost-majority.md").into_iter().find(|it| it.contains(words));
+    run_block(&block.expect(words), &format!("export ANABRANCH_CONFIG={}", node.config()));
+}
+
+fn spawn(node: &mut Region) {
+    node.spawn(anabranch::<&str>([]));
+}
+
+#[test]
+fn the_last_node_outlives_two_empty_ones_and_continues_with_its_keys() {
+    let dir = tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let key = dir.path().join("master.key");
+    fs::write(&key, "ab".repeat(32)).unwrap();
+    nodes.iter().for_each(|node| node.configure(&format!("master-key-file = {key:?}")));
+    let [one, two, three, four] = &mut nodes;
+    spawn(one);
+    spawn(two);
+    three.start();
+    for _ in 0..10 {
+        at(three, "append pay-1 Paid --subject ada --data 4711");
+    }
+    eventually("node 3 has all", || {
+        at(three, "read --stream pay-1").matches("  4711").count() == 10
+    });
+    let saved = at(three, "read --all");
+    refused(three, "recover --as installation", "in use by another process");
+    three.kill();
+    refused(three, "recover --as installation", "nodes [1, 2] still run");
+
+    destroy(one);
+    destroy(two);
+    spawn(one);
+    spawn(two);
+    eventually("an empty node says why it shows nothing", || {
+        try_at(one, "read --stream pay-1").unwrap_err().contains("holds no log")
+    });
+    spawn(three);
+    assert_eq!([one.exit_code(), two.exit_code()], [Some(4); 2]);
+    refused(one, "recover --as installation", "holds no log");
+    three.kill();
+
+    follow("--dry-run", three);
+    follow("--as installation", three);
+    three.start();
+    at(three, "append pay-1 Again --expect 9");
+    spawn(four);
+    at(four, "members --voters 3,4");
+    begins_with(four, "regional", &saved);
+}
+
+#[test]
+fn a_recovered_region_returns_to_the_others() {
+    let (_dir, [_asia, mut eu, us]) = three_regions();
+    at(&eu, "append pay-1 Paid");
+    eu.kill();
+    follow("--as region", &eu);
+    spawn(&mut eu);
+    eventually("us has the event", || at(&us, "read --stream pay-1").contains("Paid"));
+    at(&us, "regions renew eu --within 600");
+    eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
+    agree(&us);
+    assert_eq!(at(&eu, "read --stream pay-1").lines().count(), 1);
+}

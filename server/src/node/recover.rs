@@ -1,0 +1,120 @@
+//! Continues a region from the data folder of one node, after a majority of its disks was lost.
+//!
+//! Entries are only added, so the folder keeps its keys and its archive. The lost nodes may have acknowledged more
+//! than this one holds. So the region takes a new incarnation, as after a restore (docs/adr/0036-lost-majority.md).
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anabranch_core::ShardId;
+use anabranch_log::{Log, RecordId};
+
+use super::{
+    Environment, RestoreError, Scope, StartError, open_archive, open_folder, shard_config,
+};
+use crate::config::ValidConfig;
+use crate::env::Seeds;
+use crate::identity::DataFolder;
+use crate::keys::at_rest::AtRest;
+use crate::raft::restore::{commit_all, committed_index};
+
+/// Reason why a region was not recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// The node is not a survivor.
+    #[error(
+        "data folder {path} holds no log of shard {shard}; recover from a node that has kept its disk"
+    )]
+    NoLog {
+        /// The folder.
+        path: PathBuf,
+        /// The shard.
+        shard: ShardId,
+    },
+    /// A node could not start with this folder either.
+    #[error(transparent)]
+    Folder(#[from] StartError),
+    /// The log is damaged.
+    #[error("failed to open the log")]
+    Open(#[from] anabranch_log::OpenError),
+    /// The log cannot be continued.
+    #[error(transparent)]
+    Log(#[from] RestoreError),
+}
+
+/// End of one shard's log on the survivor.
+#[derive(Debug, Clone, Copy)]
+pub struct LogEnd {
+    /// The last entry.
+    pub last: RecordId,
+    /// Number of entries at the end that the node does not know to be committed.
+    pub unconfirmed: u64,
+}
+
+/// The locked data folder of a stopped node, with its logs by shard.
+pub struct Survivor {
+    config: ValidConfig,
+    seeds: Arc<dyn Seeds>,
+    logs: Vec<(Log, LogEnd)>,
+    _folder: Arc<DataFolder>,
+}
+
+impl Survivor {
+    /// Opens the logs as a start does, and changes no entry.
+    ///
+    /// # Errors
+    /// [`RecoverError`], also if the node runs.
+    pub async fn open(
+        config: ValidConfig,
+        environment: &Environment,
+    ) -> Result<Self, RecoverError> {
+        let Environment { storage, seeds, .. } = environment;
+        let folder = open_folder(&config, environment).await?;
+        let plain = storage.disk(&config.data_dir);
+        let at_rest = AtRest::of_node(plain.clone(), config.disk_key.as_ref(), seeds.clone()).await;
+        let disk = at_rest.map_err(StartError::from)?.map_or(plain, |at_rest| at_rest.disk());
+        let archive = open_archive(&config, &**storage)?;
+        let mut logs = Vec::new();
+        for shard in (0..config.shards).map(ShardId) {
+            let no_log = || RecoverError::NoLog { path: config.data_dir.clone(), shard };
+            folder.incarnation(shard).map_err(StartError::from)?.ok_or_else(no_log)?;
+            let mut options = shard_config(&config, shard);
+            options.log.archive.clone_from(&archive);
+            let (log, writer, _) = Log::open(disk.clone(), &options.dir.join("log"), options.log)?;
+            storage.drive(writer).map_err(RestoreError::from)?;
+            log.refuse_when_full();
+            let last = log.last().ok_or_else(no_log)?;
+            let unconfirmed = last.index.saturating_sub(committed_index(&log));
+            logs.push((log, LogEnd { last, unconfirmed }));
+        }
+        Ok(Self { config, seeds: seeds.clone(), logs, _folder: folder })
+    }
+
+    /// Returns the end of each shard's log.
+    pub fn ends(&self) -> impl Iterator<Item = LogEnd> {
+        self.logs.iter().map(|(_, end)| *end)
+    }
+
+    /// Commits all entries, and makes the node the only voter. Can be run again if it is interrupted.
+    ///
+    /// # Errors
+    /// [`RecoverError::Log`].
+    /// # Panics
+    /// With [`Scope::Node`], which begins no new incarnation.
+    pub async fn recover(self, scope: Scope) -> Result<(), RecoverError> {
+        scope.check_peers(&self.config)?;
+        for (log, _) in &self.logs {
+            let take_over = scope.take_over(&self.config, &*self.seeds);
+            assert!(take_over.is_some(), "only a region or an installation is recovered");
+            commit_all(log, take_over).await.map_err(RestoreError::from)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Survivor {
+    /// Ends the writers before the folder is unlocked.
+    fn drop(&mut self) {
+        self.logs.iter().for_each(|(log, _)| log.close());
+    }
+}

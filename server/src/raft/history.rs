@@ -1,0 +1,186 @@
+//! Finds out that the nodes of a region hold different histories.
+//!
+//! Raft assumes that a majority remembers. If a majority of the disks is rolled back, these nodes elect a leader that
+//! lacks committed entries. They use terms and indexes again, so Raft cannot even tell their entries from the lost
+//! ones. The leader would overwrite the last copy, or continue it with entries that do not belong to it.
+//!
+//! So two nodes exchange a [`Witness`] when one of them starts, and before a leader replicates over a new connection.
+//!
+//! - A node that lacks committed entries cannot win an election. The survivor then leads, and nothing is lost.
+//! - If the histories have diverged already, both nodes *halt*: they refuse Raft's messages and their clients. Each
+//!   side may hold acknowledged events, so only an operator can choose. The process stays up, to tell the other nodes.
+//!
+//! Source: docs/adr/0036-lost-majority.md.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use anabranch_backup::Anchor;
+use anabranch_core::DecodeError;
+use anabranch_core::codec::{Put, Reader};
+use anabranch_log::{Log, Record, RecordKind};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::encoding::{
+    committed_from, put_maybe_log_id, put_vote, take_maybe_log_id, take_vote, vote_from,
+};
+use super::storage::log_id;
+use super::types::{LogId, Vote, index_of};
+
+/// The end of the history that a node knows to be committed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Witness {
+    /// Vote of the node. No later leader has committed its entries.
+    vote: Vote,
+    committed: Option<LogId>,
+    /// Last committed command. Raft's own entries can be equal in two histories.
+    command: Anchor,
+}
+
+impl Witness {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        put_vote(&mut out, &self.vote);
+        put_maybe_log_id(&mut out, self.committed.as_ref());
+        out.put_varint(self.command.index);
+        out.put(&self.command.hash);
+        out.into()
+    }
+
+    pub(super) fn decode(body: Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(body);
+        let vote = take_vote(&mut reader)?;
+        let committed = take_maybe_log_id(&mut reader)?;
+        let command = Anchor::decode(&mut reader)?;
+        reader.finish("a witness")?;
+        Ok(Self { vote, committed, command })
+    }
+}
+
+/// Error: another node of the region holds another history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the log of this node has diverged from that of node {from}, because disks were lost or rolled back. Both logs \
+     are kept, and neither is served until you choose one (docs/runbooks/lost-majority.md)"
+)]
+pub struct Diverged {
+    /// The other node.
+    pub from: u64,
+}
+
+/// This node's history, and the results of comparing it with others. Clones share it.
+#[derive(Clone)]
+pub(super) struct History(Arc<Inner>);
+
+struct Inner {
+    log: Log,
+    voters: watch::Receiver<BTreeSet<u64>>,
+    /// Newest entry that another voter has called committed.
+    committed_elsewhere: Mutex<Option<LogId>>,
+    has_asked_all: AtomicBool,
+    halted: OnceLock<Diverged>,
+}
+
+impl History {
+    pub(super) fn new(log: Log, voters: watch::Receiver<BTreeSet<u64>>) -> Self {
+        Self(Arc::new(Inner {
+            log,
+            voters,
+            committed_elsewhere: Mutex::default(),
+            has_asked_all: AtomicBool::default(),
+            halted: OnceLock::new(),
+        }))
+    }
+
+    /// Returns this node's witness. An unreadable hard state stops the shard elsewhere.
+    pub(super) fn witness(&self) -> Witness {
+        let state = self.0.log.hard_state();
+        let vote = vote_from(state.vote).ok().flatten().unwrap_or(Vote::new(0, 0));
+        let committed = committed_from(state.committed).ok().flatten();
+        let indexes = (1..=committed.as_ref().map_or(0, index_of)).rev();
+        let mut records = indexes.map_while(|index| self.record(index));
+        let command = records.find(|record| record.kind == RecordKind::Command);
+        Witness { vote, committed, command: command.as_ref().map(Anchor::of).unwrap_or_default() }
+    }
+
+    /// Compares the witness of `node` with this log. `leading` is this node's vote, if it asks as the leader.
+    ///
+    /// # Errors
+    /// [`Diverged`] if the log must hold the other node's history, and does not.
+    pub(super) fn compare(
+        &self,
+        node: u64,
+        theirs: &Witness,
+        leading: Option<&Vote>,
+    ) -> Result<(), Diverged> {
+        let Some(committed) = theirs.committed else { return Ok(()) };
+        let ours = committed_from(self.0.log.hard_state().committed).ok().flatten();
+        let must_hold = ours.is_some_and(|ours| ours.index >= committed.index)
+            || leading.is_some_and(|vote| vote.leader_id >= theirs.vote.leader_id);
+        if must_hold && self.contradicts(committed, theirs.command) {
+            return Err(self.on_diverged(node));
+        }
+        if self.is_voter(node) {
+            let mut known = self.0.committed_elsewhere.lock();
+            *known = theirs.committed.max(*known);
+        }
+        Ok(())
+    }
+
+    /// Halts if `node` is a voter. A learner or a former member must not stop the region.
+    pub(super) fn on_diverged(&self, node: u64) -> Diverged {
+        if self.is_voter(node) {
+            self.halt(node);
+        }
+        Diverged { from: node }
+    }
+
+    /// Halts this node until its next start.
+    pub(super) fn halt(&self, from: u64) {
+        let diverged = Diverged { from };
+        if self.0.halted.set(diverged).is_ok() {
+            tracing::error!(reason = %diverged, "this node serves no clients");
+        }
+    }
+
+    /// Fails once this node has halted.
+    pub(super) fn check(&self) -> Result<(), Diverged> {
+        self.0.halted.get().copied().map_or(Ok(()), Err)
+    }
+
+    /// Notes that each other voter has answered since the start, or cannot be reached.
+    pub(super) fn on_all_asked(&self) {
+        self.0.has_asked_all.store(true, Ordering::Release);
+    }
+
+    /// Returns false if a log that ends with `last` may lack entries that a node in reach knows to be committed.
+    pub(super) fn may_lead(&self, last: Option<LogId>) -> bool {
+        self.0.has_asked_all.load(Ordering::Acquire) && last >= *self.0.committed_elsewhere.lock()
+    }
+
+    fn is_voter(&self, node: u64) -> bool {
+        self.0.voters.borrow().contains(&node)
+    }
+
+    /// Returns true if this log provably lacks the entry or the command. A record that cannot be read proves nothing.
+    fn contradicts(&self, entry: LogId, command: Anchor) -> bool {
+        let log = &self.0.log;
+        let index = entry.index.saturating_add(1);
+        let id = || log.archived_id(index).or_else(|| Some(self.record(index)?.id()));
+        !log.range().contains(&index)
+            || id().is_some_and(|id| log_id(id) != entry)
+            || self.record(command.index).is_some_and(|record| Anchor::of(&record) != command)
+    }
+
+    /// Reads a record from the local disk. An election must not wait for the archive.
+    fn record(&self, index: u64) -> Option<Record> {
+        let log = &self.0.log;
+        if !log.range().contains(&index) || log.is_archived(index) {
+            return None;
+        }
+        log.read(index..index + 1, 0).ok()?.pop()
+    }
+}
