@@ -34,6 +34,7 @@ pub mod groups;
 pub mod happened;
 pub mod id;
 pub mod import;
+pub mod json;
 pub mod kafka;
 pub mod limits;
 pub mod order;
