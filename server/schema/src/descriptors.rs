@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
-use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
+};
 use prost_reflect::{Cardinality, DescriptorPool, Kind, MessageDescriptor};
 
 use crate::Broken;
@@ -34,9 +36,15 @@ pub(crate) fn pool(text: &str) -> Result<DescriptorPool, Broken> {
             );
             return Err(Broken::new("imports", rule).within(file.name()));
         }
+        if let Some(syntax) =
+            file.syntax.as_deref().filter(|name| !["proto2", "proto3"].contains(name))
+        {
+            let rule = format!("the syntax {syntax:?} is not supported; use proto2 or proto3");
+            return Err(Broken::new("syntax", rule).within(file.name()));
+        }
         file.options = None;
         file.service.clear();
-        file.extension.clear();
+        trim_extensions(&mut file.extension);
         trim(file.package().len(), &mut file.message_type, &mut file.enum_type)?;
     }
     let pool = DescriptorPool::from_file_descriptor_set(set)
@@ -47,7 +55,7 @@ pub(crate) fn pool(text: &str) -> Result<DescriptorPool, Broken> {
     })
 }
 
-/// Removes extensions and custom options from the types in a scope, whose name has `name_bytes`.
+/// Removes custom options from the types in a scope, whose name has `name_bytes`.
 fn trim(
     name_bytes: usize,
     messages: &mut [DescriptorProto],
@@ -67,11 +75,17 @@ fn trim(
         one.options.iter_mut().for_each(|options| options.uninterpreted_option.clear());
         one.field.iter_mut().for_each(|field| field.options = None);
         one.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
-        one.extension.clear();
-        one.extension_range.clear();
+        trim_extensions(&mut one.extension);
+        one.extension_range.iter_mut().for_each(|range| range.options = None);
         trim(name_bytes + 1 + one.name().len(), &mut one.nested_type, &mut one.enum_type)?;
     }
     Ok(())
+}
+
+/// Removes the extensions that declare custom options, and the options of the others.
+fn trim_extensions(all: &mut Vec<FieldDescriptorProto>) {
+    all.retain(|one| !one.extendee().starts_with(".google.protobuf."));
+    all.iter_mut().for_each(|one| one.options = None);
 }
 
 fn is_pair(entry: &MessageDescriptor) -> bool {

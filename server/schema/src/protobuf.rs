@@ -36,6 +36,9 @@ fn check_fields(value: &Value) -> Result<(), Broken> {
     {
         return Err(Broken::new("required", "the field is missing").within(missing.name()));
     }
+    for (extension, value) in message.extensions() {
+        check_fields(value).map_err(|broken| broken.within(extension.name()))?;
+    }
     message.fields().try_for_each(|(field, value)| {
         check_fields(value).map_err(|broken| broken.within(field.name()))
     })
@@ -52,6 +55,15 @@ pub(crate) fn reads(reader: &MessageDescriptor, writer: &MessageDescriptor) -> R
         for field in reader.fields() {
             let inner = reads_field(&field, &writer);
             open.extend(inner.map_err(|broken| broken.within(field.full_name()))?);
+        }
+        for read in reader.extensions() {
+            let Some(written) = writer.get_extension(read.number()) else { continue };
+            let inner = if read.is_list() == written.is_list() {
+                reads_kind(read.kind(), written.kind())
+            } else {
+                Err(changes_repeated())
+            };
+            open.extend(inner.map_err(|broken| broken.within(read.full_name()))?);
         }
     }
     Ok(())
@@ -72,7 +84,7 @@ fn reads_field(
     }
     let Some(written) = written else { return Ok(None) };
     if (field.is_list(), field.is_map()) != (written.is_list(), written.is_map()) {
-        return Err(Broken::new("repeated", "the field changes between one value and many"));
+        return Err(changes_repeated());
     }
     let rivals = |field: &FieldDescriptor| {
         Vec::from_iter(
@@ -92,7 +104,18 @@ fn reads_field(
             "writers may set it together with another field of its oneof",
         ));
     }
-    match (field.kind(), written.kind()) {
+    reads_kind(field.kind(), written.kind())
+}
+
+fn changes_repeated() -> Broken {
+    Broken::new("repeated", "the field changes between one value and many")
+}
+
+fn reads_kind(
+    read: Kind,
+    written: Kind,
+) -> Result<Option<(MessageDescriptor, MessageDescriptor)>, Broken> {
+    match (read, written) {
         (Kind::Message(reader), Kind::Message(writer)) => Ok(Some((reader, writer))),
         (Kind::Enum(_), Kind::Enum(_))
         | (Kind::Int64, Kind::Int32)
