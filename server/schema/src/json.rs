@@ -3,10 +3,12 @@
 //! In general, no one can tell quickly if one schema allows all that another one does. So the comparison knows the
 //! usual keywords, and wants all others unchanged.
 
-use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
+use anabranch_core::json::Json;
+use boon::{Compiler, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::{Map, Value};
 
 use crate::Broken;
+use crate::numbers::Rules;
 
 /// Most parts in all types of a category, and their largest depth, once references are filled in. These limits bound
 /// the work and the stack of a check.
@@ -49,6 +51,7 @@ const ENTANGLED: [&str; 7] = [
 pub(crate) struct JsonSchema {
     compiled: Schemas,
     index: SchemaIndex,
+    numbers: Rules,
     /// The schema, with the target of each `$ref` in place of its address.
     filled: Value,
     /// Most values in a payload.
@@ -57,16 +60,20 @@ pub(crate) struct JsonSchema {
 
 impl JsonSchema {
     /// Adds the parts of the schema to `parts`.
-    pub(crate) fn parse(given: Value, parts: &mut usize) -> Result<Self, Broken> {
+    pub(crate) fn parse(exact: &Json, parts: &mut usize) -> Result<Self, Broken> {
+        let mut given: Value = serde_json::from_str(&exact.to_string())
+            .map_err(|error| Broken::new("syntax", error))?;
         let filled = fill(&given, &given, 0, parts)?;
         let mut compiled = Schemas::new();
         let mut compiler = Compiler::new();
         // The default loader would read files of the node.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         let wrong = |error| Broken::new("JSON Schema", format!("{error:#}").replace('\n', " "));
+        let numbers = Rules::take_from(&mut given, exact);
+        numbers.register(&mut compiler).map_err(|error| wrong(*error))?;
         compiler.add_resource(NAME, given).map_err(wrong)?;
         let index = compiler.compile(NAME, &mut compiled).map_err(wrong)?;
-        Ok(Self { compiled, index, values_max: WORK_MAX / values(&filled), filled })
+        Ok(Self { compiled, index, numbers, values_max: WORK_MAX / values(&filled), filled })
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Broken> {
@@ -78,11 +85,17 @@ impl JsonSchema {
                 format!("it has {found} values, this type can check at most {}", self.values_max),
             ));
         }
-        let Err(all) = self.compiled.validate(&value, self.index) else { return Ok(()) };
+        let validate = || self.compiled.validate(&value, self.index).err();
+        let Some(all) = self.numbers.during(payload, &value, validate)? else { return Ok(()) };
         let first =
             std::iter::successors(Some(&all), |error| error.causes.first()).last().unwrap_or(&all);
         let rule = first.kind.keyword_path().map_or("false", |path| path.keyword);
-        Err(Broken { path: first.instance_location.to_string(), ..Broken::new(rule, &first.kind) })
+        let broken = match &first.kind {
+            ErrorKind::Format { err, .. } => err.downcast_ref().cloned(),
+            _ => None,
+        };
+        let broken = broken.unwrap_or_else(|| Broken::new(rule, &first.kind));
+        Err(Broken { path: first.instance_location.to_string(), ..broken })
     }
 
     pub(crate) fn reads(&self, writer: &Self) -> Result<(), Broken> {

@@ -9,6 +9,8 @@
 
 mod descriptors;
 mod json;
+mod numbers;
+mod patch;
 mod protobuf;
 #[cfg(test)]
 mod tests;
@@ -17,9 +19,9 @@ mod upcast;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use anabranch_core::json::Json;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use serde::Deserialize;
-use serde_json::Value;
 
 use json::JsonSchema;
 use upcast::Upcasters;
@@ -60,7 +62,7 @@ impl Broken {
 struct Document {
     #[serde(default)]
     compatibility: Compatibility,
-    types: Option<BTreeMap<String, Value>>,
+    types: Option<BTreeMap<String, Json>>,
     #[serde(default)]
     descriptors: String,
     #[serde(default)]
@@ -86,12 +88,12 @@ enum Shape {
 }
 
 impl Shape {
-    fn parse(given: Value, pool: &DescriptorPool, parts: &mut usize) -> Result<Self, Broken> {
-        let Value::String(name) = given else {
+    fn parse(given: &Json, pool: &DescriptorPool, parts: &mut usize) -> Result<Self, Broken> {
+        let Some(name) = given.as_str() else {
             return JsonSchema::parse(given, parts).map(Self::Json);
         };
         let missing = || Broken::new("descriptors", format!("they have no message {name}"));
-        pool.get_message_by_name(&name).map(Self::Protobuf).ok_or_else(missing)
+        pool.get_message_by_name(name).map(Self::Protobuf).ok_or_else(missing)
     }
 
     fn reads(&self, written: &Self) -> Result<(), Broken> {
@@ -127,7 +129,7 @@ impl Schema {
             descriptors::pool(&descriptors).map_err(|broken| broken.within("descriptors"))?;
         let mut parts = 0;
         let parse = |(kind, given)| {
-            let shape = Shape::parse(given, &pool, &mut parts);
+            let shape = Shape::parse(&given, &pool, &mut parts);
             let shape = shape.map_err(|broken| broken.within(&kind).within("types"))?;
             Ok((kind, shape))
         };

@@ -1,10 +1,12 @@
+mod exact;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -166,4 +168,38 @@ fn protobuf_is_checked_and_compared_by_field() {
     ] {
         assert_eq!(verdict(message(&[field, inner]).follows(&old)), wanted);
     }
+}
+
+#[test]
+fn declared_extensions_are_checked_and_editions_are_refused() {
+    use prost_reflect::prost_types::descriptor_proto::ExtensionRange;
+    let schema = |syntax: &str, kind: Type| {
+        let message = DescriptorProto {
+            name: Some("A".into()),
+            extension_range: vec![ExtensionRange { start: Some(1), end: Some(9), options: None }],
+            ..Default::default()
+        };
+        let extension = FieldDescriptorProto {
+            name: Some("more".into()),
+            number: Some(1),
+            r#type: Some(kind.into()),
+            extendee: Some(".A".into()),
+            ..Default::default()
+        };
+        let file = vec![FileDescriptorProto {
+            name: Some("a.proto".into()),
+            syntax: Some(syntax.into()),
+            message_type: vec![message],
+            extension: vec![extension],
+            ..Default::default()
+        }];
+        let descriptors = BASE64_STANDARD.encode(FileDescriptorSet { file }.encode_to_vec());
+        parse(json!({ "descriptors": descriptors, "types": { "A": "A" } }))
+    };
+    let old = schema("proto2", Type::Int32).unwrap();
+    assert_eq!(verdict(old.check("A", &[8, 5])), "");
+    assert_eq!(verdict(old.check("A", &[16, 5])), "fields ");
+    let new = schema("proto2", Type::String).unwrap();
+    assert_eq!(verdict(new.follows(&old)), "backward/type /types/A/more");
+    assert_eq!(verdict(schema("editions", Type::Int32)), "syntax /descriptors/a.proto");
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use json_patch::{Patch, PatchOperation};
+use json_patch::PatchOperation;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::Broken;
+use crate::patch::Patch;
 
 /// Most upcasters in a row.
 const STEPS_MAX: usize = 8;
@@ -28,7 +28,7 @@ pub(crate) struct Upcasters(BTreeMap<String, Upcaster>);
 impl Upcasters {
     pub(crate) fn check(&self) -> Result<(), Broken> {
         for (kind, Upcaster { to, patch }) in &self.0 {
-            let bytes = to.len() + patch.to_string().len();
+            let bytes = to.len() + patch.bytes;
             let broken = if self.steps(kind).nth(STEPS_MAX).is_some() {
                 Broken::new(
                     "steps",
@@ -41,7 +41,7 @@ impl Upcasters {
                     "size",
                     format!("it has {bytes} bytes, at most {PATCH_BYTES} are allowed"),
                 )
-            } else if patch.iter().any(|step| matches!(step, PatchOperation::Copy(_))) {
+            } else if patch.operations.iter().any(|step| matches!(step, PatchOperation::Copy(_))) {
                 Broken::new(
                     "copy",
                     "it is not allowed, because each one can double the size of an event",
@@ -67,10 +67,8 @@ impl Upcasters {
         let newest = self.newest(kind)?;
         let mut payload = payload.to_vec();
         // Each step reads the text anew, and that limits the depth of the value.
-        for step in self.steps(kind).filter(|step| !step.patch.is_empty()) {
-            let mut value: Value = serde_json::from_slice(&payload).ok()?;
-            json_patch::patch(&mut value, &step.patch).ok()?;
-            payload = value.to_string().into_bytes();
+        for step in self.steps(kind).filter(|step| !step.patch.operations.is_empty()) {
+            payload = step.patch.apply(&payload)?;
         }
         Some((newest, payload))
     }

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anabranch_client::event;
+use anabranch_core::json::{Json, Map};
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX};
 use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::{Map, Value};
 
 use super::Exit;
 use super::append::tell;
@@ -43,7 +43,7 @@ pub enum Command {
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::Set { category, file, descriptors, connect } => {
-            let schema = serde_json::from_slice::<Map<_, _>>(&read(&file)?);
+            let schema = serde_json::from_slice::<Map>(&read(&file)?);
             let mut schema =
                 schema.with_context(|| format!("{} is not a JSON object", file.display()))?;
             if let Some(file) = descriptors {
@@ -51,7 +51,7 @@ pub async fn run(command: Command) -> Result<Exit> {
                     .insert("descriptors".to_owned(), BASE64_STANDARD.encode(read(&file)?).into());
             }
             let stream = format!("{STREAM_PREFIX}{category}");
-            let set = event(EVENT_TYPE).payload(Value::from(schema).to_string());
+            let set = event(EVENT_TYPE).payload(Json::Object(schema).to_string());
             tell(&stream, connect.client().await?.append(&stream, set).await, false)
         }
         Command::Show { category, connect } => {
@@ -64,10 +64,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             let newest =
                 all.map_err(explain)?.into_iter().max_by_key(|one| (one.stamp, one.dot.clone()));
             let newest = newest.with_context(|| format!("{category} has no schema"))?;
-            println!(
-                "{}",
-                harmless(&serde_json::from_slice::<Value>(&newest.payload)?.to_string())
-            );
+            println!("{}", harmless(&Json::from_slice(&newest.payload)?.to_string()));
             Ok(Exit::Done)
         }
     }
