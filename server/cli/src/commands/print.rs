@@ -1,8 +1,10 @@
 //! Events as lines of text or JSON.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use anabranch_client::{Event, Place};
+use anabranch_core::json::compact;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -25,7 +27,7 @@ impl Format {
     /// If the output cannot be written, for example because its reader has closed the pipe.
     pub fn print(self, out: &mut impl Write, event: &Event) -> io::Result<()> {
         if self.json {
-            writeln!(out, "{}", harmless(&as_json(event).to_string()))
+            writeln!(out, "{}", harmless(&as_json(event)))
         } else {
             writeln!(out, "{}", clean(&as_text(event)))
         }
@@ -81,11 +83,18 @@ fn as_text(event: &Event) -> String {
     line
 }
 
-fn as_json(event: &Event) -> Value {
-    let data = match serde_json::from_slice::<&RawValue>(&event.payload) {
-        Ok(raw) => json!(raw),
-        Err(_) => Value::Null,
-    };
+/// Returns an object as JSON, with one more member. Its value is JSON text, and is not read again.
+pub fn with_member(object: &Value, name: &str, value: String) -> String {
+    let members = object.as_object().into_iter().flatten();
+    let mut members: BTreeMap<_, _> =
+        members.map(|(name, value)| (name.as_str(), value.to_string())).collect();
+    members.insert(name, value);
+    let members = members.iter().map(|(name, value)| format!("{}:{value}", json!(name)));
+    format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+}
+
+fn as_json(event: &Event) -> String {
+    let data = compact(serde_json::from_slice(&event.payload).unwrap_or(RawValue::NULL));
     let mut line = json!({
         "dot": event.dot.to_string(),
         "region": event.dot.origin.region.as_str(),
@@ -95,9 +104,8 @@ fn as_json(event: &Event) -> Value {
         "type": event.kind,
         "unix_ms": event.unix_ms(),
         "metadata": event.metadata,
-        "data": data,
     });
-    if line["data"].is_null() {
+    if data == "null" {
         line["data_hex"] = to_hex(&event.payload).into();
     }
     if let Some(found) = &event.concurrency {
@@ -112,7 +120,7 @@ fn as_json(event: &Event) -> Value {
         Place::Regional(position) => line["position"] = position.into(),
         Place::Global(position) => line["global_position"] = position.into(),
     }
-    line
+    with_member(&line, "data", data)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use anabranch_core::json::is_unicode;
 use bytes::Bytes;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
@@ -10,7 +11,6 @@ use parquet::errors::Result;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
-use serde_json::value::RawValue;
 
 use super::Entry;
 
@@ -91,8 +91,9 @@ impl Table {
     }
 }
 
+/// Returns true if strict readers take the payload for JSON. DuckDB refuses a whole file otherwise.
 fn is_json(payload: &[u8]) -> bool {
-    serde_json::from_slice::<&RawValue>(payload).is_ok()
+    serde_json::from_slice(payload).is_ok_and(is_unicode)
 }
 
 fn write_column<T: DataType>(
@@ -113,6 +114,12 @@ mod tests {
     use parquet::record::RowAccessor;
 
     use super::*;
+
+    #[test]
+    fn text_that_is_cut_inside_a_character_does_not_count_as_json() {
+        assert!(is_json(br#"["\ud83d\ude00", 1e400]"#));
+        assert!(!is_json(br#"["\ud83d"]"#) && !is_json(br#"{"\uDE00":1}"#));
+    }
 
     #[test]
     fn rows_are_read_back_from_several_groups() {
