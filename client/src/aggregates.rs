@@ -5,6 +5,7 @@
 //! `docs/aggregates.md` describes the types of fields, and how each merges writes of several regions.
 
 mod define;
+mod exact;
 pub mod field;
 mod operate;
 mod operation;
@@ -30,6 +31,7 @@ pub use watch::Aggregates;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::{Malformed, ReadError};
 use crate::login::Channel;
+use exact::ExactAggregate;
 use field::Field;
 
 /// State of a stream, computed from its events.
@@ -39,7 +41,8 @@ pub struct Aggregate {
     pub stream: String,
     /// Version of the definition that was used.
     pub version: u32,
-    /// Value of every field of the definition.
+    /// Value of every field of the definition. Numbers are rounded to 64 bits, which keeps at least 15
+    /// digits. [`AggregateRef::get_exact`] keeps all.
     pub value: Map<String, Json>,
     /// Number of the stream's events that were processed, including bad ones.
     pub events: u64,
@@ -67,9 +70,9 @@ pub struct OrderedCounts {
     pub tentative_bad_events: u64,
 }
 
-impl Aggregate {
+impl ExactAggregate {
     fn from_wire(wire: v1::Aggregate) -> Result<Self, ReadError> {
-        let value = serde_json::from_slice(&wire.value).map_err(|error| json("value", &error))?;
+        let exact = serde_json::from_slice(&wire.value).map_err(|error| json("value", &error))?;
         let v1::Aggregate {
             stream, version, events, bad_events, session_token, cut, ordered, ..
         } = wire;
@@ -80,9 +83,14 @@ impl Aggregate {
             tentative_bad_events: wire.tentative_bad_events,
         });
         let cut = cut.map(Context::try_from).transpose()?;
-        Ok(Self { stream, version, value, events, bad_events, ordered, session_token, cut })
+        let value = exact::rounded(&exact);
+        let rounded =
+            Aggregate { stream, version, value, events, bad_events, ordered, session_token, cut };
+        Ok(Self { value: exact, rounded })
     }
+}
 
+impl Aggregate {
     /// Returns the value of a field.
     ///
     /// # Errors
@@ -178,6 +186,13 @@ impl AggregateRef {
     /// [`ReadError::NoDefinition`], or [`ReadError::Unavailable`] while the nodes are still computing the
     /// aggregates.
     pub async fn get(&self) -> Result<Aggregate, ReadError> {
+        Ok(self.get_exact().await?.rounded)
+    }
+    /// Does the same as [`get`](Self::get), and keeps every digit of the numbers.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_exact(&self) -> Result<ExactAggregate, ReadError> {
         self.ask(false).await
     }
     /// Returns the aggregate of the final part of the global order. It is the same in every region that
@@ -186,6 +201,13 @@ impl AggregateRef {
     /// # Errors
     /// As [`get`](Self::get), and [`ReadError::Refused`] if the stream has too many events.
     pub async fn get_final(&self) -> Result<Aggregate, ReadError> {
+        Ok(self.get_final_exact().await?.rounded)
+    }
+    /// Does the same as [`get_final`](Self::get_final), and keeps every digit of the numbers.
+    ///
+    /// # Errors
+    /// As [`get_final`](Self::get_final).
+    pub async fn get_final_exact(&self) -> Result<ExactAggregate, ReadError> {
         self.ask(true).await
     }
     /// Returns a stream with the present aggregate, followed by a new one after each change. Several
@@ -199,7 +221,7 @@ impl AggregateRef {
         Operate::new(self.client.clone(), self.stream.clone(), operations)
     }
 
-    async fn ask(&self, is_final: bool) -> Result<Aggregate, ReadError> {
+    async fn ask(&self, is_final: bool) -> Result<ExactAggregate, ReadError> {
         let client = &self.client;
         let mut request = self.request();
         request.r#final = is_final;
@@ -210,7 +232,7 @@ impl AggregateRef {
         let answer = client.ask(client.asking(true), ask).await;
         let wire = answer.map_err(|error| of_category(category(&self.stream), error))?;
         client.session().merge_answer(&wire.session_token)?;
-        Aggregate::from_wire(wire)
+        ExactAggregate::from_wire(wire)
     }
 
     fn request(&self) -> v1::GetAggregateRequest {

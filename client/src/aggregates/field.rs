@@ -2,8 +2,10 @@
 
 use std::marker::PhantomData;
 
+pub use anabranch_core::json::{BadNumber, Json as ExactJson, Number};
 use serde_json::{Map as JsonMap, Value as Json};
 
+pub use super::exact::ExactAggregate;
 use super::{AggregateRef, Operate, Operation};
 use crate::error::ReadError;
 
@@ -74,14 +76,17 @@ impl<K> Field<K> {
     }
     /// Returns the value, or `None` if there is nothing under the key.
     async fn read(&self) -> Result<Option<Json>, ReadError> {
-        let mut aggregate = self.of.get().await?;
-        aggregate.field(&self.name)?;
+        Ok(self.read_exact().await?.map(|value| value.rounded()))
+    }
+    async fn read_exact(&self) -> Result<Option<ExactJson>, ReadError> {
+        let mut aggregate = self.of.get_exact().await?;
+        aggregate.rounded.field(&self.name)?;
         let value = aggregate.value.remove(&self.name);
         match &self.key {
             None => Ok(value),
             Some(key) => match value {
-                Some(Json::Object(mut entries)) => Ok(entries.remove(key)),
-                value => Err(self.is_no("map", &value.unwrap_or_default())),
+                Some(ExactJson::Object(mut entries)) => Ok(entries.remove(key)),
+                value => Err(self.is_no("map", &value.unwrap_or_default().rounded())),
             },
         }
     }
@@ -113,21 +118,30 @@ impl Field<Counter> {
     pub fn add(&self, by: i64) -> Operate {
         self.operate(Operation::increment(&self.name, by))
     }
-    /// Returns the sum.
+    /// Adds a number that may have a fraction, such as `"4.99".parse()?`.
+    pub fn add_exact(&self, by: &Number) -> Operate {
+        self.operate(Operation::increment_exact(&self.name, by))
+    }
+    /// Returns the sum, which may have a fraction.
     ///
     /// # Errors
     /// As [`AggregateRef::get`], and [`ReadError::Invalid`] if there is no such field, or it is not a
     /// counter.
+    pub async fn value_exact(&self) -> Result<Number, ReadError> {
+        let Some(value) = self.read_exact().await? else { return Ok(Number::ZERO) };
+        value.as_total().ok_or_else(|| self.is_no("counter", &value.rounded()))
+    }
+    /// Returns the sum as a whole number.
+    ///
+    /// # Errors
+    /// As [`value_exact`](Self::value_exact), and [`ReadError::Invalid`] if the sum has a fraction or does
+    /// not fit.
     pub async fn value(&self) -> Result<i128, ReadError> {
-        match self.read().await? {
-            None => Ok(0),
-            // A sum that does not fit in a JSON number is sent as text.
-            Some(value) => {
-                let sum = value.as_i64().map(i128::from);
-                let sum = sum.or_else(|| value.as_str().and_then(|text| text.parse().ok()));
-                sum.ok_or_else(|| self.is_no("counter", &value))
-            }
-        }
+        let sum = self.value_exact().await?;
+        sum.as_i128().ok_or_else(|| ReadError::Invalid {
+            field: self.name.clone(),
+            problem: format!("is {sum}, not a whole number of 128 bits; use value_exact"),
+        })
     }
 }
 
@@ -169,7 +183,7 @@ impl Field<Set> {
     pub fn remove(&self, value: impl Into<Json>) -> Operate {
         self.operate(Operation::remove(&self.name, value))
     }
-    /// Returns the members, sorted by type: null, booleans, whole numbers, texts, everything else.
+    /// Returns the members, sorted by type: null, booleans, numbers, texts, arrays, objects.
     ///
     /// # Errors
     /// As [`AggregateRef::get`], and [`ReadError::Invalid`] if there is no such field, or it is not a

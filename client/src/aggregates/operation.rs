@@ -2,15 +2,20 @@
 
 use std::fmt;
 
+use anabranch_core::json::{self, Number};
 use serde_json::{Map, Value as Json};
 
 /// Operation on a field of an aggregate. The nodes check that the field supports it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Operation(Map<String, Json>);
+pub struct Operation(json::Map);
 
 impl Operation {
     /// Returns an operation in the JSON form of `docs/aggregates.md`, without a check.
     pub fn from_json(json: Map<String, Json>) -> Self {
+        Self(json.into_iter().map(|(name, value)| (name, value.into())).collect())
+    }
+    /// Does the same as [`from_json`](Self::from_json), and keeps every digit of the numbers.
+    pub fn from_exact(json: json::Map) -> Self {
         Self(json)
     }
 
@@ -18,6 +23,10 @@ impl Operation {
     /// has rights for, or else gets [`Refusal::RightsShort`](crate::Refusal::RightsShort).
     pub fn increment(field: impl Into<String>, by: i64) -> Self {
         Self::new(field, "increment").with("by", by)
+    }
+    /// Counters that are not bounded: adds a number that may have a fraction, such as `"4.99".parse()?`.
+    pub fn increment_exact(field: impl Into<String>, by: &Number) -> Self {
+        Self::new(field, "increment").with_exact("by", by.into())
     }
     /// Bounded counters: transfers `amount` of this region's rights to the region `to`.
     pub fn pass(field: impl Into<String>, amount: u64, to: impl Into<String>) -> Self {
@@ -81,11 +90,20 @@ impl Operation {
         self.with("key", key.into())
     }
 
-    fn new(field: impl Into<String>, does: &str) -> Self {
-        Self(Map::new()).with("field", field.into()).with("do", does)
+    /// Replaces the operation's value with one whose numbers may have more than 64 bits.
+    pub fn exact_value(self, value: json::Json) -> Self {
+        self.with_exact("value", value)
     }
-    fn with(mut self, name: &str, value: impl Into<Json>) -> Self {
-        self.0.insert(name.to_owned(), value.into());
+
+    fn new(field: impl Into<String>, does: &str) -> Self {
+        Self(json::Map::new()).with("field", field.into()).with("do", does)
+    }
+    fn with(self, name: &str, value: impl Into<Json>) -> Self {
+        let value: Json = value.into();
+        self.with_exact(name, value.into())
+    }
+    fn with_exact(mut self, name: &str, value: json::Json) -> Self {
+        self.0.insert(name.to_owned(), value);
         self
     }
 }
@@ -93,7 +111,6 @@ impl Operation {
 /// Writes the JSON that is sent to the nodes.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = serde_json::to_string(&self.0).map_err(|_| fmt::Error)?;
-        f.write_str(&text)
+        json::Json::Object(self.0.clone()).fmt(f)
     }
 }

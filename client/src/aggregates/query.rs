@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use anabranch_core::json;
 use anabranch_proto::v1;
 use anabranch_proto::v1::condition::Comparison as Wire;
 use futures_util::stream::unfold;
 use serde_json::Value as Json;
 
-use super::{Aggregate, Aggregates, of_category, service};
+use super::{Aggregate, Aggregates, ExactAggregate, of_category, service};
 use crate::client::Client;
 use crate::error::ReadError;
 
@@ -67,15 +68,25 @@ impl Query {
     /// Selects only aggregates that meet this condition. With several conditions, all must hold. At most
     /// 16 are allowed.
     pub fn where_(
-        mut self,
+        self,
         field: impl Into<String>,
         comparison: Comparison,
         value: impl Into<Json>,
     ) -> Self {
+        let value: Json = value.into();
+        self.where_exact(field, comparison, &value.into())
+    }
+    /// Does the same as [`where_`](Self::where_), with a value whose numbers may have more than 64 bits.
+    pub fn where_exact(
+        mut self,
+        field: impl Into<String>,
+        comparison: Comparison,
+        value: &json::Json,
+    ) -> Self {
         self.request.conditions.push(v1::Condition {
             field: field.into(),
             comparison: Wire::from(comparison).into(),
-            value: value.into().to_string().into(),
+            value: value.to_string().into(),
         });
         self
     }
@@ -96,6 +107,12 @@ impl Query {
     /// [`ReadError::NoDefinition`]; [`ReadError::Invalid`] if a condition is not valid;
     /// [`ReadError::Unavailable`] while the nodes are still computing the aggregates.
     pub async fn page(self) -> Result<Page, ReadError> {
+        let (all, next) = self.ask().await?;
+        Ok(Page { aggregates: all.into_iter().map(|exact| exact.rounded).collect(), next })
+    }
+
+    /// Returns the aggregates of one page, and the start of the next.
+    async fn ask(self) -> Result<(Vec<ExactAggregate>, Option<String>), ReadError> {
         let Self { client, mut request } = self;
         request.session_token = client.session().to_send();
         request.deadline_ms = client.session_wait_ms();
@@ -108,10 +125,10 @@ impl Query {
         client.session().merge_answer(&wire.session_token)?;
         let read = |mut aggregate: v1::Aggregate| {
             aggregate.session_token = wire.session_token.clone();
-            Aggregate::from_wire(aggregate)
+            ExactAggregate::from_wire(aggregate)
         };
         let aggregates = wire.aggregates.into_iter().map(read).collect::<Result<_, _>>()?;
-        Ok(Page { aggregates, next: Some(wire.next).filter(|next| !next.is_empty()) })
+        Ok((aggregates, Some(wire.next).filter(|next| !next.is_empty())))
     }
 
     /// Returns all aggregates, page by page. The client holds at most one page. Each aggregate is as it
@@ -124,10 +141,10 @@ impl Query {
                     return Some((Ok(aggregate), (page, query)));
                 }
                 let this: Self = query.take()?;
-                match this.clone().page().await {
-                    Ok(next) => {
-                        page = next.aggregates.into();
-                        query = next.next.map(|after| this.after(after));
+                match this.clone().ask().await {
+                    Ok((aggregates, next)) => {
+                        page = aggregates.into();
+                        query = next.map(|after| this.after(after));
                     }
                     Err(error) => return Some((Err(error), (page, None))),
                 }

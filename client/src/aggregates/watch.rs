@@ -10,7 +10,7 @@ use futures_util::{Stream, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming};
 
-use super::{Aggregate, AggregateRef, of_category, service};
+use super::{Aggregate, AggregateRef, ExactAggregate, of_category, service};
 use crate::call::Route;
 use crate::client::Client;
 use crate::error::ReadError;
@@ -19,17 +19,21 @@ use crate::feed::LASTING;
 
 /// Stream of aggregates. It sends its first request when it is polled. An error ends it.
 pub struct Aggregates {
-    inner: BoxStream<'static, Result<Aggregate, ReadError>>,
+    inner: BoxStream<'static, Result<ExactAggregate, ReadError>>,
 }
 
 impl Aggregates {
     pub(super) fn new(
-        inner: impl Stream<Item = Result<Aggregate, ReadError>> + Send + 'static,
+        inner: impl Stream<Item = Result<ExactAggregate, ReadError>> + Send + 'static,
     ) -> Self {
         Self { inner: inner.boxed() }
     }
     /// Returns the next aggregate. If the future is dropped, no aggregate is lost.
     pub async fn next(&mut self) -> Option<Result<Aggregate, ReadError>> {
+        StreamExt::next(self).await
+    }
+    /// Does the same as [`next`](Self::next), and keeps every digit of the numbers.
+    pub async fn next_exact(&mut self) -> Option<Result<ExactAggregate, ReadError>> {
         self.inner.next().await
     }
 }
@@ -38,7 +42,7 @@ impl Stream for Aggregates {
     type Item = Result<Aggregate, ReadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, task: &mut TaskContext<'_>) -> Poll<Option<Self::Item>> {
-        self.inner.poll_next_unpin(task)
+        self.inner.poll_next_unpin(task).map_ok(|exact| exact.rounded)
     }
 }
 
@@ -64,7 +68,7 @@ struct Watch {
     of: AggregateRef,
     open: Option<Open>,
     route: Option<Route>,
-    told: Option<Aggregate>,
+    told: Option<ExactAggregate>,
     progressed: bool,
 }
 
@@ -78,7 +82,7 @@ struct Open {
 }
 
 impl Watch {
-    async fn next(&mut self) -> Result<Aggregate, ReadError> {
+    async fn next(&mut self) -> Result<ExactAggregate, ReadError> {
         loop {
             match self.step().await {
                 Ok(wire) => {
@@ -86,7 +90,7 @@ impl Watch {
                         route.settled(&self.of.client);
                     }
                     self.of.client.session().merge_answer(&wire.session_token)?;
-                    let now = Aggregate::from_wire(wire)?;
+                    let now = ExactAggregate::from_wire(wire)?;
                     // A new call starts with the present aggregate, which may have been delivered
                     // already.
                     if !self.told.as_ref().is_some_and(|told| is_same(told, &now)) {
@@ -151,6 +155,8 @@ impl Watch {
     }
 }
 
-fn is_same(told: &Aggregate, now: &Aggregate) -> bool {
-    told.value == now.value && told.events == now.events && told.version == now.version
+fn is_same(told: &ExactAggregate, now: &ExactAggregate) -> bool {
+    told.value == now.value
+        && told.rounded.events == now.rounded.events
+        && told.rounded.version == now.rounded.version
 }

@@ -47,14 +47,14 @@ pub fn fold(done: &[Done<'_>], knew: &impl Fn(&Dot, &Dot) -> bool) -> Map<String
     let mut fields = Map::new();
     fields.insert("tally".into(), sum(&of("tally")).into());
     let offers = |field: &str| -> Vec<Value> { of(field).iter().filter_map(value).collect() };
-    let best = |value: Option<Value>| value.map_or(Json::Null, |value| value.to_json());
+    let best = |value: Option<Value>| value.map_or(Json::Null, |value| value.to_json().rounded());
     fields.insert("low".into(), best(offers("low").into_iter().min()));
     fields.insert("high".into(), best(offers("high").into_iter().max()));
     let title = of("title").into_iter().max_by_key(|one| (one.stamp, one.dot));
     fields.insert("title".into(), best(title.as_ref().and_then(value)));
     for field in ["choices", "seen", "tags"] {
         let members: BTreeSet<Value> = offers(field).into_iter().collect();
-        fields.insert(field.into(), members.iter().map(Value::to_json).collect());
+        fields.insert(field.into(), members.iter().map(|one| one.to_json().rounded()).collect());
     }
     fields.insert("open".into(), (!of("open").is_empty()).into());
     let mut by: BTreeMap<String, Vec<Done<'_>>> = BTreeMap::new();
@@ -122,8 +122,8 @@ fn value(one: &Done<'_>) -> Option<Value> {
 }
 
 fn sum(living: &[Done<'_>]) -> i64 {
-    let amount = |one: &Done<'_>| match one.operation.action {
-        Action::Increment(by) => by,
+    let amount = |one: &Done<'_>| match &one.operation.action {
+        Action::Increment(by) => by.as_i64().unwrap_or_default(),
         _ => 0,
     };
     living.iter().map(amount).sum()

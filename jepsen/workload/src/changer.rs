@@ -53,6 +53,7 @@ async fn list(scribe: &mut Scribe, stream: &str) -> Vec<ElementId> {
 }
 
 fn value(json: impl Into<Json>) -> Value {
+    let json: Json = json.into();
     Value::from_json(&json.into()).expect("it is short")
 }
 
@@ -69,10 +70,10 @@ fn draw_of(rng: &mut SmallRng, field: &str) -> Operation {
     let word = *WORDS.choose(rng).expect("not empty");
     let clears = field != "seen" && rng.random_bool(0.1);
     let takes_back = rng.random_bool(0.35);
-    let by = rng.random_range(-4..=6);
+    let by: i64 = rng.random_range(-4..=6);
     let action = match field {
         _ if clears => Action::Clear,
-        "tally" => Action::Increment(by),
+        "tally" => Action::Increment(by.into()),
         "low" | "high" => Action::Offer(value(by)),
         "title" | "choices" => Action::Set(value(word)),
         "tags" if takes_back => Action::Remove(value(word)),
@@ -80,7 +81,7 @@ fn draw_of(rng: &mut SmallRng, field: &str) -> Operation {
         "open" if takes_back => Action::Disable,
         "open" => Action::Enable,
         _ if takes_back => Action::RemoveKey,
-        _ => Action::Increment(by),
+        _ => Action::Increment(by.into()),
     };
     let key = (field == "by" && !clears).then(|| word.into());
     Operation { field: field.to_owned(), key, action }

@@ -77,7 +77,7 @@ pub(crate) fn steps(
     payload: &[u8],
 ) -> Result<Vec<(Share, Change)>, BadOperation> {
     let mut steps = Vec::new();
-    for Operation { field, action, .. } in Operations::from_json(payload)?.operations {
+    for Operation { field, action, .. } in Operations::of_rights(payload)?.operations {
         let (amount, from, to) = match &action {
             Action::Earn(amount) => (*amount, None, Some(by)),
             Action::Spend(amount) => (*amount, Some(by), None),

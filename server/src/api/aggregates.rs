@@ -10,6 +10,7 @@ use anabranch_core::aggregate::{
 };
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::event::category;
+use anabranch_core::json::Json;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::rights;
 use anabranch_core::{Context, SessionToken};
@@ -19,7 +20,6 @@ use anabranch_proto::v1::aggregates_server::Aggregates as Service;
 use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::BoxStream;
-use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
@@ -54,7 +54,7 @@ impl Service for Api {
         request: Request<v1::DefineRequest>,
     ) -> Result<Response<v1::DefineResponse>, Status> {
         let message = request.get_ref();
-        let json: Json = serde_json::from_slice(&message.definition)
+        let json = serde_json::from_slice(&message.definition)
             .map_err(|error| invalid("definition", &format!("is not valid JSON: {error}"), 0, 0))?;
         let definition = Definition::from_json(&json)
             .map_err(|error| invalid("definition", &error.to_string(), 0, 0))?;
@@ -405,9 +405,13 @@ impl Api {
 fn as_right(operation: Operation, definition: &Definition) -> Result<Operation, String> {
     let bounded = definition.fields.get(&operation.field) == Some(&Kind::BoundedCounter);
     let action = match operation.action {
-        Action::Increment(i64::MIN) if bounded => return Err("by is out of range".to_owned()),
-        Action::Increment(by) if bounded && by < 0 => Action::Spend(by.unsigned_abs()),
-        Action::Increment(by) if bounded => Action::Earn(by.unsigned_abs()),
+        Action::Increment(by) if bounded => match by.as_i64() {
+            None | Some(i64::MIN) => {
+                return Err(format!("a bounded counter takes whole numbers below 2^63, not {by}"));
+            }
+            Some(by @ ..0) => Action::Spend(by.unsigned_abs()),
+            Some(by) => Action::Earn(by.unsigned_abs()),
+        },
         other => other,
     };
     Ok(Operation { action, ..operation })
@@ -421,7 +425,7 @@ async fn place_in_list(
     operation: &mut Json,
 ) -> Result<(), Status> {
     let wrong = |problem: &str| invalid("operations", problem, 0, 0);
-    let Some(fields) = operation.as_object_mut() else { return Ok(()) };
+    let Json::Object(fields) = operation else { return Ok(()) };
     let does = fields.get("do").and_then(Json::as_str).map(str::to_owned);
     let inserts = does.as_deref() == Some("insert");
     let at = fields.remove("at");
@@ -437,7 +441,7 @@ async fn place_in_list(
     let shown = aggregates.get(stream, &Context::new(), soon()).await.map_err(refused)?;
     let value = shown.value.get(&name).cloned().unwrap_or_default();
     let value = match fields.get("key").and_then(Json::as_str) {
-        Some(key) => value.get(key).cloned().unwrap_or_else(|| json!([])),
+        Some(key) => value.get(key).cloned().unwrap_or(Json::Array(Vec::new())),
         None => value,
     };
     let Some(list) = value.as_array() else { return Ok(()) };
@@ -544,9 +548,11 @@ fn refused(error: AggregateError) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    fn definition(version: u32, fields: Json) -> Definition {
+    fn definition(version: u32, fields: serde_json::Value) -> Definition {
         Definition::from_json(&json!({ "category": "c", "version": version, "fields": fields }))
             .unwrap()
     }

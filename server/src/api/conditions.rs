@@ -1,17 +1,24 @@
 //! Conditions on the fields of aggregates.
 
-use anabranch_core::aggregate::{Definition, Kind, Value};
+use anabranch_core::aggregate::{BadValue, Definition, Kind, Value};
+use anabranch_core::json::{Json, Map};
 use anabranch_proto::convert::invalid;
 use anabranch_proto::v1;
 use anabranch_proto::v1::condition::Comparison;
-use serde_json::{Map, Value as Json};
 use tonic::Status;
 
 /// Largest number of conditions of one query.
 const CONDITIONS_MAX: usize = 16;
 
 /// Conditions, all of which must hold.
-pub(super) struct Conditions(Vec<(String, Comparison, Value)>);
+pub(super) struct Conditions(Vec<Condition>);
+
+struct Condition {
+    field: String,
+    is_counter: bool,
+    comparison: Comparison,
+    wanted: Value,
+}
 
 impl Conditions {
     /// Reads conditions on the fields of a definition.
@@ -49,39 +56,49 @@ impl Conditions {
             let json: Json = serde_json::from_slice(&condition.value).map_err(|error| {
                 invalid(&path("value"), &format!("is not valid JSON: {error}"), 0, 0)
             })?;
-            let value = Value::from_json(&json)
+            let is_counter =
+                matches!(kind, Some(Kind::GCounter | Kind::PnCounter | Kind::BoundedCounter));
+            let wanted = value_of(&json, is_counter)
                 .map_err(|error| invalid(&path("value"), &error.to_string(), 0, 0))?;
-            Ok((condition.field.clone(), comparison, value))
+            Ok(Condition { field: condition.field.clone(), is_counter, comparison, wanted })
         };
         Ok(Self(wire.iter().enumerate().map(read).collect::<Result<_, _>>()?))
     }
 
     /// Returns whether all of them hold for an aggregate.
-    pub(super) fn hold(&self, fields: &Map<String, Json>) -> bool {
+    pub(super) fn hold(&self, fields: &Map) -> bool {
         let part = |(name, part): (&str, &str)| fields.get(name)?.get(part);
         let of = |field: &str| fields.get(field).or_else(|| part(field.split_once('.')?));
-        self.0.iter().all(|(field, comparison, wanted)| match of(field) {
-            Some(Json::Array(members)) => match comparison {
+        self.0.iter().all(|condition| match of(&condition.field) {
+            Some(Json::Array(members)) => match condition.comparison {
                 // None of them is.
-                Comparison::NotEqual => members.iter().all(|one| holds(one, *comparison, wanted)),
-                _ => members.iter().any(|one| holds(one, *comparison, wanted)),
+                Comparison::NotEqual => members.iter().all(|one| holds(one, condition)),
+                _ => members.iter().any(|one| holds(one, condition)),
             },
-            Some(value) => holds(value, *comparison, wanted),
+            Some(value) => holds(value, condition),
             None => false,
         })
     }
 }
 
+/// Converts a value. A counter beyond 64 bits is shown as text, but compares as a number.
+fn value_of(json: &Json, is_counter: bool) -> Result<Value, BadValue> {
+    let total = is_counter.then(|| json.as_total()).flatten();
+    match total.filter(|total| total.is_whole() && total.as_i64().is_none()) {
+        Some(large) => Ok(Value::Number(large)),
+        None => Value::from_json(json),
+    }
+}
+
 /// Compares two values. Values of different kinds are not equal, and neither is less.
-fn holds(json: &Json, comparison: Comparison, wanted: &Value) -> bool {
+fn holds(json: &Json, Condition { is_counter, comparison, wanted, .. }: &Condition) -> bool {
     // Elements of lists are shown with their ids, bounded counters with the rights of regions.
-    let beside =
-        |shown: &Map<String, Json>| shown.contains_key("id") || shown.contains_key("rights");
+    let beside = |shown: &Map| shown.contains_key("id") || shown.contains_key("rights");
     let json = match json.as_object() {
         Some(shown) if shown.len() == 2 && beside(shown) => shown.get("value").unwrap_or(json),
         _ => json,
     };
-    let Ok(value) = Value::from_json(json) else { return false };
+    let Ok(value) = value_of(json, *is_counter) else { return false };
     let alike = std::mem::discriminant(&value) == std::mem::discriminant(wanted);
     match comparison {
         Comparison::Unspecified => false,
@@ -119,6 +136,7 @@ mod tests {
         let fields = json!({ "n": 5, "tags": ["a", "b"], "todo": [{ "id": "x", "value": 7 }], "last": null,
                              "sum": { "settled": 3, "tentative": 8 },
                              "left": { "value": 3, "rights": { "eu": 3 } } });
+        let fields = Json::from(fields);
         let fields = fields.as_object().unwrap();
         for (field, comparison, value, wanted) in [
             ("n", Comparison::Greater, "4", true),

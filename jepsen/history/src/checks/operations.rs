@@ -178,7 +178,7 @@ impl One<'_, '_> {
             let of = |id: &anabranch_core::aggregate::ElementId| {
                 places.get(board::mark_of(&id.to_string())).copied()
             };
-            let right = list[*at]["value"] == value.to_json()
+            let right = value.to_json() == list[*at]["value"]
                 && after.as_ref().and_then(of).is_none_or(|after| after < *at)
                 && before.as_ref().and_then(of).is_none_or(|before| before > *at);
             verdict.check(right, || {
@@ -217,7 +217,7 @@ mod tests {
         let insert = |value| Action::Insert { after: None, before: None, value: text(value) };
         let says = [
             vec![
-                operation("tally", Action::Increment(5)),
+                operation("tally", Action::Increment(5.into())),
                 operation("tags", Action::Add(text("x"))),
             ],
             vec![operation("choices", Action::Set(text("a"))), operation(LIST, insert("l"))],
@@ -306,9 +306,10 @@ mod tests {
     #[test]
     fn each_key_of_a_map_is_changed_and_removed_on_its_own() {
         let by = |key: &str, action| Operation { key: Some(key.into()), ..operation("by", action) };
-        let two = vec![by("ada", Action::Increment(2)), by("bob", Action::Increment(-1))];
+        let two =
+            vec![by("ada", Action::Increment(2.into())), by("bob", Action::Increment((-1).into()))];
         assert_eq!(broken(two, json!({ "by": { "ada": 2, "bob": -1 } })), 0);
-        let gone = vec![by("ada", Action::RemoveKey), by("bob", Action::Increment(3))];
+        let gone = vec![by("ada", Action::RemoveKey), by("bob", Action::Increment(3.into()))];
         assert_eq!(broken(gone, json!({ "by": { "bob": 3 } })), 0);
     }
 

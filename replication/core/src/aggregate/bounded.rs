@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map as JsonMap, Value as Json, json};
-
 use super::memory;
 use super::operation::Action;
-use super::value::total_to_json;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::RegionName;
+use crate::json::{Json, Number};
 
 /// Rights of the regions. Their sum is the value of the counter. The order in which regions learn
 /// of changes does not matter, because everything here is a sum. [`crate::rights`] explains why no
@@ -46,11 +44,9 @@ impl Bounded {
     /// with less than zero.
     pub(super) fn value(&self) -> Json {
         let held = self.rights.iter().filter(|(_, rights)| **rights != 0);
-        let held = held.map(|(region, rights)| (region.to_string(), total_to_json(*rights)));
-        json!({
-            "value": total_to_json(self.total()),
-            "rights": held.collect::<JsonMap<_, _>>(),
-        })
+        let shown = |total| Json::from_total(&Number::of_i128(total));
+        let held = held.map(|(region, rights)| (region.as_str(), shown(*rights)));
+        Json::object([("value", shown(self.total())), ("rights", Json::object(held))])
     }
 
     fn total(&self) -> i128 {

@@ -6,6 +6,7 @@ use super::memory;
 use super::tag::{Loader, Mark, Place, Tag, Writer, is_stable};
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
+use crate::json::Number;
 use crate::stamp::Stamp;
 
 /// Least number of parts before the first search for stable ones. Later searches run when there are
@@ -17,7 +18,7 @@ const PARTS_MIN: usize = 32;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Counter {
     /// Sum of the increments that every region holds. Every later clear has seen them all.
-    settled: i128,
+    settled: Number,
     /// Increments that not every region is known to hold. If a region accepts a request although it
     /// holds one with the same identity, it had forgotten the first. Then both count. So the key is
     /// the mark and a number: how many parts with this mark came before.
@@ -32,18 +33,18 @@ struct Part {
     tags: Vec<Tag>,
     /// Stamp and tag of the event whose amount counts. It is the first in global order.
     first: (Stamp, Tag),
-    amount: i64,
+    amount: Number,
     cleared: bool,
 }
 
 impl Part {
-    fn counted(&self) -> i128 {
-        if self.cleared { 0 } else { i128::from(self.amount) }
+    fn added_to(&self, sum: Number) -> Number {
+        if self.cleared { sum } else { sum.plus(&self.amount) }
     }
 }
 
 impl Counter {
-    pub(super) fn add(&mut self, amount: i64, place: &Place<'_>, stable: &Context) {
+    pub(super) fn add(&mut self, amount: Number, place: &Place<'_>, stable: &Context) {
         let tag = place.tag.clone();
         let first = (place.stamp, place.tag.clone());
         let mut number = 0;
@@ -72,7 +73,7 @@ impl Counter {
 
     /// Removes what the clearing region held.
     pub(super) fn clear(&mut self, place: &Place<'_>) {
-        self.settled = 0;
+        self.settled = Number::ZERO;
         for part in self.parts.values_mut() {
             part.cleared |= part.tags.iter().any(|tag| place.held(tag));
         }
@@ -84,31 +85,31 @@ impl Counter {
         self.parts.retain(|_, part| {
             let is_stable = part.tags.iter().any(|tag| is_stable(tag, stable));
             if is_stable {
-                *settled = settled.wrapping_add(part.counted());
+                *settled = part.added_to(std::mem::take(settled));
             }
             !is_stable
         });
     }
 
-    pub(super) fn total(&self) -> i128 {
-        // The sums fit, unless they were damaged on the disk.
-        self.parts.values().fold(self.settled, |sum, part| sum.wrapping_add(part.counted()))
+    pub(super) fn total(&self) -> Number {
+        self.parts.values().fold(self.settled.clone(), |sum, part| part.added_to(sum))
     }
     /// Returns true if the counter is as if it had never been written.
     pub(super) fn is_blank(&self) -> bool {
-        self.settled == 0 && self.parts.is_empty()
+        self.settled == Number::ZERO && self.parts.is_empty()
     }
     /// Returns the number of records that [`settle`](Self::settle) searches.
     pub(super) fn records(&self) -> usize {
         self.parts.len()
     }
     pub(super) fn memory(&self) -> usize {
-        let tags = self.parts.values().map(|part| memory::tags(&part.tags));
-        memory::tree::<(Mark, u32), Part>(self.parts.len()) + tags.sum::<usize>()
+        let heap = self.parts.values().map(|part| memory::tags(&part.tags) + part.amount.bytes());
+        let heap = self.settled.bytes() + heap.sum::<usize>();
+        memory::tree::<(Mark, u32), Part>(self.parts.len()) + heap
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
-        out.bytes.put_u128(self.settled as u128);
+        self.settled.encode(&mut out.bytes);
         out.bytes.put_varint(self.parts.len() as u64);
         for ((mark, number), part) in &self.parts {
             out.mark(*mark);
@@ -116,19 +117,19 @@ impl Counter {
             out.tags(&part.tags);
             out.bytes.put_u64(part.first.0.0);
             out.tag(&part.first.1);
-            out.bytes.put_u64(part.amount as u64);
+            part.amount.encode(&mut out.bytes);
             out.bytes.put_byte(part.cleared.into());
         }
     }
     pub(super) fn decode(from: &mut Loader) -> Result<Self, DecodeError> {
-        let settled = from.reader.u128("settled sum")? as i128;
-        let count = from.reader.count("parts of a counter", 33)?;
+        let settled = Number::decode_sum(&mut from.reader)?;
+        let count = from.reader.count("parts of a counter", 30)?;
         let mut parts = BTreeMap::new();
         for _ in 0..count {
             let key = (from.mark()?, from.nth()?);
             let tags = from.tags()?;
             let first = (Stamp(from.reader.u64("stamp of a part")?), from.tag()?);
-            let amount = from.reader.u64("amount")? as i64;
+            let amount = Number::decode_sum(&mut from.reader)?;
             let cleared = from.reader.byte("cleared")? != 0;
             parts.insert(key, Part { tags, first, amount, cleared });
         }

@@ -10,6 +10,7 @@ use super::operation::{Action, EVENT_TYPE};
 use super::statement::{BadStatement, RESERVED, Statement};
 use super::value::Value;
 use crate::declared::Declare;
+use crate::json::Number;
 use crate::planted::Bug;
 use crate::rights;
 
@@ -111,7 +112,7 @@ impl Kind {
     pub fn admits(&self, action: &Action) -> bool {
         match action {
             Action::Increment(by) => match self {
-                Self::GCounter => *by >= 0,
+                Self::GCounter => *by >= Number::ZERO,
                 _ => *self == Self::PnCounter,
             },
             Action::Earn(_) | Action::Spend(_) | Action::Pass { .. } | Action::Inherit { .. } => {
@@ -172,8 +173,7 @@ impl FromStr for Kind {
             return inner.map(|(_, kind)| Self::Map(Box::new(kind))).ok_or(());
         }
         if let Some(first) = text.strip_prefix("ordered from ") {
-            let json: Json = serde_json::from_str(first).map_err(|_| ())?;
-            return Value::from_json(&json).map(Self::Ordered).map_err(|_| ());
+            return Value::first(first).map(Self::Ordered).ok_or(());
         }
         match text {
             "ordered" => Ok(Self::Ordered(Value::Null)),

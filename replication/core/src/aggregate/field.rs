@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map as JsonMap, Value as Json, json};
-
 use super::best::{Best, Better};
 use super::bounded::Bounded;
 use super::counter::Counter;
@@ -13,9 +11,10 @@ use super::memory;
 use super::operation::Action;
 use super::set::Set;
 use super::tag::{Loader, Place, Tag, Writer, is_stable};
-use super::value::{Value, total_to_json};
+use super::value::Value;
 use crate::codec::{DecodeError, Put};
 use crate::context::Context;
+use crate::json::Json;
 
 /// State of a field. The definition says which type the field has.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,7 +86,9 @@ impl Field {
                 let Kind::Map(inner) = kind else { unreachable!("a map is of kind map") };
                 map.apply(inner, key, action, place, stable);
             }
-            (Self::Counter(counter), Action::Increment(by)) => counter.add(*by, place, stable),
+            (Self::Counter(counter), Action::Increment(by)) => {
+                counter.add(by.clone(), place, stable)
+            }
             (Self::Bounded(bounded), _) => bounded.apply(&place.tag.origin.region, action),
             (Self::Best(best), Action::Offer(value) | Action::Set(value)) => {
                 best.offer(kind.better(), value.clone(), place, stable);
@@ -156,19 +157,21 @@ impl Field {
     /// Returns the value that readers see.
     pub(super) fn value(&self, kind: &Kind) -> Json {
         match (self, kind) {
-            (Self::Counter(counter), _) => total_to_json(counter.total()),
+            (Self::Counter(counter), _) => Json::from_total(&counter.total()),
             (Self::Bounded(bounded), _) => bounded.value(),
             (Self::Best(best), _) => best.value().map_or(Json::Null, Value::to_json),
-            (Self::Set(set), Kind::Flag) => Json::from(!set.is_empty()),
+            (Self::Set(set), Kind::Flag) => Json::Bool(!set.is_empty()),
             (Self::Set(set), _) => set.members().map(Value::to_json).collect(),
             (Self::List(list), _) => {
-                let element = |(id, value): (&super::ElementId, &Value)| json!({ "id": id.to_string(), "value": value.to_json() });
+                let element = |(id, value): (&super::ElementId, &Value)| {
+                    Json::object([("id", id.to_string().into()), ("value", value.to_json())])
+                };
                 list.elements().map(element).collect()
             }
             (Self::Map(map), Kind::Map(inner)) => {
                 let there = map.entries.iter().filter(|(_, entry)| !entry.updates.is_empty());
                 let values = there.map(|(key, entry)| (key.to_string(), entry.field.value(inner)));
-                Json::Object(values.collect::<JsonMap<_, _>>())
+                Json::object(values)
             }
             (Self::Map(_), _) => unreachable!("a map is of kind map"),
         }
@@ -177,7 +180,7 @@ impl Field {
     /// Appends bytes that are the same in all regions that hold the same events.
     pub(super) fn canonical(&self, kind: &Kind, out: &mut Vec<u8>) {
         match (self, kind) {
-            (Self::Counter(counter), _) => out.put_u128(counter.total() as u128),
+            (Self::Counter(counter), _) => counter.total().encode(out),
             (Self::Bounded(bounded), _) => bounded.encode(out),
             (Self::Best(best), _) => {
                 let value = best.value();

@@ -38,8 +38,6 @@ mod value;
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value as Json};
-
 pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind};
 pub use list::{ELEMENT_ID_BYTES, ElementId, NoElementId};
 pub use operation::{Action, BadOperation, EVENT_TYPE, OPERATIONS, Operation, Operations};
@@ -47,13 +45,14 @@ pub(crate) use operation::{context_of_hex, hex_of_context};
 pub use ordered::Ordered;
 pub use statement::{BadPayload, BadStatement, Statement};
 pub use tag::Origins;
-pub use value::{VALUE_BYTES, Value, ValueTooLong};
+pub use value::{BadValue, VALUE_BYTES, Value};
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::{EventId, ProducerTag};
 use crate::happened::Happened;
 use crate::id::Dot;
+use crate::json::Map;
 use crate::planted::{self, Bug};
 use crate::rights;
 use crate::stamp::Stamp;
@@ -218,7 +217,7 @@ impl State {
         stable: &Context,
         origins: &mut Origins,
     ) -> Result<usize, BadEvent> {
-        let sent = Operations::from_json(input.payload).inspect_err(|_| self.bad += 1)?;
+        let sent = Operations::of_rights(input.payload).inspect_err(|_| self.bad += 1)?;
         let mut done = 0;
         let mut wrong = None;
         for (nth, operation) in (0..).zip(&sent.operations) {
@@ -251,7 +250,7 @@ impl State {
     }
 
     /// Returns the value that readers see: an object with every merged field.
-    pub fn value(&self, definition: &Definition) -> Map<String, Json> {
+    pub fn value(&self, definition: &Definition) -> Map {
         let fields = definition.merged().zip(&self.fields);
         fields.map(|((name, kind), field)| (name.clone(), field.value(kind))).collect()
     }
@@ -305,7 +304,7 @@ impl State {
     }
 }
 
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// Operations that an event is to do.
 struct Work {

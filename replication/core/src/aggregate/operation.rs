@@ -1,13 +1,12 @@
 //! Operations: changes to fields, as JSON in an event.
 
-use serde_json::{Map, Value as Json};
-
 use super::definition::{Definition, Kind, NoSuchPlace};
 use super::list::ElementId;
 use super::value::{VALUE_BYTES, Value};
 use crate::codec::Reader;
 use crate::context::Context;
 use crate::id::RegionName;
+use crate::json::{Json, Map, Number, SUM_PLACES};
 use crate::rights;
 
 /// Type of the events that carry operations.
@@ -19,7 +18,7 @@ pub const OPERATIONS: usize = 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Counters: adds this number, which may be negative.
-    Increment(i64),
+    Increment(Number),
     /// Bounded counters: adds this number, and the right to take as much.
     Earn(u64),
     /// Bounded counters: takes this number, out of the region's rights.
@@ -252,7 +251,7 @@ impl Operation {
             json.insert("key".into(), (&**key).into());
         }
         match &self.action {
-            Action::Increment(by) => drop(json.insert("by".into(), (*by).into())),
+            Action::Increment(by) => drop(json.insert("by".into(), by.into())),
             Action::Earn(by) | Action::Spend(by) => drop(json.insert("by".into(), (*by).into())),
             Action::Pass { amount, to } => {
                 json.insert("by".into(), (*amount).into());
@@ -290,8 +289,7 @@ impl Operation {
         let json = json.as_object().ok_or("is not an object")?;
         let text = |name: &str| match json.get(name) {
             None => Ok(None),
-            Some(Json::String(text)) => Ok(Some(text.as_str())),
-            Some(_) => Err(format!("{name} is not text")),
+            Some(found) => found.as_str().map(Some).ok_or_else(|| format!("{name} is not text")),
         };
         let value = || {
             let value = json.get("value").ok_or("value is missing")?;
@@ -313,9 +311,7 @@ impl Operation {
             region.parse::<RegionName>().map_err(|error| error.to_string())
         };
         let action = match text("do")?.ok_or("do is missing")? {
-            "increment" => Action::Increment(
-                json.get("by").map_or(Some(1), Json::as_i64).ok_or("by is not a whole number")?,
-            ),
+            "increment" => Action::Increment(json.get("by").map_or(Ok(1.into()), summand)?),
             "earn" => Action::Earn(amount()?),
             "spend" => Action::Spend(amount()?),
             "pass" => Action::Pass { to: region("to")?, amount: amount()? },
@@ -350,6 +346,12 @@ impl Operation {
     }
 }
 
+fn summand(by: &Json) -> Result<Number, String> {
+    by.as_number().filter(Number::is_summable).ok_or_else(|| {
+        format!("by is not a number with at most {SUM_PLACES} digits on each side of the point")
+    })
+}
+
 /// Payload of an event of type [`EVENT_TYPE`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Operations {
@@ -375,9 +377,30 @@ impl Operations {
     /// # Errors
     /// [`BadOperation::Form`].
     pub fn from_json(payload: &[u8]) -> Result<Self, BadOperation> {
-        let bad = |nth, problem: &str| BadOperation::Form { nth, problem: problem.to_owned() };
-        let json: Json =
+        Self::read(&Json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?)
+    }
+
+    /// Reads the payload of an event of type [`rights::EVENT_TYPE`].
+    ///
+    /// Rights are applied state, so all versions must accept the same payloads: serde_json can read
+    /// them, amounts have no point or exponent, and a value is as long as serde_json writes it.
+    /// Values have no other effect in such an event.
+    pub(crate) fn of_rights(payload: &[u8]) -> Result<Self, BadOperation> {
+        let mut json: serde_json::Value =
             serde_json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?;
+        let list = json.get_mut("do").and_then(serde_json::Value::as_array_mut);
+        for operation in list.into_iter().flatten() {
+            if let Some(by) = operation.get_mut("by").filter(|by| !by.is_i64()) {
+                by.take();
+            }
+            if let Some(value) = operation.get_mut("value").filter(|value| !value.is_string()) {
+                *value = value.to_string().into();
+            }
+        }
+        Self::read(&json.into())
+    }
+
+    fn read(json: &Json) -> Result<Self, BadOperation> {
         let list = json.get("do").and_then(Json::as_array);
         let list = list.ok_or_else(|| bad(0, "the payload has no array named do"))?;
         if list.is_empty() || list.len() > OPERATIONS {
@@ -396,6 +419,10 @@ impl Operations {
         };
         Ok(Self { operations, observed })
     }
+}
+
+fn bad(nth: usize, problem: &str) -> BadOperation {
+    BadOperation::Form { nth, problem: problem.to_owned() }
 }
 
 /// Returns a context as text.
@@ -433,9 +460,9 @@ mod tests {
             action,
         };
         let operations = vec![
-            operation(None, Action::Increment(-3)),
+            operation(None, Action::Increment((-3).into())),
             operation(Some("k"), Action::Set(Value::from("x"))),
-            operation(None, Action::Offer(Value::Int(7))),
+            operation(None, Action::Offer(Value::from(7))),
             operation(None, Action::Earn(7)),
             operation(None, Action::Spend(0)),
             operation(None, Action::Inherit { amount: 7, from: "eu".parse().unwrap() }),
@@ -468,7 +495,7 @@ mod tests {
             (r#"{"do":[]}"#, "0 operations instead of 1 to 1000"),
             (r#"{"do":[{"field":"a","do":"grow"}]}"#, r#"operation 0: "grow" is not an operation"#),
             (r#"{"do":[{"do":"clear"}]}"#, "field is missing"),
-            (r#"{"do":[{"field":"a","do":"increment","by":1.5}]}"#, "by is not a whole number"),
+            (r#"{"do":[{"field":"a","do":"increment","by":1e400}]}"#, "at most 400 digits"),
             (r#"{"do":[{"field":"a","do":"clear","vaule":1}]}"#, r#""vaule" is not a known part"#),
             (
                 r#"{"do":[{"field":"a","do":"delete","element":"1/0@1.1"}]}"#,

@@ -15,8 +15,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value as Json};
-
 use super::definition::Definition;
 use super::repeats::Repeats;
 use super::statement::{BadPayload, Change, Statement};
@@ -26,8 +24,9 @@ use super::{BadEvent, Input};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::EventId;
+use crate::json::{Map, Number};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// Ordered fields of one stream's aggregate, under one definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +93,7 @@ impl Ordered {
     }
 
     /// Returns the value that readers see, field by field.
-    pub fn value(&self, definition: &Definition) -> Map<String, Json> {
+    pub fn value(&self, definition: &Definition) -> Map {
         let fields = definition.ordered().zip(&self.values);
         fields.map(|((name, _), value)| (name.clone(), value.to_json())).collect()
     }
@@ -161,7 +160,7 @@ fn changed<'a>(
             Ok(None) => continue,
             Ok(Some(Change::Set(value))) => Ok(value),
             // This keeps what earlier statements of the same event have added.
-            Ok(Some(Change::Add(by))) => add(statement.field(), &now(&changed), by),
+            Ok(Some(Change::Add(by))) => add(statement.field(), &now(&changed), &by),
             Err(bad) => Err(bad),
         };
         let text = || statement.text().to_owned();
@@ -171,16 +170,16 @@ fn changed<'a>(
     Ok(changed)
 }
 
-fn add(field: &str, to: &Value, by: i64) -> Result<Value, BadPayload> {
+fn add(field: &str, to: &Value, by: &Number) -> Result<Value, BadPayload> {
     match to {
-        Value::Int(whole) => {
-            let sum = whole.checked_add(by);
-            sum.map(Value::Int).ok_or_else(|| BadPayload::Overflow(format!("{field} + {by}")))
+        Value::Number(number) => {
+            let sum = number.checked_add(by);
+            sum.map(Value::Number).ok_or_else(|| BadPayload::Overflow(format!("{field} + {by}")))
         }
         other => Err(BadPayload::Kind {
             what: field.to_owned(),
             found: other.kind(),
-            wanted: "a whole number of 64 bits",
+            wanted: "a number",
         }),
     }
 }

@@ -11,17 +11,16 @@
 //!            | 'null' | 'exists' path | '(' expr ')' | ( 'min' | 'max' ) '(' expr ',' expr ')' | field
 //! path      := '$' { '.' name | '[' number ']' | '["name"]' }
 //! ```
-//! Sums are of whole numbers. If the payload has nothing at a path, the event is bad, except after
+//! Sums are exact. If the payload has nothing at a path, the event is bad, except after
 //! `exists`. Only ordered fields can be read, and only by statements that change an ordered field.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use serde_json::Value as Json;
-
 use super::definition::{Kind, NoSuchPlace, ordered};
 use super::operation::{Action, Operation};
-use super::value::Value;
+use super::value::{BadValue, Value};
+use crate::json::{Json, Number, SUM_PLACES};
 
 /// Largest size of a statement in bytes.
 const STATEMENT_BYTES: usize = 1024;
@@ -120,12 +119,12 @@ pub enum BadPayload {
         /// Kind that the statement needs.
         wanted: &'static str,
     },
-    /// A sum does not fit into 64 bits.
-    #[error("{0} does not fit into 64 bits")]
+    /// A sum, or a part of it, has too many digits.
+    #[error("{0} needs more than {SUM_PLACES} digits before or after the point")]
     Overflow(String),
-    /// A value is too long.
+    /// No field can hold the value.
     #[error(transparent)]
-    TooLong(#[from] super::value::ValueTooLong),
+    Value(#[from] BadValue),
 }
 
 /// Parts of an event that a statement can read.
@@ -157,7 +156,7 @@ impl<'a> Payload<'a> {
     fn json(&self) -> Result<&Json, BadPayload> {
         let read = || match self.bytes {
             [] => Ok(Json::Null),
-            bytes => serde_json::from_slice(bytes).map_err(|e| BadPayload::NoJson(e.to_string())),
+            bytes => Json::from_slice(bytes).map_err(|e| BadPayload::NoJson(e.to_string())),
         };
         self.json.get_or_init(read).as_ref().map_err(Clone::clone)
     }
@@ -182,7 +181,7 @@ pub(crate) enum Change {
     /// The field gets this value.
     Set(Value),
     /// This number is added to the field.
-    Add(i64),
+    Add(Number),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -220,8 +219,8 @@ impl Verb {
     }
     fn action(self, value: Value) -> Action {
         match self {
-            Self::Plus => Action::Increment(1),
-            Self::Minus => Action::Increment(-1),
+            Self::Plus => Action::Increment(1.into()),
+            Self::Minus => Action::Increment((-1).into()),
             Self::Set => Action::Set(value),
             Self::Offer => Action::Offer(value),
             Self::Add => Action::Add(value),
@@ -344,10 +343,12 @@ impl Statement {
     }
 
     /// Returns the number to add.
-    fn amount(&self, expr: &Expr, scope: &Scope<'_>) -> Result<i64, BadPayload> {
-        let sign = if self.verb == Verb::Minus { -1 } else { 1 };
-        let by = expr.whole(scope)?.checked_mul(sign);
-        by.ok_or_else(|| BadPayload::Overflow(expr.to_text()))
+    fn amount(&self, expr: &Expr, scope: &Scope<'_>) -> Result<Number, BadPayload> {
+        let by = expr.number(scope)?;
+        if !by.is_summable() {
+            return Err(BadPayload::Overflow(expr.to_text()));
+        }
+        Ok(if self.verb == Verb::Minus { -by } else { by })
     }
 
     /// Returns the operation that an event does, or `None` if the condition is false.
@@ -364,7 +365,7 @@ impl Statement {
                 let wrong = || BadPayload::Kind {
                     what: expr.to_text(),
                     found: value.kind(),
-                    wanted: "a text, a whole number or a boolean",
+                    wanted: "a text, a number or a boolean",
                 };
                 Some(value.to_key().ok_or_else(wrong)?)
             }
@@ -438,7 +439,7 @@ fn path_text(steps: &[Step]) -> String {
 fn follow<'a>(payload: &'a Json, steps: &[Step]) -> Option<&'a Json> {
     steps.iter().try_fold(payload, |json, step| match step {
         Step::Name(name) => json.get(name.as_str()),
-        Step::At(at) => json.get(at),
+        Step::At(at) => json.as_array()?.get(*at),
     })
 }
 
@@ -455,12 +456,12 @@ impl Expr {
             Self::Stream => Value::from(scope.stream),
             Self::Type => Value::from(scope.kind),
             Self::Region => Value::from(scope.region),
-            Self::Time => Value::Int(i64::try_from(scope.unix_ms).unwrap_or(i64::MAX)),
+            Self::Time => Value::from(i64::try_from(scope.unix_ms).unwrap_or(i64::MAX)),
             Self::Field { at, .. } => scope.ordered[*at].clone(),
             Self::Min(sides) => Self::best(sides, scope, Value::min)?,
             Self::Max(sides) => Self::best(sides, scope, Value::max)?,
-            Self::Plus(sides) => self.sum(sides, scope, i64::checked_add)?,
-            Self::Minus(sides) => self.sum(sides, scope, i64::checked_sub)?,
+            Self::Plus(sides) => self.sum(&sides[0].number(scope)?, &sides[1].number(scope)?)?,
+            Self::Minus(sides) => self.sum(&sides[0].number(scope)?, &-sides[1].number(scope)?)?,
             Self::Compare(comparison, sides) => {
                 let [left, right] = [sides[0].evaluate(scope)?, sides[1].evaluate(scope)?];
                 Value::Bool(match comparison {
@@ -511,24 +512,18 @@ impl Expr {
         }
     }
 
-    fn sum(
-        &self,
-        sides: &[Expr; 2],
-        scope: &Scope<'_>,
-        sum: fn(i64, i64) -> Option<i64>,
-    ) -> Result<Value, BadPayload> {
-        let [left, right] = [sides[0].whole(scope)?, sides[1].whole(scope)?];
-        let sum = sum(left, right).ok_or_else(|| BadPayload::Overflow(self.to_text()))?;
-        Ok(Value::Int(sum))
+    fn sum(&self, left: &Number, right: &Number) -> Result<Value, BadPayload> {
+        let sum = left.checked_add(right).ok_or_else(|| BadPayload::Overflow(self.to_text()))?;
+        Ok(Value::Number(sum))
     }
 
-    fn whole(&self, scope: &Scope<'_>) -> Result<i64, BadPayload> {
+    fn number(&self, scope: &Scope<'_>) -> Result<Number, BadPayload> {
         match self.evaluate(scope)? {
-            Value::Int(whole) => Ok(whole),
+            Value::Number(number) => Ok(number),
             other => Err(BadPayload::Kind {
                 what: self.to_text(),
                 found: other.kind(),
-                wanted: "a whole number of 64 bits",
+                wanted: "a number",
             }),
         }
     }
@@ -591,6 +586,9 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, BadStatement> {
             (Token::Word(&rest[..len]), len)
         } else if first.is_ascii_digit() {
             let len = rest.find(|char: char| !char.is_ascii_digit()).unwrap_or(rest.len());
+            if rest[len..].starts_with('.') {
+                return Err(wrong(at, "a number in a statement must be whole"));
+            }
             let number = rest[..len].parse().map_err(|_| wrong(at, "the number is too large"))?;
             (Token::Number(number), len)
         } else if first == '"' {
@@ -725,7 +723,7 @@ impl<'a> Parser<'a> {
     fn term(&mut self) -> Result<Expr, BadStatement> {
         let token = self.take().cloned();
         Ok(match token {
-            Some(Token::Number(number)) => Expr::Constant(Value::Int(number)),
+            Some(Token::Number(number)) => Expr::Constant(Value::from(number)),
             Some(Token::Text(text)) => Expr::Constant(Value::from(&*text)),
             Some(Token::Word("true")) => Expr::Constant(Value::Bool(true)),
             Some(Token::Word("false")) => Expr::Constant(Value::Bool(false)),
@@ -735,7 +733,7 @@ impl<'a> Parser<'a> {
                 Expr::Exists(self.path()?)
             }
             Some(Token::Sign("-")) => match self.take() {
-                Some(Token::Number(number)) => Expr::Constant(Value::Int(-number)),
+                Some(Token::Number(number)) => Expr::Constant(Value::from(-number)),
                 _ => return Err(self.wrong_last("a number is needed after '-'")),
             },
             Some(Token::Sign("$")) => Expr::Path(self.path()?),
@@ -840,7 +838,7 @@ mod tests {
     /// value.
     fn change(text: &str, state: Value, payload: &str) -> Result<Option<Change>, String> {
         let payload = Payload::new(payload.as_bytes());
-        let ordered = &[Value::Int(10), state];
+        let ordered = &[Value::from(10), state];
         let scope = Scope { payload, stream: "a-1", kind: "E", region: "eu", unix_ms: 7, ordered };
         let statement = Statement::parse(text, &fields()).unwrap();
         statement.change(&scope).map_err(|bad| bad.to_string())
@@ -850,16 +848,16 @@ mod tests {
     fn ordered_fields_are_read_as_they_were_before_the_event() {
         let set = |value| Ok(Some(Change::Set(value)));
         for (text, wanted) in [
-            ("balance = balance - $.a when balance >= $.a", set(Value::Int(7))),
+            ("balance = balance - $.a when balance >= $.a", set(Value::from(7))),
             ("balance = 1 when balance < $.a", Ok(None)),
-            ("balance -= $.a + balance", Ok(Some(Change::Add(-13)))),
-            ("balance += max($.a, 4)", Ok(Some(Change::Add(4)))),
-            ("state = min(balance, max($.a, 4) - 1)", set(Value::Int(3))),
+            ("balance -= $.a + balance", Ok(Some(Change::Add((-13).into())))),
+            ("balance += max($.a, 4)", Ok(Some(Change::Add(4.into())))),
+            ("state = min(balance, max($.a, 4) - 1)", set(Value::from(3))),
             ("state = max(state, $.t)", set("x".into())),
             ("state = @region when state == null or $.a == 1", set("eu".into())),
-            ("state = 1 when state > 1", Err("state is null, not a whole number".into())),
-            ("state = max(balance, $.t)", Err("balance is a whole number, not text".into())),
-            ("balance += state", Err("state is null, not a whole number of 64 bits".into())),
+            ("state = 1 when state > 1", Err("state is null, not a number".into())),
+            ("state = max(balance, $.t)", Err("balance is a number, not text".into())),
+            ("balance += state", Err("state is null, not a number".into())),
         ] {
             assert_eq!(change(text, Value::Null, r#"{"a":3,"t":"x"}"#), wanted, "{text}");
         }
@@ -875,18 +873,18 @@ mod tests {
     fn statements_take_what_they_need_from_the_payload() {
         let payload = r#"{"a": 5, "b": {"c d": [1, 2, {"e": "x"}]}, "t": true}"#;
         for (text, wanted) in [
-            ("n += $.a - 2 + 4", Action::Increment(7)),
-            ("n -= $.a", Action::Increment(-5)),
-            ("n += -3", Action::Increment(-3)),
+            ("n += $.a - 2 + 4", Action::Increment(7.into())),
+            ("n -= $.a", Action::Increment((-5).into())),
+            ("n += -3", Action::Increment((-3).into())),
             (r#"last = $.b["c d"][2].e"#, Action::Set("x".into())),
-            ("last = $.b", Action::Set(Value::Json(r#"{"c d":[1,2,{"e":"x"}]}"#.into()))),
+            ("last = $.b", Action::Set(Value::first(r#"{"c d":[1,2,{"e":"x"}]}"#).unwrap())),
             ("last = @region", Action::Set("eu".into())),
-            ("last = @time", Action::Set(Value::Int(7))),
+            ("last = @time", Action::Set(Value::from(7))),
             (r#"tags add "q\"""#, Action::Add("q\"".into())),
             ("tags remove @stream", Action::Remove("a-1".into())),
             ("up enable when $.t", Action::Enable),
             ("up disable when $.a > 4 and not ($.a == 6 or exists $.z)", Action::Disable),
-            ("by[$.a] += 1", Action::Increment(1)),
+            ("by[$.a] += 1", Action::Increment(1.into())),
             ("by[$.t] remove-key", Action::RemoveKey),
             ("by clear", Action::Clear),
         ] {
@@ -894,7 +892,7 @@ mod tests {
         }
         assert_eq!(run("by[$.a] += 1", payload).unwrap().unwrap().key.as_deref(), Some("5"));
         assert_eq!(run("n += 1 when $.a < 5", payload), Ok(None));
-        assert_eq!(run("n += 1", "no JSON").unwrap().unwrap().action, Action::Increment(1));
+        assert_eq!(run("n += 1", "no JSON").unwrap().unwrap().action, Action::Increment(1.into()));
         assert_eq!(run("n += $.z when exists $.z", payload), Ok(None));
     }
 
@@ -902,15 +900,15 @@ mod tests {
     fn the_error_names_what_the_payload_lacks() {
         for (text, wanted) in [
             ("n += $.z", "there is no $.z in the payload"),
-            ("n += $.s", "$.s is text, not a whole number of 64 bits"),
-            ("n += $.f", "$.f is a fraction, array or object, not a whole number of 64 bits"),
-            ("n += $.max + 1", "$.max + 1 does not fit into 64 bits"),
-            ("n -= 0 - $.max - 1", "0 - $.max - 1 does not fit into 64 bits"),
+            ("n += $.s", "$.s is text, not a number"),
+            ("n += $.f", "$.f is an array, not a number"),
+            ("n += $.max + 1", "$.max + 1 needs more than 400 digits before or after the point"),
+            ("n -= $.max", "$.max needs more than 400 digits before or after the point"),
             ("n += 1 when $.s", "$.s is text, not a boolean"),
-            ("n += 1 when $.s > 1", "$.s is text, not a whole number"),
-            ("by[$.none] += 1", "$.none is null, not a text, a whole number or a boolean"),
+            ("n += 1 when $.s > 1", "$.s is text, not a number"),
+            ("by[$.none] += 1", "$.none is null, not a text, a number or a boolean"),
         ] {
-            let payload = r#"{"s":"x","f":1.5,"max":9223372036854775807,"none":null}"#;
+            let payload = r#"{"s":"x","f":[1.5],"max":1e400,"none":null}"#;
             assert_eq!(run(text, payload).unwrap_err().to_string(), wanted, "{text}");
         }
     }
@@ -927,6 +925,7 @@ mod tests {
             ("n += @now", "at byte 6: @stream, @type"),
             (r#"tags add "x"#, "at byte 9: the text has no closing quote"),
             ("n += 99999999999999999999", "at byte 5: the number is too large"),
+            ("n += 1.5", "at byte 5: a number in a statement must be whole"),
             ("m += 1", "there is no field \"m\""),
             ("grown -= 1", "field grown is a g-counter, which does not support \"increment\""),
             ("list add 1", "field list is a list, which does not support \"add\""),

@@ -1,6 +1,8 @@
 //! Aggregates in several regions that write at the same time: equal in the end, and equal to what
 //! the definition of each type says.
 
+mod numbers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdts::{CmRDT, Orswot};
@@ -16,7 +18,7 @@ use crate::sample::{at, cut, origin};
 impl State {
     /// Returns the value of one field, if there is such a field.
     fn field(&self, definition: &Definition, name: &str) -> Option<Json> {
-        self.value(definition).remove(name)
+        self.value(definition).get(name).map(crate::json::Json::rounded)
     }
 }
 
@@ -200,7 +202,7 @@ impl World {
 
     fn operation(&mut self, at: usize) -> Operation {
         let rng = &mut self.rng;
-        let value = |rng: &mut SmallRng| Value::Int(rng.random_range(0..4));
+        let value = |rng: &mut SmallRng| Value::from(rng.random_range(0..4));
         let fields: Vec<_> = self.definition.fields.iter().collect();
         let (field, kind) = fields.choose(rng).unwrap();
         let key =
@@ -214,8 +216,8 @@ impl World {
             return Operation { field: (*field).clone(), key, action };
         }
         let action = match inner {
-            Kind::GCounter => Action::Increment(rng.random_range(0..9)),
-            Kind::PnCounter => Action::Increment(rng.random_range(-9..9)),
+            Kind::GCounter => Action::Increment(rng.random_range(0..9_i64).into()),
+            Kind::PnCounter => Action::Increment(rng.random_range(-9..9_i64).into()),
             Kind::Max | Kind::Min => Action::Offer(value(rng)),
             Kind::LwwRegister | Kind::MvRegister => Action::Set(value(rng)),
             Kind::GSet => Action::Add(value(rng)),
@@ -246,7 +248,7 @@ fn list_action(rng: &mut SmallRng, list: &[Json]) -> Action {
         Some(id) if rng.random_bool(0.3) => Action::Delete(id),
         before => {
             let after = at.checked_sub(1).and_then(id);
-            Action::Insert { after, before, value: Value::Int(rng.random_range(0..100)) }
+            Action::Insert { after, before, value: Value::from(rng.random_range(0..100)) }
         }
     }
 }
@@ -364,7 +366,7 @@ impl<'a> Spec<'a> {
                     first.is_some_and(|first| first.dot == made.dot) && same.iter().all(left)
                 });
                 let amount = |(_, _, action): &(&Made, u32, &Action)| match action {
-                    Action::Increment(by) => *by,
+                    Action::Increment(by) => by.as_i64().unwrap(),
                     other => panic!("{other:?}"),
                 };
                 json!(counted.map(amount).sum::<i64>())
@@ -383,12 +385,12 @@ impl<'a> Spec<'a> {
                         offers.max_by_key(|(stamp, dot, nth, _)| (*stamp, *dot, *nth)).map(|o| o.3)
                     }
                 };
-                best.map_or(Json::Null, Value::to_json)
+                best.map_or(Json::Null, |value| value.to_json().rounded())
             }
             Kind::List | Kind::Ordered(_) => panic!("these types are checked elsewhere"),
             Kind::BoundedCounter => unreachable!("tests/model checks rights"),
             Kind::Map(inner) => {
-                let mut map = Map::new();
+                let mut map = serde_json::Map::new();
                 for key in ["k0", "k1"] {
                     if !self.left(field, Some(key)).is_empty() && **inner != Kind::List {
                         map.insert(key.into(), self.value(inner, field, Some(key)));
@@ -400,7 +402,7 @@ impl<'a> Spec<'a> {
                 let members = self.members(&left, key.is_some());
                 match kind {
                     Kind::Flag => json!(!members.is_empty()),
-                    _ => members.iter().map(Value::to_json).collect(),
+                    _ => members.iter().map(|value| value.to_json().rounded()).collect(),
                 }
             }
         }
@@ -465,7 +467,7 @@ impl World {
                 .into_iter()
                 .collect::<BTreeSet<_>>()
                 .iter()
-                .map(Value::to_json)
+                .map(|value| value.to_json().rounded())
                 .collect();
             assert_eq!(value["tags"], tags, "seed {seed}: the crate's or-set in {}", place.origin);
         }
@@ -512,7 +514,7 @@ impl World {
                 .iter()
                 .all(|same| left.iter().any(|(other, n, _)| other.dot == same.dot && n == nth));
             let name = format!("{:x}.{nth}", made.identity);
-            (whole && !deleted.contains(&name)).then(|| (name, value.to_json()))
+            (whole && !deleted.contains(&name)).then(|| (name, value.to_json().rounded()))
         });
         assert_eq!(shown, inserted.collect(), "seed {seed}: todo");
     }
@@ -549,7 +551,10 @@ fn states(orders: &[&[Step<'_>]]) -> Vec<(Json, Vec<u8>)> {
             state.apply(&definition, &input, &Context::new(), &mut origins).unwrap();
             frontier.advance(&dot.origin, dot.seq);
         }
-        (Json::Object(state.value(&definition)), state.canonical(&definition))
+        (
+            crate::json::Json::Object(state.value(&definition)).rounded(),
+            state.canonical(&definition),
+        )
     };
     orders.iter().map(of).collect()
 }
@@ -689,7 +694,7 @@ fn lists_keep_the_order_in_which_each_region_put_its_elements() {
             let own = world.made.values().filter(|made| made.dot.origin == place.origin);
             let own: Vec<i64> = own
                 .map(|made| match &made.sent.operations[0].action {
-                    Action::Insert { value: Value::Int(value), .. } => *value,
+                    Action::Insert { value: Value::Number(value), .. } => value.as_i64().unwrap(),
                     other => panic!("{other:?}"),
                 })
                 .collect();
@@ -727,7 +732,7 @@ fn ordinary_events_change_fields_and_bad_ones_are_only_counted() {
     assert_eq!(apply(2, "Counted", r#"{"by": -2}"#), Ok(2));
     assert_eq!(apply(3, "Unheard", "not JSON"), Ok(1), "no statement reads its payload");
     let bad = apply(4, "Counted", r#"{"by": "x", "tag": "y"}"#).unwrap_err();
-    assert_eq!(bad, r#""n += $.by": $.by is text, not a whole number of 64 bits"#);
+    assert_eq!(bad, r#""n += $.by": $.by is text, not a number"#);
     let bad = apply(5, "Counted", "{").unwrap_err();
     assert!(bad.contains("the payload is not valid JSON"), "{bad}");
     let operations =
@@ -738,7 +743,7 @@ fn ordinary_events_change_fields_and_bad_ones_are_only_counted() {
         r#"field "grown" is a g-counter, which does not support "increment"; it supports increment, by 0 or more"#
     );
     let value = state.value(&definition);
-    assert_eq!((&value["n"], &value["tags"]), (&json!(3), &json!(["x"])));
+    assert_eq!([&value["n"], &value["tags"]], [&json!(3), &json!(["x"])]);
     assert_eq!((state.events(), state.bad()), (6, 3));
 }
 

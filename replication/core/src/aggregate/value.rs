@@ -2,59 +2,88 @@
 
 use std::fmt;
 
-use serde_json::Value as Json;
-
 use crate::codec::{DecodeError, Put, Reader};
+use crate::json::{BadNumber, Json, Number};
 
 /// Largest size of a value in bytes, as JSON text.
 pub const VALUE_BYTES: usize = 4 * 1024;
 
 /// JSON value with a total order, so that sets of values look the same everywhere.
 ///
-/// Whole numbers of 64 bits are kept as numbers. Fractions, larger numbers, arrays and objects are
-/// kept as text.
+/// Numbers compare by value. Arrays and objects compare member by member.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Value {
     /// `null`.
     Null,
     /// `true` or `false`.
     Bool(bool),
-    /// Whole number.
-    Int(i64),
+    /// Number.
+    Number(Number),
     /// Text.
     Text(Box<str>),
-    /// Array, object or other number, as compact JSON with sorted keys.
-    Json(Box<str>),
+    /// Array.
+    Array(Box<[Value]>),
+    /// Object, sorted by name.
+    Object(Box<[(Box<str>, Value)]>),
 }
 
-/// Error: a value is longer than [`VALUE_BYTES`].
+/// Reason why a field cannot hold a JSON value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a value has {bytes} bytes, at most {VALUE_BYTES} are allowed")]
-pub struct ValueTooLong {
-    /// Size of the value in bytes.
-    pub bytes: usize,
+pub enum BadValue {
+    /// The value is longer than [`VALUE_BYTES`].
+    #[error("a value has {bytes} bytes, at most {VALUE_BYTES} are allowed")]
+    TooLong {
+        /// Size of the value in bytes.
+        bytes: usize,
+    },
+    /// A number is beyond the limits.
+    #[error(transparent)]
+    Number(#[from] BadNumber),
+    /// A text has half of a surrogate pair.
+    #[error("a text is cut inside a character")]
+    CutText,
 }
 
 impl Value {
     /// Converts a JSON value.
     ///
     /// # Errors
-    /// [`ValueTooLong`].
-    pub fn from_json(json: &Json) -> Result<Self, ValueTooLong> {
-        let value = match json {
+    /// Any [`BadValue`].
+    pub fn from_json(json: &Json) -> Result<Self, BadValue> {
+        let value = Self::of_any_size(json)?;
+        let bytes = match &value {
+            Self::Array(_) | Self::Object(_) => value.to_string().len(),
+            plain => plain.bytes(),
+        };
+        if bytes > VALUE_BYTES { Err(BadValue::TooLong { bytes }) } else { Ok(value) }
+    }
+
+    /// Reads the value that an ordered field starts with. The applied state depends on which
+    /// definitions are valid, so that stays decided by how serde_json reads and writes the value.
+    pub(super) fn first(text: &str) -> Option<Self> {
+        let rounded: serde_json::Value = serde_json::from_str(text).ok()?;
+        if rounded.as_str().map_or_else(|| rounded.to_string().len(), str::len) > VALUE_BYTES {
+            return None;
+        }
+        Self::of_any_size(&text.parse().ok()?).or_else(|_| Self::of_any_size(&rounded.into())).ok()
+    }
+
+    fn of_any_size(json: &Json) -> Result<Self, BadValue> {
+        Ok(match json {
             Json::Null => Self::Null,
             Json::Bool(value) => Self::Bool(*value),
-            Json::Number(number) => match number.as_i64() {
-                Some(whole) => Self::Int(whole),
-                None => Self::Json(json.to_string().into()),
-            },
-            Json::String(text) => Self::Text(text.as_str().into()),
-            Json::Array(_) | Json::Object(_) => Self::Json(json.to_string().into()),
-        };
-        match value.bytes() {
-            bytes if bytes > VALUE_BYTES => Err(ValueTooLong { bytes }),
-            _ => Ok(value),
-        }
+            Json::Number(written) => Self::Number(written.parse()?),
+            Json::Text(_) | Json::Escaped { .. } => json.as_str().ok_or(BadValue::CutText)?.into(),
+            Json::Array(all) => {
+                Self::Array(all.iter().map(Self::of_any_size).collect::<Result<_, _>>()?)
+            }
+            Json::Object(all) => {
+                let all = all
+                    .iter()
+                    .map(|(name, one)| Ok((name.as_str().into(), Self::of_any_size(one)?)));
+                Self::Object(all.collect::<Result<_, BadValue>>()?)
+            }
+        })
     }
 
     /// Returns the value as JSON.
@@ -62,21 +91,22 @@ impl Value {
         match self {
             Self::Null => Json::Null,
             Self::Bool(value) => Json::Bool(*value),
-            Self::Int(whole) => Json::from(*whole),
+            Self::Number(number) => number.into(),
             Self::Text(text) => Json::from(&**text),
-            // This text was written from a valid value. If it is invalid, it was damaged on the
-            // way.
-            Self::Json(text) => serde_json::from_str(text).unwrap_or(Json::Null),
+            Self::Array(all) => all.iter().map(Self::to_json).collect(),
+            Self::Object(all) => {
+                Json::object(all.iter().map(|(name, one)| (&**name, one.to_json())))
+            }
         }
     }
 
-    /// Returns the value as the key of a map. Texts, whole numbers and booleans can be keys.
+    /// Returns the value as the key of a map. Texts, numbers and booleans can be keys.
     pub fn to_key(&self) -> Option<Box<str>> {
         match self {
             Self::Text(text) => Some(text.clone()),
-            Self::Int(whole) => Some(whole.to_string().into()),
+            Self::Number(number) => Some(number.to_string().into()),
             Self::Bool(value) => Some(value.to_string().into()),
-            Self::Null | Self::Json(_) => None,
+            Self::Null | Self::Array(_) | Self::Object(_) => None,
         }
     }
 
@@ -85,17 +115,24 @@ impl Value {
         match self {
             Self::Null => "null",
             Self::Bool(_) => "a boolean",
-            Self::Int(_) => "a whole number",
+            Self::Number(_) => "a number",
             Self::Text(_) => "text",
-            Self::Json(_) => "a fraction, array or object",
+            Self::Array(_) => "an array",
+            Self::Object(_) => "an object",
         }
     }
 
     /// Returns the bytes of memory that the value takes besides itself.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Text(text) | Self::Json(text) => text.len(),
-            Self::Null | Self::Bool(_) | Self::Int(_) => 0,
+            Self::Null | Self::Bool(_) => 0,
+            Self::Number(number) => number.bytes(),
+            Self::Text(text) => text.len(),
+            Self::Array(all) => size_of_val(&**all) + all.iter().map(Self::bytes).sum::<usize>(),
+            Self::Object(all) => {
+                let members = all.iter().map(|(name, one)| name.len() + one.bytes());
+                size_of_val(&**all) + members.sum::<usize>()
+            }
         }
     }
 
@@ -104,17 +141,17 @@ impl Value {
             Self::Null => out.put_byte(0),
             Self::Bool(false) => out.put_byte(1),
             Self::Bool(true) => out.put_byte(2),
-            Self::Int(whole) => {
+            Self::Number(number) => {
                 out.put_byte(3);
-                out.put_u64(*whole as u64);
+                number.encode(out);
             }
             Self::Text(text) => {
                 out.put_byte(4);
                 out.put_slice_with_len(text.as_bytes());
             }
-            Self::Json(text) => {
+            Self::Array(_) | Self::Object(_) => {
                 out.put_byte(5);
-                out.put_slice_with_len(text.as_bytes());
+                out.put_slice_with_len(self.to_string().as_bytes());
             }
         }
     }
@@ -124,9 +161,14 @@ impl Value {
             0 => Self::Null,
             1 => Self::Bool(false),
             2 => Self::Bool(true),
-            3 => Self::Int(reader.u64("whole number")? as i64),
+            3 => Self::Number(Number::decode(reader)?),
             4 => Self::Text(reader.text("text value")?.as_str().into()),
-            5 => Self::Json(reader.text("JSON value")?.as_str().into()),
+            5 => {
+                let what = "JSON value";
+                let json = reader.text(what)?.parse().ok();
+                let value = json.and_then(|json| Self::of_any_size(&json).ok());
+                value.ok_or(DecodeError::Text { what })?
+            }
             value => {
                 return Err(DecodeError::Invalid { what: "kind of value", value: value.into() });
             }
@@ -142,18 +184,13 @@ impl fmt::Display for Value {
 
 impl From<i64> for Value {
     fn from(whole: i64) -> Self {
-        Self::Int(whole)
+        Self::Number(whole.into())
     }
 }
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
         Self::Text(text.into())
     }
-}
-
-/// Returns a sum as readers see it: a number up to 64 bits, text beyond.
-pub(super) fn total_to_json(total: i128) -> Json {
-    i64::try_from(total).map_or_else(|_| total.to_string().into(), Json::from)
 }
 
 #[cfg(test)]
@@ -190,6 +227,6 @@ mod tests {
     fn the_longest_value_is_accepted_and_a_longer_one_refused() {
         let text = |bytes| Value::from_json(&Json::from("x".repeat(bytes)));
         assert!(text(VALUE_BYTES).is_ok());
-        assert_eq!(text(VALUE_BYTES + 1), Err(ValueTooLong { bytes: VALUE_BYTES + 1 }));
+        assert_eq!(text(VALUE_BYTES + 1), Err(BadValue::TooLong { bytes: VALUE_BYTES + 1 }));
     }
 }

@@ -7,7 +7,8 @@ mod show;
 
 use std::io::{self, Write};
 
-use anabranch_client::{Aggregate, Operation, ReadError};
+use anabranch_client::field::ExactAggregate;
+use anabranch_client::{Operation, ReadError};
 use anyhow::{Context, Result, anyhow};
 
 use super::Exit;
@@ -133,7 +134,8 @@ pub async fn run(command: Command) -> Result<Exit> {
 
 async fn get(args: Get) -> Result<Exit> {
     let aggregate = args.connect.client().await?.aggregate(args.stream);
-    let asked = if args.is_final { aggregate.get_final().await } else { aggregate.get().await };
+    let asked =
+        if args.is_final { aggregate.get_final_exact().await } else { aggregate.get_exact().await };
     print(&asked.map_err(why)?, args.json)?;
     Ok(Exit::Done)
 }
@@ -146,7 +148,7 @@ async fn watch(args: Watch) -> Result<Exit> {
         let next = tokio::select! {
             biased;
             () = stop.asked() => return Ok(Exit::Done),
-            next = watch.next() => next,
+            next = watch.next_exact() => next,
         };
         let aggregate = next.context("the watch ended")?.map_err(why)?;
         shown += 1;
@@ -159,7 +161,7 @@ async fn watch(args: Watch) -> Result<Exit> {
 async fn query(args: Query) -> Result<Exit> {
     let mut query = args.connect.client().await?.query(args.category);
     for Condition { field, comparison, value } in args.conditions {
-        query = query.where_(field, comparison, value);
+        query = query.where_exact(field, comparison, &value);
     }
     if let Some(after) = args.after {
         query = query.after(after);
@@ -169,7 +171,7 @@ async fn query(args: Query) -> Result<Exit> {
     let mut all = query.limit(if args.limit == 0 { PAGE_MAX } else { page } as u32).all();
     let mut shown = 0;
     let mut last = String::new();
-    while let Some(aggregate) = all.next().await {
+    while let Some(aggregate) = all.next_exact().await {
         let aggregate = aggregate.map_err(why)?;
         if args.limit > 0 && shown == args.limit {
             eprintln!("there are more; continue with --after {}", super::print::clean(&last));
@@ -179,7 +181,7 @@ async fn query(args: Query) -> Result<Exit> {
         if !written(writeln!(io::stdout(), "{line}"))? {
             break;
         }
-        (shown, last) = (shown + 1, aggregate.stream);
+        (shown, last) = (shown + 1, aggregate.rounded.stream);
     }
     Ok(Exit::Done)
 }
@@ -195,7 +197,7 @@ async fn operate(args: Do) -> Result<Exit> {
 }
 
 /// Returns false once the reader of the output has closed the pipe.
-fn print(aggregate: &Aggregate, as_json: bool) -> Result<bool> {
+fn print(aggregate: &ExactAggregate, as_json: bool) -> Result<bool> {
     let text = if as_json { show::as_json(aggregate) } else { show::as_text(aggregate) };
     let mut out = io::stdout();
     written(writeln!(out, "{text}").and_then(|()| out.flush()))

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anabranch_client::{Client, ReadError};
 use anabranch_core::event::category;
+use anabranch_core::json::{Json, Map, Number};
 use anyhow::Context as _;
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::Endpoints;
@@ -32,32 +33,33 @@ pub struct PlainFold {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Plain {
     changes: u64,
-    lines: i64,
+    lines: Number,
     authors: BTreeSet<String>,
-    items: BTreeMap<String, i64>,
+    items: BTreeMap<String, Number>,
 }
 
 /// Effect of an event on the aggregates.
 enum Change {
-    Lines { by: i64, author: String },
-    Item { name: String, count: i64 },
+    Lines { by: Number, author: String },
+    Item { name: String, count: Number },
 }
 
 impl Change {
     fn read(kind: &str, payload: &[u8]) -> Option<Self> {
-        let sign = match kind {
-            "FileChanged" | "ItemAdded" => 1,
-            "ItemRemoved" => -1,
-            _ => return None,
-        };
-        let json: Json = serde_json::from_slice(payload).ok()?;
-        let number = |name: &str| json.get(name).and_then(Json::as_i64);
+        if !["FileChanged", "ItemAdded", "ItemRemoved"].contains(&kind) {
+            return None;
+        }
+        let json = Json::from_slice(payload).ok()?;
+        let number =
+            |name: &str| json.get(name).and_then(Json::as_number).filter(Number::is_summable);
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
         Some(match kind {
-            "FileChanged" => {
-                Self::Lines { by: number("added")? - number("deleted")?, author: text("author")? }
-            }
-            _ => Self::Item { name: text("item")?, count: sign * number("count")? },
+            "FileChanged" => Self::Lines {
+                by: number("added")?.checked_add(&-number("deleted")?)?,
+                author: text("author")?,
+            },
+            "ItemAdded" => Self::Item { name: text("item")?, count: number("count")? },
+            _ => Self::Item { name: text("item")?, count: -number("count")? },
         })
     }
 }
@@ -68,13 +70,15 @@ impl PlainFold {
         let Some(change) = Change::read(kind, payload) else { return };
         let plain = self.streams.entry(stream.to_owned()).or_default();
         plain.changes += 1;
-        match change {
+        let (sum, by) = match change {
             Change::Lines { by, author } => {
-                plain.lines += by;
                 plain.authors.insert(author);
+                (&mut plain.lines, by)
             }
-            Change::Item { name, count } => *plain.items.entry(name).or_default() += count,
-        }
+            Change::Item { name, count } => (plain.items.entry(name).or_default(), count),
+        };
+        // A sum of more than 400 digits is reported as a difference.
+        *sum = sum.checked_add(&by).unwrap_or_default();
     }
 
     /// Returns the number of streams.
@@ -87,26 +91,25 @@ impl PlainFold {
     }
 
     /// Returns the definition of every category that occurs.
-    fn definitions(&self) -> BTreeMap<&str, Json> {
+    fn definitions(&self) -> BTreeMap<&str, Value> {
         let categories = self.streams.keys().map(|stream| category(stream));
         categories.map(|category| (category, definition(category))).collect()
     }
 }
 
 impl Plain {
-    fn value(&self) -> Map<String, Json> {
-        let items = self.items.iter().map(|(name, count)| (name.clone(), Json::from(*count)));
-        let value = json!({
-            "changes": self.changes,
-            "lines": self.lines,
-            "authors": self.authors,
-            "items": items.collect::<Map<_, _>>(),
-        });
-        value.as_object().cloned().unwrap_or_default()
+    fn value(&self) -> Map {
+        let items = self.items.iter().map(|(name, count)| (name, Json::from_total(count)));
+        Map::from([
+            ("changes".into(), self.changes.into()),
+            ("lines".into(), Json::from_total(&self.lines)),
+            ("authors".into(), json!(self.authors).into()),
+            ("items".into(), Json::object(items)),
+        ])
     }
 }
 
-fn definition(category: &str) -> Json {
+fn definition(category: &str) -> Value {
     json!({
         "category": category,
         "version": 1,
@@ -190,15 +193,15 @@ async fn read(
     category: &str,
     within: Duration,
     tell: impl Fn(u64, u64),
-) -> Result<BTreeMap<String, Map<String, Json>>, ReadError> {
+) -> Result<BTreeMap<String, Map>, ReadError> {
     let mut patience = Patience::new(Instant::now(), within);
     let mut position = 0;
     'again: loop {
         let mut all = client.query(category).all();
         let mut served = BTreeMap::new();
-        while let Some(aggregate) = all.next().await {
+        while let Some(aggregate) = all.next_exact().await {
             match aggregate {
-                Ok(aggregate) => drop(served.insert(aggregate.stream, aggregate.value)),
+                Ok(aggregate) => drop(served.insert(aggregate.rounded.stream, aggregate.value)),
                 Err(error) if is_at_work(&error) => {
                     let statuses = client.definitions(category).await.unwrap_or_default();
                     if let Some(status) = statuses.last() {
@@ -229,11 +232,11 @@ mod tests {
         fold.add("file-a", "FileChanged", br#"{"added":1,"deleted":9,"author":"y"}"#);
         fold.add("file-a", "FileChanged", br#"{"added":1}"#);
         fold.add("file-a", "Renamed", b"{}");
-        fold.add("cart-1", "ItemAdded", br#"{"item":"sku-1","count":4}"#);
+        fold.add("cart-1", "ItemAdded", br#"{"item":"sku-1","count":4.1}"#);
         fold.add("cart-1", "ItemRemoved", br#"{"item":"sku-1","count":1}"#);
-        let value = |stream: &str| Json::Object(fold.streams[stream].value());
+        let value = |stream: &str| Json::Object(fold.streams[stream].value()).rounded();
         let files = json!({ "changes": 2, "lines": -5, "authors": ["x", "y"], "items": {} });
-        let carts = json!({ "changes": 2, "lines": 0, "authors": [], "items": { "sku-1": 3 } });
+        let carts = json!({ "changes": 2, "lines": 0, "authors": [], "items": { "sku-1": 3.1 } });
         assert_eq!((value("file-a"), value("cart-1")), (files, carts));
         assert_eq!(fold.definitions().keys().copied().collect::<Vec<_>>(), ["cart", "file"]);
     }

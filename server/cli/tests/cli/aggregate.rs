@@ -1,5 +1,7 @@
 //! Tests of `anabranch aggregate`.
 
+mod numbers;
+
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Output, Stdio};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::json::Json;
 use anabranch_core::{Context, SessionToken};
 use anabranch_proto::v1;
-use serde_json::Value as Json;
 use tokio::time::Instant;
 use tonic::Status;
 

@@ -424,7 +424,10 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
     let cleared = operate(&[r#"{"field":"left","do":"clear"}"#]).await.unwrap_err();
     assert!(cleared.message().contains("it supports earn, spend, pass"), "{cleared:?}");
     let least = operate(&[&by(i64::MIN)]).await.unwrap_err();
-    assert!(least.message().contains("operations[0]: by is out of range"), "{least:?}");
+    assert!(
+        least.message().contains("operations[0]: a bounded counter takes whole numbers below 2^63"),
+        "{least:?}"
+    );
 
     let get = v1::GetAggregateRequest { stream: "s-1".into(), ..Default::default() };
     let shown = aggregates.clone().get(get).await.unwrap().into_inner();

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use anabranch_core::aggregate::{Definition, Input, State};
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::json::Map;
 use anabranch_core::subject::ENCRYPTED;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::states::{StateError, States};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde_json::{Map, Value as Json};
 
 use super::cache::Cache;
 use super::seen::Seen;
@@ -69,7 +69,7 @@ pub struct Shown {
     /// Number of events that were left out of the merged fields.
     pub bad: u64,
     /// The fields.
-    pub value: Map<String, Json>,
+    pub value: Map,
     /// Counts of the events in the ordered fields, if there are any.
     pub ordered: Option<ShownOrdered>,
 }
@@ -107,6 +107,8 @@ struct Folding {
 /// First byte of the keys for settled states. They lie under the definition's prefix, where the cache uses
 /// the smaller bytes.
 const SETTLED: u8 = 2;
+/// Last byte of the progress. It rises when the same events give other states, so that these are folded again.
+const RULES_VERSION: u8 = 1;
 
 impl Projection {
     /// Continues from the states on disk, or begins with the first event.
@@ -128,7 +130,7 @@ impl Projection {
             Some(Ok(progress)) => progress,
             Some(Err(error)) => {
                 let category = &definition.category;
-                tracing::warn!(category, %error, "cannot decode the progress of aggregates; folding them from the log again");
+                tracing::warn!(category, %error, "the stored aggregates are damaged or of another version; folding them from the log again");
                 cache.remove_kept()?;
                 Default::default()
             }
@@ -302,6 +304,7 @@ impl Folding {
         let mut bytes = Vec::new();
         bytes.put_varint(self.next);
         self.tally.encode(&mut bytes);
+        bytes.put_byte(RULES_VERSION);
         self.cache.write(stable, bytes.into())
     }
 }
@@ -310,6 +313,11 @@ fn progress(bytes: Bytes) -> Result<(u64, Tally), DecodeError> {
     let mut reader = Reader::new(bytes);
     let next = reader.varint("progress")?;
     let tally = Tally::decode(&mut reader)?;
+    let what = "version of the rules of aggregates";
+    let version = reader.byte(what)?;
+    if version != RULES_VERSION {
+        return Err(DecodeError::Invalid { what, value: version.into() });
+    }
     reader.finish("progress")?;
     Ok((next, tally))
 }

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anabranch_core::aggregate::{Definition, Ordered, Origins};
 use anabranch_core::atlas::members::Places;
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::json::{Json, Map};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Dot, Stamp};
 use anabranch_log::derived::states::{StateError, States};
@@ -22,7 +23,6 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde_json::{Map, json};
 
 use super::cache::{Cache, Foldable};
 use super::in_order::in_order;
@@ -279,7 +279,9 @@ impl Settled {
         let first = settled.value(&definition);
         let last = tentative.state.value(&definition);
         for ((name, settled), tentative) in first.into_iter().zip(last.into_values()) {
-            shown.value.insert(name, json!({ "settled": settled, "tentative": tentative }));
+            shown
+                .value
+                .insert(name, Json::object([("settled", settled), ("tentative", tentative)]));
         }
         shown.ordered = Some(ShownOrdered {
             settled_events: settled.events(),
@@ -440,12 +442,9 @@ fn progress(bytes: Bytes) -> Result<(bool, Context, Tally), DecodeError> {
 }
 
 /// Returns the ordered fields as of a cut in which every event is final.
-pub(super) fn as_of(
-    definition: &Definition,
-    state: &Ordered,
-) -> (Map<String, serde_json::Value>, ShownOrdered) {
+pub(super) fn as_of(definition: &Definition, state: &Ordered) -> (Map, ShownOrdered) {
     let fields = state.value(definition).into_iter();
-    let value = fields.map(|(name, value)| (name, json!({ "settled": value }))).collect();
+    let value = fields.map(|(name, value)| (name, Json::object([("settled", value)]))).collect();
     let events = state.events();
     let bad = state.bad();
     let ordered = ShownOrdered {

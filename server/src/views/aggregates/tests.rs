@@ -94,7 +94,8 @@ impl Kept {
         Aggregates { view: Arc::clone(&self.site), board: Arc::clone(&self.board) }
     }
     fn value(&self, stream: &str) -> Json {
-        Json::Object(self.board.serving()["file"].show(stream).unwrap().unwrap().value)
+        let shown = self.board.serving()["file"].show(stream).unwrap().unwrap();
+        anabranch_core::json::Json::Object(shown.value).rounded()
     }
     fn canonical(&self, stream: &str) -> Vec<u8> {
         self.board.serving()["file"].canonical(stream)
@@ -187,6 +188,26 @@ fn after_a_start_folding_continues_from_disk_and_loses_nothing() {
     let mut again = kept.restart();
     again.follower.pass().unwrap();
     assert_eq!(tally(&again).events, tally(&whole).events, "nothing was folded twice");
+}
+
+#[test]
+fn states_from_before_the_rules_had_a_version_are_dropped_at_the_start() {
+    let (sites, _) = history(4);
+    let mut kept = Kept::new(&sites[0]);
+    kept.follow();
+    kept.follower.flush().unwrap();
+    let before = kept.value("file-a");
+    let stored = |kept: &Kept| kept.states.scan(b"aggregates", None, 1).unwrap().pop();
+    let (key, progress) = stored(&kept).unwrap();
+    let mut reader = anabranch_core::codec::Reader::new(progress);
+    let mut old = Vec::new();
+    anabranch_core::codec::Put::put_varint(&mut old, reader.varint("progress").unwrap());
+    super::projection::Tally::decode(&mut reader).unwrap().encode(&mut old);
+    kept.states.write(&[(key, Some(old.into()))]).unwrap();
+    let mut kept = kept.restart();
+    assert_eq!(stored(&kept), None);
+    kept.follow();
+    assert_eq!(kept.value("file-a"), before);
 }
 
 /// Copies all states and damages the one under `key`: flips a bit, removes it, or cuts it in half.
@@ -485,7 +506,7 @@ async fn readers_get_everything_that_was_held_when_they_asked_or_an_error() {
     let error = aggregates.get("nothing-1", &Context::new(), soon()).await.unwrap_err();
     assert!(matches!(error, AggregateError::NoDefinition { .. }), "{error}");
     let blank = aggregates.get("file-none", &Context::new(), soon()).await.unwrap();
-    assert_eq!((blank.events, &blank.value["lines"]), (0, &json!(0)));
+    assert_eq!((blank.events, blank.value["lines"].as_i64()), (0, Some(0)));
 
     // Waits for an event that another region has written and that this one does not hold yet.
     sites[1].append(9_000, vec![vec![change("file-a", 1000, 0, "far")]]);

@@ -12,6 +12,7 @@ use super::super::identity;
 use super::*;
 use crate::aggregate::EVENT_TYPE;
 use crate::id::{Dot, Origin, Seq};
+use crate::json::Json;
 use crate::sample::{at, cut, origin};
 use crate::stamp::Stamp;
 
@@ -59,10 +60,10 @@ impl Made {
 /// The rules of the definition, written down a second time.
 #[derive(Debug, Default)]
 struct Account {
-    balance: i64,
+    balance: i128,
     refused: i64,
     last: Option<String>,
-    high: Option<i64>,
+    high: Option<i128>,
     step: usize,
     bad: u64,
     requests: BTreeSet<u128>,
@@ -81,17 +82,14 @@ impl Account {
             return;
         }
         let payload: Json = serde_json::from_str(&made.payload).unwrap();
-        let amount = payload["amount"].as_i64();
+        let amount = payload["amount"].as_i64().map(i128::from);
         match (made.kind, amount) {
             ("Moved", _) => self.step = (self.step + 1).min(2),
             (_, None) => return self.bad += 1,
-            ("Deposited", Some(amount)) => match self.balance.checked_add(amount) {
-                None => return self.bad += 1,
-                Some(balance) => {
-                    self.balance = balance;
-                    self.high = self.high.max(Some(balance));
-                }
-            },
+            ("Deposited", Some(amount)) => {
+                self.balance += amount;
+                self.high = self.high.max(Some(self.balance));
+            }
             (_, Some(amount)) if amount <= self.balance => self.balance -= amount,
             _ => self.refused += 1,
         }
@@ -101,7 +99,14 @@ impl Account {
     fn value(&self) -> Json {
         let step = ["new", "open", "closed"][self.step];
         let Self { balance, refused, last, high, .. } = self;
-        json!({ "balance": balance, "refused": refused, "last": last, "high": high, "step": step })
+        let exact = |whole| Json::from(&Number::of_i128(whole));
+        Json::object([
+            ("balance", exact(*balance)),
+            ("refused", json!(refused).into()),
+            ("last", json!(last).into()),
+            ("high", high.map_or(Json::Null, exact)),
+            ("step", step.into()),
+        ])
     }
 }
 
@@ -307,7 +312,7 @@ fn an_event_has_its_whole_effect_or_none_and_sees_the_values_before_it() {
         let applied =
             ordered.apply(&definition, &event(&dot, &held, kind, payload), &none, &mut shared);
         held.advance(&dot.origin, dot.seq);
-        let value = ordered.value(&definition);
+        let value = Json::Object(ordered.value(&definition)).rounded();
         let shown = json!([value["balance"], value["refused"], value["last"], value["step"]]);
         (applied.map_err(|bad| bad.to_string()), shown)
     };
@@ -318,8 +323,9 @@ fn an_event_has_its_whole_effect_or_none_and_sees_the_values_before_it() {
     assert_eq!(apply(3, "Withdrawn", r#"{"amount":4}"#), (Ok(()), json!([1, 0, "eu", "new"])));
     assert_eq!(apply(4, "Withdrawn", r#"{"amount":4}"#), (Ok(()), json!([1, 1, "eu", "new"])));
     assert_eq!(apply(5, "Moved", "{}"), (Ok(()), json!([1, 1, "eu", "open"])));
-    let text = r#""balance += $.amount": balance + 9223372036854775807 does not fit into 64 bits"#;
-    let most = r#"{"amount":9223372036854775807}"#;
+    let text =
+        r#""balance += $.amount": $.amount needs more than 400 digits before or after the point"#;
+    let most = r#"{"amount":1e400}"#;
     assert_eq!(apply(6, "Deposited", most), (Err(text.into()), json!([1, 1, "eu", "open"])));
     let text =
         r#""balance -= $.amount when balance >= $.amount": there is no $.amount in the payload"#;
@@ -359,7 +365,7 @@ fn a_forgotten_request_counts_again_but_a_retry_in_another_region_does_not() {
             ordered.apply(&definition, &input, stable, &mut shared).unwrap();
             ordered.settle(stable);
         }
-        ordered.value(&definition)["balance"].clone()
+        ordered.value(&definition)["balance"].rounded()
     };
     let eu = dot("eu", 1);
     let us = dot("us", 1);

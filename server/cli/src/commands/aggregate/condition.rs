@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use anabranch_client::Comparison;
-use serde_json::Value;
+use anabranch_core::json::Json;
 
 use super::operation::field_of;
 
@@ -12,7 +12,7 @@ use super::operation::field_of;
 pub struct Condition {
     pub field: String,
     pub comparison: Comparison,
-    pub value: Value,
+    pub value: Json,
 }
 
 /// Comparison signs. A longer sign must come before a shorter one that it begins with.
@@ -73,6 +73,7 @@ mod tests {
             ("sum.settled<5", "sum.settled", Comparison::Less, json!(5)),
         ] {
             let field = field.to_owned();
+            let value = value.into();
             assert_eq!(text.parse(), Ok(Condition { field, comparison, value }), "{text}");
         }
     }

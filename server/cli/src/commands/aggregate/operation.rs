@@ -10,7 +10,7 @@
 //! Values are JSON. The nodes check whether the field supports the operation.
 
 use anabranch_client::Operation;
-use serde_json::Value;
+use anabranch_core::json::Json;
 
 const WHAT: &str =
     "+=, -=, =, pass, offer, add, remove, insert, delete, enable, disable, clear or remove-key";
@@ -21,7 +21,7 @@ pub fn parse(text: &str) -> Result<Operation, String> {
     if text.starts_with('{') {
         let json =
             serde_json::from_str(text).map_err(|error| format!("is not valid JSON: {error}"))?;
-        return Ok(Operation::from_json(json));
+        return Ok(Operation::from_exact(json));
     }
     let (field, rest) = field_of(text)?;
     let (key, rest) = key_of(rest)?;
@@ -52,10 +52,8 @@ fn key_of(text: &str) -> Result<(Option<String>, &str), String> {
     let Some(rest) = text.strip_prefix('[') else { return Ok((None, text)) };
     let rest = rest.trim_start();
     let (key, rest) = if rest.starts_with('"') {
-        match value_of(rest)? {
-            (Value::String(key), rest) => (key, rest),
-            _ => unreachable!("JSON that begins with a quote is text"),
-        }
+        let (key, rest) = value_of(rest)?;
+        (key.as_str().ok_or("the key is cut inside a character")?.to_owned(), rest)
     } else {
         let end = rest.find(']').unwrap_or(rest.len());
         (rest[..end].trim_end().to_owned(), &rest[end..])
@@ -90,20 +88,20 @@ fn what_of<'a>(
         "pass" => pass(field, rest),
         "insert" => insert(field, rest),
         "+=" | "-=" => {
-            let (by, rest) = number_of(rest)?;
-            let by = if what == "-=" { by.checked_neg() } else { Some(by) };
-            let by = by.ok_or("the number does not fit in 64 bits")?;
-            Ok((Operation::increment(field, by), rest))
+            let (by, rest) = value_of(rest)?;
+            let by = by.as_number().ok_or_else(|| format!("{by} is not a number to add"))?;
+            let by = if what == "-=" { -by } else { by };
+            Ok((Operation::increment_exact(field, &by), rest))
         }
         "=" | "offer" | "add" | "remove" => {
             let (value, rest) = value_of(rest)?;
             let operation = match what {
-                "=" => Operation::set(field, value),
-                "offer" => Operation::offer(field, value),
-                "add" => Operation::add(field, value),
-                _ => Operation::remove(field, value),
+                "=" => Operation::set(field, ()),
+                "offer" => Operation::offer(field, ()),
+                "add" => Operation::add(field, ()),
+                _ => Operation::remove(field, ()),
             };
-            Ok((operation, rest))
+            Ok((operation.exact_value(value), rest))
         }
         "" if text.is_empty() => Err(format!(
             "the operation is incomplete, it needs one of {WHAT}; put the whole operation in \
@@ -129,8 +127,8 @@ fn pass<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> 
 fn insert<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
     let (value, rest) = value_of(text)?;
     match at_of(rest)? {
-        Some((at, rest)) => Ok((Operation::insert(field, at, value), rest)),
-        None => Ok((Operation::push(field, value), rest)),
+        Some((at, rest)) => Ok((Operation::insert(field, at, ()).exact_value(value), rest)),
+        None => Ok((Operation::push(field, ()).exact_value(value), rest)),
     }
 }
 
@@ -139,7 +137,7 @@ fn delete<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String
         return Ok((Operation::delete(field, at), rest));
     }
     match value_of(text) {
-        Ok((Value::String(id), rest)) => Ok((Operation::delete_element(field, id), rest)),
+        Ok((Json::Text(id), rest)) => Ok((Operation::delete_element(field, id), rest)),
         _ => {
             Err("name the element: `delete at 0`, or `delete \"ID\"` with an id from `get --json`"
                 .to_owned())
@@ -165,11 +163,11 @@ fn number_of(text: &str) -> Result<(i64, &str), String> {
 }
 
 /// Returns the JSON value at the beginning, and the rest.
-fn value_of(text: &str) -> Result<(Value, &str), String> {
+fn value_of(text: &str) -> Result<(Json, &str), String> {
     if text.is_empty() {
         return Err("a value is missing at the end".to_owned());
     }
-    let mut values = serde_json::Deserializer::from_str(text).into_iter::<Value>();
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<Json>();
     match values.next() {
         Some(Ok(value)) => Ok((value, text[values.byte_offset()..].trim_start())),
         _ if text.starts_with(|c: char| c.is_alphabetic()) => {
@@ -224,9 +222,10 @@ mod tests {
             ("on_hand grow 5", r#"at "grow 5": one of +=, -=, ="#),
             ("on_hand * 5", r#"at "* 5": one of +=, -=, ="#),
             ("on_hand +=", "a value is missing at the end"),
-            ("on_hand += 1.5", "1.5 is not a whole number"),
-            ("on_hand += 99999999999999999999", "is not a whole number of 64 bits"),
-            ("on_hand -= -9223372036854775808", "does not fit in 64 bits"),
+            ("on_hand += true", "true is not a number"),
+            ("left pass 1.5 to us", "1.5 is not a whole number"),
+            ("left pass 99999999999999999999 to us", "is not a whole number of 64 bits"),
+            (r#"by["\ud83d"] += 1"#, "the key is cut inside a character"),
             ("on_hand += 5 6", r#"the operation is complete before "6""#),
             ("on_hand == 5", "use = to set a register"),
             ("tags add x", r#"text needs quotes: "x""#),

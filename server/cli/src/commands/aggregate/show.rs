@@ -1,19 +1,20 @@
 //! Aggregates as text and as JSON.
 
 use anabranch_client::Aggregate;
+use anabranch_client::field::ExactAggregate;
+use anabranch_core::json::Json;
 use indicatif::HumanCount;
 use serde_json::{Map, Value, json};
 
-use crate::commands::print::{clean, harmless};
+use crate::commands::print::{clean, harmless, with_member};
 
 /// Returns all details as one line of JSON.
-pub fn as_json(aggregate: &Aggregate) -> String {
+pub fn as_json(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) -> String {
     let mut json = json!({
         "stream": aggregate.stream,
         "version": aggregate.version,
         "events": aggregate.events,
         "bad_events": aggregate.bad_events,
-        "value": aggregate.value,
     });
     if let Some(ordered) = &aggregate.ordered {
         json["ordered"] = json!({
@@ -27,19 +28,19 @@ pub fn as_json(aggregate: &Aggregate) -> String {
         let seqs = cut.iter().map(|(origin, seq)| (origin.to_string(), seq.0.into()));
         json["cut"] = Value::Object(seqs.collect::<Map<_, _>>());
     }
-    harmless(&json.to_string())
+    harmless(&with_member(&json, "value", Json::Object(value.clone()).to_string()))
 }
 
 /// Returns the stream and its state in one line.
-pub fn as_line(aggregate: &Aggregate) -> String {
-    let fields = aggregate.value.iter().map(|(name, value)| (name.clone(), plain(value)));
-    let value = Value::Object(fields.collect::<Map<_, _>>());
+pub fn as_line(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) -> String {
+    let fields = value.iter().map(|(name, value)| (name.clone(), plain(value)));
+    let value = Json::object(fields);
     clean(&format!("{}  {value}", aggregate.stream))
 }
 
 /// Returns a line about the stream, and one line per field.
-pub fn as_text(aggregate: &Aggregate) -> String {
-    let Aggregate { stream, version, value, .. } = aggregate;
+pub fn as_text(ExactAggregate { value, rounded: aggregate }: &ExactAggregate) -> String {
+    let Aggregate { stream, version, .. } = aggregate;
     let all = events(aggregate.events, aggregate.bad_events);
     let mut text = clean(&format!("{stream}  version {version}, {all}"));
     if let Some(ordered) = &aggregate.ordered {
@@ -65,20 +66,20 @@ pub fn events(events: u64, bad: u64) -> String {
 }
 
 /// Removes the ids of list elements, which are not useful for people.
-fn plain(value: &Value) -> Value {
+fn plain(value: &Json) -> Json {
     match value {
-        Value::Array(members) => {
+        Json::Array(members) => {
             let values = members.iter().map(|member| match member.as_object() {
                 Some(element) if element.len() == 2 && element.contains_key("id") => {
                     element.get("value").cloned()
                 }
                 _ => None,
             });
-            values.collect::<Option<Vec<_>>>().map_or_else(|| value.clone(), Value::Array)
+            values.collect::<Option<Vec<_>>>().map_or_else(|| value.clone(), Json::Array)
         }
-        Value::Object(entries) => {
+        Json::Object(entries) => {
             let entries = entries.iter().map(|(key, value)| (key.clone(), plain(value)));
-            Value::Object(entries.collect())
+            Json::Object(entries.collect())
         }
         other => other.clone(),
     }
@@ -96,7 +97,7 @@ mod tests {
             "tags": ["a\u{202e}b"],
             "todo": [{ "id": "1@a.0", "value": "tea" }, { "id": "2@a.0", "value": [1] }],
         });
-        let aggregate = Aggregate {
+        let rounded = Aggregate {
             stream: "stock-1".into(),
             version: 2,
             value: value.as_object().unwrap().clone(),
@@ -106,6 +107,8 @@ mod tests {
             session_token: Default::default(),
             cut: None,
         };
+        let exact = serde_json::from_str(&value.to_string()).unwrap();
+        let aggregate = ExactAggregate { value: exact, rounded };
         let text = as_text(&aggregate);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "stock-1  version 2, 1,200 events, 1 of them bad and left out");

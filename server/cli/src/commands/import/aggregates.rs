@@ -12,9 +12,9 @@ use anabranch_client::{AppendError, Client, EventId, Expect, ReadError, event};
 use anabranch_core::aggregate::{self, Definition, Input, Kind, Ordered, Origins, State};
 use anabranch_core::event::category;
 use anabranch_core::happened::Happened;
+use anabranch_core::json::Map;
 use anabranch_core::{Context, rights, subject};
 use futures_util::{StreamExt, stream};
-use serde_json::{Map, Value as Json};
 use tokio::time::{Instant, sleep};
 
 use super::own::{Fate, Own};
@@ -195,12 +195,14 @@ impl<'a> Fold<'a> {
     }
 
     /// Returns the old value, with the rights in the regions of this installation.
-    fn value(&self, own: &Own) -> Map<String, Json> {
+    fn value(&self, own: &Own) -> Map {
         let mut value = self.merged.value(self.definition);
         value.extend(self.ordered.value(self.definition));
         for (name, kind) in &self.definition.fields {
-            if *kind == Kind::BoundedCounter {
-                difference::move_rights(&mut value[name], |old| own.region_for(old).to_owned());
+            if *kind == Kind::BoundedCounter
+                && let Some(counter) = value.get_mut(name)
+            {
+                difference::move_rights(counter, |old| own.region_for(old).to_owned());
             }
         }
         value
@@ -215,7 +217,7 @@ impl<'a> Fold<'a> {
         here: &str,
     ) -> Result<bool, Unequal> {
         let old = self.value(own);
-        let now = client.aggregate(stream).get().await?.value;
+        let now = client.aggregate(stream).get_exact().await?.value;
         let fields = difference::fields(self.definition, &old, &now);
         if fields.is_empty() {
             return Ok(false);
@@ -225,7 +227,7 @@ impl<'a> Fold<'a> {
             return Err(Unequal::Subjects);
         }
         // Read again: the expected revision protects only what was read after it.
-        let now = client.aggregate(stream).get().await?.value;
+        let now = client.aggregate(stream).get_exact().await?.value;
         let fields = difference::fields(self.definition, &old, &now);
         let values =
             (aggregate::EVENT_TYPE, difference::operations(&fields), Unequal::Append as fn(_) -> _);
@@ -241,7 +243,7 @@ impl<'a> Fold<'a> {
                 revision += payloads.len() as u64;
             }
         }
-        let now = client.aggregate(stream).get().await?.value;
+        let now = client.aggregate(stream).get_exact().await?.value;
         match difference::fields(self.definition, &old, &now).first() {
             Some(field) => Err(Unequal::Field(field.name.to_owned())),
             None => Ok(true),

@@ -8,7 +8,7 @@ use anabranch_core::Context;
 use anabranch_core::aggregate::{
     Action, Definition, Kind, OPERATIONS, Operation, Operations, Value,
 };
-use serde_json::{Map, Value as Json, json};
+use anabranch_core::json::{Json, Map, Number};
 
 /// Field that does not have its old value.
 pub struct Field<'a> {
@@ -19,11 +19,7 @@ pub struct Field<'a> {
 }
 
 /// Returns the fields that differ. `now` is the value as a node shows it.
-pub fn fields<'a>(
-    definition: &'a Definition,
-    old: &Map<String, Json>,
-    now: &Map<String, Json>,
-) -> Vec<Field<'a>> {
+pub fn fields<'a>(definition: &'a Definition, old: &Map, now: &Map) -> Vec<Field<'a>> {
     let fields = definition.fields.iter().map(|(name, kind)| {
         let now = now.get(name).unwrap_or(&Json::Null);
         let now = if matches!(kind, Kind::Ordered(_)) { &now["tentative"] } else { now };
@@ -37,7 +33,7 @@ fn without_ids(kind: &Kind, value: &Json) -> Json {
     match kind {
         Kind::List => members(value).map(|element| element["value"].clone()).collect(),
         Kind::Map(inner) => {
-            entries(value).map(|(key, value)| (key, without_ids(inner, value))).collect()
+            Json::object(entries(value).map(|(key, value)| (key, without_ids(inner, value))))
         }
         _ => value.clone(),
     }
@@ -45,13 +41,16 @@ fn without_ids(kind: &Kind, value: &Json) -> Json {
 
 /// Renames the regions in the value of a bounded counter. Rights of regions that get the same name add up.
 pub fn move_rights(counter: &mut Json, rename: impl Fn(&str) -> String) {
-    let mut moved = BTreeMap::<String, i64>::new();
+    let mut moved = BTreeMap::<String, Number>::new();
     for (region, amount) in entries(&counter["rights"]) {
         let sum = moved.entry(rename(region)).or_default();
-        let Some(more) = amount.as_i64().and_then(|amount| sum.checked_add(amount)) else { return };
+        let Some(more) = amount.as_total().and_then(|amount| sum.checked_add(&amount)) else {
+            return;
+        };
         *sum = more;
     }
-    counter["rights"] = json!(moved);
+    let rights = Json::object(moved.iter().map(|(region, sum)| (region, Json::from_total(sum))));
+    *counter = Json::object([("value", counter["value"].clone()), ("rights", rights)]);
 }
 
 /// Returns the payloads by which region `here` gives other regions the rights that they lack.
@@ -113,8 +112,8 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
     let single = || if old.is_null() { Vec::new() } else { vec![old] };
     let mut actions: Vec<Action> = match kind {
         Kind::GCounter | Kind::PnCounter => {
-            let now = if now.is_null() { Some(0) } else { now.as_i64() };
-            let by = old.as_i64().zip(now).and_then(|(old, now)| old.checked_sub(now));
+            let now = if now.is_null() { Some(Number::ZERO) } else { now.as_total() };
+            let by = old.as_total().zip(now).and_then(|(old, now)| old.checked_add(&-now));
             by.map(Action::Increment).into_iter().collect()
         }
         Kind::GSet | Kind::OrSet if members(old).next().is_none() => vec![Action::Clear],
@@ -122,7 +121,7 @@ fn actions(kind: &Kind, old: &Json, now: &Json) -> Vec<Action> {
             let added = only_in(old, now).filter_map(value).map(Action::Add);
             added.chain(only_in(now, old).filter_map(value).map(Action::Remove)).collect()
         }
-        Kind::Flag => vec![if *old == true { Action::Enable } else { Action::Disable }],
+        Kind::Flag => vec![if *old == Json::Bool(true) { Action::Enable } else { Action::Disable }],
         Kind::Max | Kind::Min => anew(single(), Action::Offer),
         Kind::LwwRegister => anew(single(), Action::Set),
         Kind::MvRegister => anew(members(old).collect(), Action::Set),
@@ -142,8 +141,8 @@ fn payloads(operations: &[Operation]) -> Vec<Operations> {
 }
 
 fn only_in<'a>(one: &'a Json, other: &'a Json) -> impl Iterator<Item = &'a Json> {
-    let other: HashSet<_> = members(other).collect();
-    members(one).filter(move |member| !other.contains(member))
+    let other: HashSet<_> = members(other).map(Json::to_string).collect();
+    members(one).filter(move |member| !other.contains(&member.to_string()))
 }
 
 fn members(array: &Json) -> impl Iterator<Item = &Json> {

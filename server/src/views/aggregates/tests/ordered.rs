@@ -58,7 +58,7 @@ async fn shown(kept: &Kept, stream: &str) -> Shown {
 
 fn part(shown: &Shown, part: &str) -> Json {
     let fields = ["balance", "refused", "turns", "who"];
-    fields.iter().map(|name| ((*name).to_owned(), shown.value[*name][part].clone())).collect()
+    fields.iter().map(|name| ((*name).to_owned(), shown.value[*name][part].rounded())).collect()
 }
 
 /// Compares the aggregate of a stream with a plain fold. Returns how many events are settled, and how many
@@ -365,7 +365,8 @@ async fn a_deletion_leaves_only_concurrent_and_later_events_in_every_field() {
     let mut kept: Vec<_> = sites.iter().map(Kept::new).collect();
     kept.iter_mut().for_each(Kept::follow);
     let values = async |region: &Kept| {
-        let value = shown(region, "file-a").await.value;
+        let value =
+            anabranch_core::json::Json::Object(shown(region, "file-a").await.value).rounded();
         json!([value["lines"], value["balance"]["settled"], value["balance"]["tentative"]])
     };
     assert_eq!(values(&kept[1]).await, json!([21, 11, 31]));
