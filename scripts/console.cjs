@@ -175,7 +175,7 @@ async function tour(regions, browser) {
   regions.cut("asia", "us", true);
   await append(regions, "eu", "seat-12A", "Booked", { passenger: "Ada", price: 120 });
   await append(regions, "asia", "seat-12A", "Booked", { passenger: "Grace", price: 118 });
-  await run("aggregate", "do", "stock-1", "on_hand += 5", "--endpoint", regions.at("eu"));
+  await run("aggregate", "do", "stock-1", "on_hand += 5", "lowest_price offer 1234.00000000000000001", "--endpoint", regions.at("eu"));
   await page.locator(".place.silent").waitFor({ state: "attached", timeout: SOON });
   await heading("The global order waits for asia since");
   await picture("regions-cut");
@@ -233,6 +233,11 @@ async function tour(regions, browser) {
   await page.getByRole("link", { name: "Aggregates" }).click();
   await page.getByRole("link", { name: "stock-1" }).click();
   await heading("All regions have the same state");
+  await page.getByText("1,234.00000000000000001").first().waitFor({ timeout: SOON });
+  const indented = await page.evaluate(
+    async (payload) => (await import("/events.js")).payload({ payload }, true),
+    '{"b":[1e400,{}],"1":9007199254740993}');
+  assert.equal(indented, '{\n  "b": [\n    1e400,\n    {}\n  ],\n  "1": 9007199254740993\n}');
   await picture("aggregates");
 
   await page.getByRole("link", { name: "Conflicts" }).click();

@@ -40,6 +40,7 @@ static FILES: [(&str, &str, &str); 31] = files! {
     "/app.js", SCRIPT, "pages/app.js";
     "/dom.js", SCRIPT, "pages/dom.js";
     "/say.js", SCRIPT, "pages/say.js";
+    "/json.js", SCRIPT, "pages/json.js";
     "/map.js", SCRIPT, "pages/map.js";
     "/events.js", SCRIPT, "pages/events.js";
     "/regions.js", SCRIPT, "pages/regions.js";

@@ -66,6 +66,8 @@ fn shown(aggregate: &Aggregate) -> Value {
         "stream": aggregate.stream,
         "version": aggregate.version,
         "value": serde_json::from_slice::<Value>(&aggregate.value).unwrap_or_default(),
+        // Browsers round the numbers in `value`, so the pages read this.
+        "value_text": String::from_utf8_lossy(&aggregate.value),
         "events": aggregate.events,
         "bad_events": aggregate.bad_events,
     })

@@ -1,6 +1,7 @@
 // The same aggregate, asked in each region.
 
 import { h } from "./dom.js";
+import { withNumbersAsText } from "./json.js";
 import { address, ask, command, count, empty, fact, failed, list, number, region } from "./say.js";
 
 export const title = "Aggregates";
@@ -47,7 +48,9 @@ export function page({ draw, asked }) {
     state.aggregates = found;
   });
   const compare = () => attempt(async () => {
-    if (stream) state.answers = await ask("aggregate", { stream });
+    if (!stream) return;
+    state.answers = await ask("aggregate", { stream });
+    for (const { answer } of answering(state.answers.regions)) answer.value = withNumbersAsText(answer.value_text);
   });
   const load = async () => {
     await attempt(async () => {
@@ -82,7 +85,7 @@ function names({ definitions, aggregates }, { category, stream, more }) {
 }
 
 const answering = (regions) => regions.filter(({ answer }) => !answer.error);
-const isSame = (regions) => new Set(answering(regions).map(({ answer }) => JSON.stringify(answer.value))).size < 2;
+const isSame = (regions) => new Set(answering(regions).map(({ answer }) => answer.value_text)).size < 2;
 
 function verdict(regions) {
   const silent = regions.filter(({ answer }) => answer.error);
@@ -125,5 +128,5 @@ function value(found) {
     return h("dl", {}, Object.entries(found).map(([name, inner]) => fact(name, value(inner))));
   }
   if (typeof found === "object") return h("span", { class: "quiet" }, "empty");
-  return typeof found === "number" ? number(found) : String(found);
+  return String(found);
 }

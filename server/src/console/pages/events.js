@@ -1,6 +1,7 @@
 // Events as rows. Aggregates, conflicts and streams show them alike.
 
 import { h } from "./dom.js";
+import { indented } from "./json.js";
 import { address, bytes, clock, colour, fact, list, number, region } from "./say.js";
 
 const OUTCOMES = { kept: "counts", won: "counts", lost: "does not count", open: "not decided" };
@@ -9,12 +10,7 @@ const OUTCOMES = { kept: "counts", won: "counts", lost: "does not count", open: 
 export function payload({ payload, bytes: length }, isLong = false) {
   if (payload == null) return `${bytes(length)} that are not text`;
   if (!payload) return "no payload";
-  if (!isLong) return payload;
-  try {
-    return JSON.stringify(JSON.parse(payload), null, 2);
-  } catch {
-    return payload;
-  }
+  return isLong ? indented(payload) : payload;
 }
 
 export const keyOf = ({ dot }) => `${dot.region}-${dot.incarnation}-${dot.shard}-${dot.seq}`;
