@@ -236,7 +236,9 @@ impl Sequencer {
         if let Some(verdict) = self.known(region, &submission.request, content, first_sent) {
             return verdict;
         }
-        if let Some(refusal) = self.forbids(region, &submission) {
+        let length = |stream: &str| self.next_revision(region, stream);
+        let strays = || crate::kafka::kind::forbids(region, &submission, length);
+        if let Some(refusal) = self.forbids(region, &submission).or_else(strays) {
             return Verdict::Refused(refusal);
         }
         let mut expectations = submission.expectations;

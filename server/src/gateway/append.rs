@@ -259,6 +259,7 @@ impl Gateway {
         let hops = call.hops;
         self.await_seen(&append, deadline).await?;
         self.check_schemas(shard, account, &mut append.submission).await?;
+        self.decide_topics(shard, &mut append, deadline).await?;
         let mut asked = Vec::new();
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of

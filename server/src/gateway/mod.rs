@@ -38,6 +38,7 @@ mod schemas;
 mod settings;
 mod shards;
 mod subjects;
+mod topics;
 mod transactions;
 pub(crate) mod validate;
 pub(crate) mod wire;

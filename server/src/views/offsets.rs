@@ -3,12 +3,17 @@
 //! A category has [`PARTITIONS`] partitions, and a hash puts each stream into one. The *offset* of an event is the number of
 //! events of its partition that come before it in the global order. This view keeps the regional position for each offset:
 //! the newest ones in memory, the others on disk in *runs*.
+//!
+//! A declaration before the first event gives a category another number of partitions. At most [`PARTITIONS`] of them get events.
+
+mod pending;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::event::{category, part_of};
+use anabranch_core::kafka::kind::{is_topic_stream, read_declaration};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, kafka};
 use anabranch_log::derived::states::{CHANGES_MAX, Change, StateError, States};
@@ -22,7 +27,7 @@ use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError};
 use super::read::{Order, View};
 use super::states::SharedStates;
 
-/// Number of partitions of every category. Another number would change all offsets.
+/// Number of partitions of a category that declares none. Another number would change all offsets.
 pub const PARTITIONS: usize = 8;
 /// Largest number of positions in a run.
 const RUN: usize = 1024;
@@ -36,6 +41,8 @@ const PREFIX: &[u8] = b"offsets";
 const PROGRESS: u8 = 0;
 const ENDS: u8 = 1;
 const RUNS: u8 = 2;
+/// Name of the progress. A node that finds none under this name counts again.
+const FORMAT: &str = "2";
 
 /// Offset that the next event of each partition gets.
 pub type Ends = [u64; PARTITIONS];
@@ -52,6 +59,7 @@ pub struct Offsets {
     walked: watch::Sender<u64>,
     /// A key that a reader could not read.
     damaged: parking_lot::Mutex<Option<StateError>>,
+    pending: parking_lot::Mutex<pending::Pending>,
 }
 
 /// Positions that are not on disk yet.
@@ -59,8 +67,23 @@ pub struct Offsets {
 struct Recent {
     /// Value of [`SharedStates::removals`] for which the disk continues into these. `None` until the follower has looked.
     removals: Option<u64>,
-    categories: BTreeMap<String, [Run; PARTITIONS]>,
+    categories: BTreeMap<String, Topic>,
     events: usize,
+    /// Events that have their offsets, here or on disk.
+    counted: Context,
+}
+
+/// Newest positions of a category.
+struct Topic {
+    /// Number of partitions, once the first event or a declaration has decided it.
+    partitions: Option<u32>,
+    runs: [Run; PARTITIONS],
+}
+
+/// Returns the partition of a stream. The events that created a topic come before its declaration, and do not depend on it.
+fn partition_of(stream: &str, partitions: Option<u32>) -> usize {
+    let declared = partitions.filter(|_| !is_topic_stream(stream));
+    part_of(stream, declared.unwrap_or(u32::MAX).min(PARTITIONS as u32) as u16).into()
 }
 
 /// Positions of the events from an offset on.
@@ -98,10 +121,12 @@ impl Offsets {
 
     /// Returns the ends of a category's partitions. May wait for the disk, like the other questions.
     pub fn ends(&self, category: &str) -> Result<Ends, NotBuilt> {
-        self.look(|recent| match recent.categories.get(category) {
-            Some(runs) => Ok(runs.each_ref().map(Run::end)),
-            None => self.stored_ends(category),
-        })
+        self.look(|recent| Ok(self.counts(recent, category)?.0))
+    }
+
+    /// Returns true if all these events have their offsets.
+    pub fn has_counted(&self, events: &Context) -> bool {
+        self.recent.read().counted.covers(events)
     }
 
     /// Returns the positions of the events from an offset on: some, but not all. The result is empty only at the end.
@@ -113,7 +138,7 @@ impl Offsets {
     ) -> Result<Vec<u64>, NotBuilt> {
         self.look(|recent| {
             if let Some(positions) =
-                recent.categories.get(category).and_then(|runs| runs[partition].from(offset))
+                recent.categories.get(category).and_then(|topic| topic.runs[partition].from(offset))
             {
                 return Ok(positions[..positions.len().min(RUN)].to_vec());
             }
@@ -154,13 +179,16 @@ impl Offsets {
         })
     }
 
-    fn stored_ends(&self, category: &str) -> Result<Ends, StateError> {
+    /// Returns the ends of a category, and its number of partitions if that is decided.
+    fn counts(&self, recent: &Recent, category: &str) -> Result<(Ends, Option<u32>), StateError> {
+        if let Some(topic) = recent.categories.get(category) {
+            return Ok((topic.runs.each_ref().map(Run::end), topic.partitions));
+        }
         let key = key(ENDS, category);
-        let Some(stored) = self.states.get(&key)? else { return Ok(Ends::default()) };
-        numbers(stored)
-            .ok()
-            .and_then(|ends| ends.try_into().ok())
-            .ok_or(StateError::Damaged { key })
+        let Some(stored) = self.states.get(&key)? else { return Ok(Default::default()) };
+        let stored = numbers(stored).unwrap_or_default();
+        let (ends, rest) = stored.split_first_chunk().ok_or(StateError::Damaged { key })?;
+        Ok((*ends, rest.first().map(|partitions| *partitions as u32)))
     }
 }
 
@@ -200,9 +228,7 @@ struct Follower<V> {
     view: Arc<V>,
     offsets: Arc<Offsets>,
     order: Order,
-    /// Events that have their offsets.
-    counted: Context,
-    /// Last of them, unless it is on disk already.
+    /// Last event that was counted, unless it is on disk already.
     last: Option<Witness>,
 }
 
@@ -213,19 +239,14 @@ impl<V: View> Follower<V> {
             recent: RwLock::default(),
             walked: watch::Sender::new(0),
             damaged: Default::default(),
+            pending: Default::default(),
         });
-        Self {
-            view,
-            offsets,
-            order: Order::after(Context::new()),
-            counted: Context::new(),
-            last: None,
-        }
+        Self { view, offsets, order: Order::after(Context::new()), last: None }
     }
 
     /// Continues from the disk. Returns false if the log is not applied that far yet.
     fn resume(&mut self, removals: u64) -> Result<bool, PassError> {
-        let key = key(PROGRESS, "");
+        let key = key(PROGRESS, FORMAT);
         let decode = |mut reader: Reader| {
             Ok::<_, DecodeError>((
                 reader.varint("position")?,
@@ -235,22 +256,23 @@ impl<V: View> Follower<V> {
         };
         let stored =
             self.offsets.states.get(&key)?.and_then(|bytes| decode(Reader::new(bytes)).ok());
-        self.counted = Context::new();
-        if let Some((position, stamp, counted)) = stored {
+        let mut counted = Context::new();
+        if let Some((position, stamp, cut)) = stored {
             if self.view.region(|region| region.position()) <= position {
                 return Ok(false);
             }
             if self.slice_at(position, 1)?.is_some_and(|slice| slice.bundle().stamp().0 == stamp) {
-                self.counted = counted;
+                counted = cut;
             }
         }
-        if self.counted.is_empty() {
+        if counted.is_empty() {
             self.offsets.states.remove_all(PREFIX)?;
         }
-        self.order = Order::after(self.counted.clone());
+        self.order = Order::after(counted.clone());
         self.last = None;
-        self.offsets.walked.send_replace(self.counted.events());
-        *self.offsets.recent.write() = Recent { removals: Some(removals), ..Recent::default() };
+        self.offsets.walked.send_replace(counted.events());
+        *self.offsets.recent.write() =
+            Recent { removals: Some(removals), counted, ..Recent::default() };
         Ok(true)
     }
 
@@ -285,25 +307,33 @@ impl<V: View> Follower<V> {
             .zip(slice.positions())
             .filter(|(event, _)| event.seq >= next.first || planted::is(Bug::KafkaOffsetsByRegion))
         {
-            let name = category(event.stream);
+            let declared = read_declaration(event.stream, event.payload);
+            let name = declared.map_or_else(|| category(event.stream), |(name, _)| name);
             if !recent.categories.contains_key(name) && kafka::has_topic(name) {
-                let runs =
-                    offsets.stored_ends(name)?.map(|first| Run { first, positions: Vec::new() });
-                recent.categories.insert(name.to_owned(), runs);
+                let (ends, partitions) = offsets.counts(&recent, name)?;
+                let runs = ends.map(|first| Run { first, positions: Vec::new() });
+                recent.categories.insert(name.to_owned(), Topic { partitions, runs });
             }
-            if let Some(runs) = recent.categories.get_mut(name) {
-                runs[usize::from(part_of(event.stream, PARTITIONS as u16))]
-                    .positions
-                    .push(position);
-                recent.events += 1;
+            match (recent.categories.get_mut(name), declared) {
+                (Some(topic), Some((_, count))) => {
+                    topic.partitions = topic.partitions.or(Some(count))
+                }
+                (Some(Topic { partitions, runs }), None) => {
+                    if partitions.is_none() && !is_topic_stream(event.stream) {
+                        *partitions = Some(PARTITIONS as u32);
+                    }
+                    runs[partition_of(event.stream, *partitions)].positions.push(position);
+                    recent.events += 1;
+                }
+                (None, _) => {}
             }
             self.last = Some((position, slice.bundle().stamp().0));
             if recent.categories.len() >= RECENT_CATEGORIES || recent.events >= RECENT_EVENTS {
-                self.counted.advance(&next.origin, event.seq);
+                recent.counted.advance(&next.origin, event.seq);
                 self.write(&mut recent)?;
             }
         }
-        self.counted.advance(&next.origin, next.bundle.last);
+        recent.counted.advance(&next.origin, next.bundle.last);
         Ok(true)
     }
 
@@ -312,10 +342,11 @@ impl<V: View> Follower<V> {
         let mut progress = Vec::new();
         progress.put_varint(position);
         progress.put_varint(stamp);
-        self.counted.encode(&mut progress);
-        let mut changes: Vec<Change> = vec![(key(PROGRESS, ""), Some(progress.into()))];
-        for (category, runs) in &recent.categories {
-            changes.push((key(ENDS, category), encode(runs.iter().map(Run::end))));
+        recent.counted.encode(&mut progress);
+        let mut changes: Vec<Change> = vec![(key(PROGRESS, FORMAT), Some(progress.into()))];
+        for (category, Topic { partitions, runs }) in &recent.categories {
+            let counts = runs.iter().map(Run::end).chain(partitions.map(u64::from));
+            changes.push((key(ENDS, category), encode(counts)));
             for (partition, run) in runs.iter().enumerate() {
                 for (positions, first) in run.positions.chunks(RUN).zip((run.first..).step_by(RUN))
                 {
@@ -443,7 +474,7 @@ mod tests {
         check(&mut follower(&site, &states), "cart");
         let mut restarted = follower(&site, &states);
         assert!(restarted.resume(0).unwrap());
-        assert!((1..site.frontier().events()).contains(&restarted.counted.events()));
+        assert!((1..site.frontier().events()).contains(&restarted.order.position()));
         check(&mut restarted, "cart");
     }
 

@@ -5,6 +5,7 @@
 //! Source: docs/adr/0033-kafka.md.
 
 pub mod group;
+pub mod kind;
 #[cfg(test)]
 mod tests;
 pub mod transaction;
@@ -18,6 +19,8 @@ use crate::sequencer::{Expectation, Expected, Submission};
 
 /// Largest number of partitions of a log topic.
 pub const PARTITIONS_MAX: u32 = 256;
+/// Type of the events that count the partitions of a log topic.
+const PARTITION_ADDED: &str = "PartitionAdded";
 /// Bytes of the name of a topic.
 const TOPIC_BYTES: usize = 249;
 /// Bytes of the name of a group, and of a transactional id.
@@ -141,7 +144,7 @@ pub fn add_partitions(category: &str, known: u32, wanted: u32) -> Result<Submiss
         expected: Expected::NoStream,
     };
     let events = (known..wanted)
-        .map(|_| Event::bare(stream.clone(), "PartitionAdded", Bytes::new()))
+        .map(|_| Event::bare(stream.clone(), PARTITION_ADDED, Bytes::new()))
         .collect();
     let expectations =
         (known..wanted).map(empty).chain([Expectation { stream, expected }]).collect();

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anabranch_client::{Client, event};
 use anabranch_core::Event;
+use anabranch_core::kafka::kind::{declaration, declaring_stream};
 use anabranch_core::kafka::{Move, PARTITIONS_MAX, add_partitions, category_of, is_id};
 use anabranch_core::sequencer::Submission;
+use anabranch_server::views::offsets::PARTITIONS;
 use anyhow::{Context, Result, ensure};
 
 use super::connect::{Connect, explain};
@@ -28,6 +30,9 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 1)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
         partitions: u32,
+        /// Create a category topic instead, before its first event. It has 8 partitions and no home
+        #[arg(long, conflicts_with = "partitions")]
+        category: bool,
         #[command(flatten)]
         connect: Connect,
     },
@@ -48,7 +53,14 @@ pub enum Command {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::Create { topic, partitions, connect } => {
+        Command::Create { topic, category: true, connect, .. } => {
+            let category = category_of(&topic).map_err(|wrong| WrongUsage(wrong.to_string()))?;
+            declare(&connect.client().await?, &category)
+                .await
+                .with_context(|| format!("create the topic {topic}"))?;
+            println!("{topic} is created, as a category topic with {PARTITIONS} partitions");
+        }
+        Command::Create { topic, partitions, category: false, connect } => {
             let category = category_of(&topic).map_err(|wrong| WrongUsage(wrong.to_string()))?;
             let home = create(&connect.client().await?, &category, partitions)
                 .await
@@ -85,11 +97,26 @@ pub async fn run(command: Command) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Creates a topic, and returns its home.
-async fn create(client: &Client, category: &str, partitions: u32) -> Result<String> {
+/// Refuses a category that has events, or is declared as a topic.
+async fn check_new(client: &Client, category: &str) -> Result<()> {
     let first =
         client.streams().categories().prefix(category).limit(1).page("").await.map_err(explain)?;
     ensure!(first.streams.iter().all(|listed| listed.name != category), "it exists");
+    let stream = declaring_stream(category);
+    let first = client.streams().prefix(&stream).limit(1).page("").await.map_err(explain)?;
+    ensure!(first.streams.iter().all(|listed| listed.name != stream), "it exists");
+    Ok(())
+}
+
+/// Creates a category topic.
+async fn declare(client: &Client, category: &str) -> Result<()> {
+    check_new(client, category).await?;
+    append(client, declaration(category, PARTITIONS as u32).into()).await
+}
+
+/// Creates a log topic, and returns its home.
+async fn create(client: &Client, category: &str, partitions: u32) -> Result<String> {
+    check_new(client, category).await?;
     let classes = client.classes();
     let home = match classes
         .get(category)

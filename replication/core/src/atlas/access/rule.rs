@@ -15,8 +15,14 @@ use crate::refusal::Invalid;
 use crate::{class, conflict, retention};
 
 /// Categories of the streams that hold declarations. The declared category follows after a `-`.
-pub(super) const DECLARATIONS: [&str; 4] =
-    [Definition::CATEGORY, conflict::Declaration::CATEGORY, class::CATEGORY, "$schema"];
+pub(super) const DECLARATIONS: [&str; 6] = [
+    Definition::CATEGORY,
+    conflict::Declaration::CATEGORY,
+    class::CATEGORY,
+    "$schema",
+    crate::kafka::kind::DECLARED,
+    crate::kafka::kind::HOMED,
+];
 
 /// Kind of action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,129 @@
+//! The kind of a topic. Consumers create topics too, so `CreateTopics` does not tell who will write. The first write does:
+//! an event outside the partitions turns an empty log topic into a category topic. A log topic with records refuses such an
+//! event, because no consumer would get it.
+
+use bytes::Bytes;
+
+use super::{PARTITION_ADDED, PARTITIONS_MAX, has_topic, partition_stream, topic_of, topic_stream};
+use crate::event::{Event, category};
+use crate::prepared::PREPARED;
+use crate::refusal::{Invalid, Refusal};
+use crate::region::Region;
+use crate::sequencer::{Expectation, Expected, Submission};
+
+/// Category of the streams that declare category topics. The payload is the number of partitions.
+pub const DECLARED: &str = "$kafka.category";
+/// Category of the streams that say that a home was declared only because a client created a topic.
+pub const HOMED: &str = "$kafka.homed";
+
+/// Returns the stream that declares a category topic.
+pub fn declaring_stream(category: &str) -> String {
+    format!("{DECLARED}-{category}")
+}
+
+/// Returns the event that declares a category topic.
+pub fn declaration(category: &str, partitions: u32) -> Event {
+    Event::bare(declaring_stream(category), "CategoryTopicDeclared", partitions.to_string().into())
+}
+
+/// Returns the category and the number of partitions, if an event declares a category topic.
+pub fn read_declaration<'a>(stream: &'a str, payload: &[u8]) -> Option<(&'a str, u32)> {
+    let category = stream.strip_prefix(DECLARED)?.strip_prefix('-')?;
+    let partitions = std::str::from_utf8(payload).ok()?.parse().ok()?;
+    (1..=PARTITIONS_MAX).contains(&partitions).then_some((category, partitions))
+}
+
+/// Returns the event that says that the home of a category serves only its log topic.
+pub fn homed_for_topic(category: &str) -> Event {
+    Event::bare(format!("{HOMED}-{category}"), "HomedForTopic", Bytes::new())
+}
+
+/// Returns the append that turns a log topic into a category topic, if it has no records.
+pub fn conversion(category: &str, partitions: u32) -> Submission {
+    let streams = (0..partitions).map(|nth| partition_stream(category, nth));
+    let expectations = streams
+        .chain([declaring_stream(category)])
+        .map(|stream| Expectation { stream, expected: Expected::NoStream })
+        .collect();
+    Submission { expectations, ..declaration(category, partitions).into() }
+}
+
+/// Returns the number of partitions, if the category is a log topic.
+pub fn log_partitions(region: &Region, category: &str) -> Option<u32> {
+    partitions_by(region, category, |stream| applied(region, stream))
+}
+
+fn applied(region: &Region, stream: &str) -> u64 {
+    region.stream(stream).map_or(0, |head| head.next_revision)
+}
+
+fn partitions_by(region: &Region, category: &str, length: impl Fn(&str) -> u64) -> Option<u32> {
+    region.homes().ruling(category)?;
+    let count = length(&topic_stream(category)).min(PARTITIONS_MAX.into()) as u32;
+    (count > 0 && has_topic(category) && length(&declaring_stream(category)) == 0).then_some(count)
+}
+
+/// Returns true if a stream is a part of the log topic of its category.
+pub fn is_part(stream: &str, partitions: u32) -> bool {
+    let number = stream.split_once('-').and_then(|(_, id)| id.parse().ok());
+    let is_partition = |nth| nth < partitions && partition_stream(category(stream), nth) == stream;
+    number.is_some_and(is_partition) || is_topic_stream(stream)
+}
+
+/// Returns true if the stream has the name that [`topic_stream`] gives.
+pub fn is_topic_stream(stream: &str) -> bool {
+    stream.split_once('-').is_some_and(|(_, id)| id == "partitions")
+}
+
+/// Returns true if the event only says that a topic has one more partition.
+pub fn adds_partition(stream: &str, kind: &str) -> bool {
+    kind == PARTITION_ADDED && is_topic_stream(stream)
+}
+
+/// Finds a stream that a submission writes outside the partitions of a log topic. Also returns their number.
+fn stray<'a>(
+    region: &Region,
+    Submission { request, expectations, .. }: &'a Submission,
+    length: impl Fn(&str) -> u64,
+) -> Option<(&'a str, u32)> {
+    // Only a region with one shard has topics.
+    if region.homes().is_empty() || region.shards() != Some(1) {
+        return None;
+    }
+    let written = request.events.iter().filter(|event| !event.is_of_the_store());
+    // The expectations of a prepare name the streams of its events.
+    let is_prepare = request.events.last().is_some_and(|event| event.kind == PREPARED);
+    let prepared = expectations.iter().filter(|_| is_prepare).map(|on| on.stream.as_str());
+    let mut last = "";
+    let streams = written.map(|event| event.stream.as_str()).chain(prepared);
+    streams.filter(|stream| std::mem::replace(&mut last, stream) != *stream).find_map(|stream| {
+        let partitions = partitions_by(region, category(stream), &length)?;
+        (!is_part(stream, partitions)).then_some((stream, partitions))
+    })
+}
+
+/// Finds an empty log topic that a submission needs as a category topic. Returns its category and number of partitions.
+pub fn to_convert(region: &Region, submission: &Submission) -> Option<(String, u32)> {
+    let (stream, partitions) = stray(region, submission, |stream| applied(region, stream))?;
+    let name = category(stream);
+    (0..partitions)
+        .all(|nth| region.stream(&partition_stream(name, nth)).is_none())
+        .then(|| (name.to_owned(), partitions))
+}
+
+/// Refuses events that would be missing from their topic. `length` returns the number of events in a stream.
+pub(crate) fn forbids(
+    region: &Region,
+    submission: &Submission,
+    length: impl Fn(&str) -> u64,
+) -> Option<Refusal> {
+    let (stream, partitions) = stray(region, submission, length)?;
+    let name = category(stream);
+    let problem = format!(
+        "{stream} is not a partition of the log topic {}, so no Kafka consumer would get its events; \
+         append to a stream from {name}-0 to {name}-{}, or to another category",
+        topic_of(name),
+        partitions - 1
+    );
+    Some(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)))
+}
