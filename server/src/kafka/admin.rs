@@ -6,6 +6,7 @@ use std::time::Duration;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::class::Change;
 use anabranch_core::event::category;
+use anabranch_core::kafka::kind::{declaring_stream, homed_for_topic, is_part, log_partitions};
 use anabranch_core::kafka::{Code, add_partitions, category_of};
 use anabranch_core::retention::Scope;
 use anabranch_core::sequencer::Submission;
@@ -13,7 +14,6 @@ use anabranch_core::{Context, Refusal};
 use tokio::time::{Instant, sleep};
 
 use super::connection::Session;
-use super::topics::log_partitions;
 use super::wire::{Fault, In, Out, Read};
 use crate::env::blocking;
 use crate::gateway::{Append, AppendError, Call};
@@ -140,22 +140,16 @@ impl Session {
                 format!("{key} is not served; set a rule for {name} with `anabranch retention`"),
             ));
         }
-        let added = add_partitions(&name, 0, partitions)
+        let mut added = add_partitions(&name, 0, partitions)
             .map_err(|invalid| Fault::new(Code::InvalidPartitions, invalid))?;
-        let (listing, is_homed, epoch) = self.kafka.state().region(|region| {
+        let (is_declared, is_homed, epoch) = self.kafka.state().region(|region| {
             (
-                region.listing(),
+                region.stream(&declaring_stream(&name)).is_some(),
                 region.homes().of_category(&name).is_some(),
                 region.homes().next_epoch(&name),
             )
         });
-        let wanted = name.clone();
-        if self
-            .pass
-            .account
-            .long_work(move |_| listing.iter().any(|(stream, _)| category(stream) == wanted))
-            .await
-        {
+        if is_declared || self.has_stream(&name, |_| true).await {
             return Err(Fault::new(Code::TopicAlreadyExists, format!("the topic {topic} exists")));
         }
         if only_checks {
@@ -165,10 +159,41 @@ impl Session {
         if !is_homed {
             let home = self.gateway().identity().region().clone();
             seen = self
-                .change(Change::Declared { category: name, home, epoch }.event().into(), seen)
+                .change(
+                    Change::Declared { category: name.clone(), home, epoch }.event().into(),
+                    seen,
+                )
                 .await?;
+            added.request.events.push(homed_for_topic(&name));
         }
-        self.change(added, seen).await.map(drop)
+        self.change(added, seen).await?;
+        // Events can have been appended while the regions confirmed the home.
+        if self.has_stream(&name, move |stream| !is_part(stream, partitions)).await {
+            let deadline = Instant::now() + CONFIRMED_WITHIN;
+            let converted = self.gateway().convert_topic(&name, partitions, deadline).await;
+            return Err(match converted {
+                Ok(_) | Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {
+                    Fault::new(Code::TopicAlreadyExists, format!("the topic {topic} exists"))
+                }
+                Err(error) => Fault::new(Code::RequestTimedOut, error),
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns true if a category has such a stream. Looks at all streams.
+    async fn has_stream(
+        &self,
+        name: &str,
+        is_such: impl Fn(&str) -> bool + Send + 'static,
+    ) -> bool {
+        let listing = self.kafka.state().region(|region| region.listing());
+        let name = name.to_owned();
+        let is_wanted = move |stream: &str| category(stream) == name && is_such(stream);
+        self.pass
+            .account
+            .long_work(move |_| listing.iter().any(|(stream, _)| is_wanted(stream)))
+            .await
     }
 
     async fn grow(&self, topic: &str, partitions: u32, only_checks: bool) -> Result<(), Fault> {

@@ -199,6 +199,19 @@ pub(super) fn check_headers(mut bytes: Bytes) -> Read<()> {
     }
 }
 
+/// Returns the value of the last header with a name. A null value is returned as an empty one.
+pub(super) fn header(mut bytes: Bytes, name: &str) -> Read<Option<Bytes>> {
+    let mut found = None;
+    for _ in 0..signed(&mut bytes)? {
+        let is_wanted = field(&mut bytes)?.is_some_and(|other| other == name);
+        let value = field(&mut bytes)?;
+        if is_wanted {
+            found = Some(value.unwrap_or_default());
+        }
+    }
+    Ok(found)
+}
+
 /// Returns headers as they are sent.
 pub(super) fn headers(pairs: &[(&str, &str)]) -> Bytes {
     let mut out = Vec::new();

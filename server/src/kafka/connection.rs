@@ -10,10 +10,13 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
+use super::ahead::Ahead;
 use super::login::Sasl;
 use super::produce::Outcomes;
 use super::wire::{Broken, In, Out, Read};
-use super::{Kafka, admin, fetch, groups, login, produce, progress, topics, transactions};
+use super::{
+    Kafka, admin, fetch, groups, list_offsets, login, produce, progress, topics, transactions,
+};
 use crate::admission::Caller;
 use crate::env::{Connection, GREETING_WITHIN, Remote};
 use crate::gateway::{Credentials, Gateway, Pass};
@@ -59,7 +62,7 @@ const GREETINGS: &[Served] = served! {
 const WORK: &[Served] = served! {
     0, 0..=8, NEVER, produce::produce;
     1, 4..=11, NEVER, fetch::fetch;
-    2, 1..=5, NEVER, fetch::list_offsets;
+    2, 1..=5, NEVER, list_offsets::list_offsets;
     3, 0..=8, NEVER, topics::metadata;
     8, 2..=7, NEVER, progress::commit;
     9, 1..=7, 6, progress::fetch;
@@ -95,6 +98,7 @@ pub(super) struct Session {
     pub(super) outcomes: Outcomes,
     /// Number of fetches so far.
     pub(super) fetches: usize,
+    pub(super) ahead: Ahead,
 }
 
 /// Answers requests until the client is gone.
@@ -109,6 +113,7 @@ pub(super) async fn serve(kafka: Arc<Kafka>, stream: Connection) {
         new_member: None,
         outcomes: Outcomes::default(),
         fetches: 0,
+        ahead: Ahead::default(),
     };
     let mut stream = BufReader::new(stream);
     let broken = loop {

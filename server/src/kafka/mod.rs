@@ -7,12 +7,17 @@
 //! - Requests about groups and transactions go to the leader of their home region ([`coordinator`]).
 
 mod admin;
+mod ahead;
 mod batch;
 mod connection;
 mod coordinator;
 mod fetch;
 mod groups;
+mod list_offsets;
 mod login;
+mod memo;
+mod once;
+mod partition;
 mod produce;
 mod progress;
 mod record;
@@ -36,6 +41,8 @@ use crate::gateway::Gateway;
 use crate::shard::ShardState;
 use crate::views::offsets::Offsets;
 use crate::views::states::SharedStates;
+use memo::Memo;
+use topics::Partition;
 
 /// Parts that the port is served from.
 pub struct Parts {
@@ -55,6 +62,11 @@ struct Kafka {
     offsets: Arc<Offsets>,
     cluster: String,
     distance: i32,
+    starts: Memo<Partition, partition::Start>,
+    /// Ends of runs of deleted events, by the offset from which a consumer has read.
+    holes: Memo<(Partition, u64), u64>,
+    times: Memo<Partition, list_offsets::Times>,
+    searches: once::Searches,
 }
 
 impl Kafka {
@@ -82,7 +94,16 @@ pub async fn serve(listener: Box<dyn Listener>, parts: Parts, stop: impl Future<
         states,
         stopping.subscribe(),
     );
-    let kafka = Arc::new(Kafka { api, offsets, cluster, distance });
+    let kafka = Arc::new(Kafka {
+        api,
+        offsets,
+        cluster,
+        distance,
+        starts: Memo::default(),
+        holes: Memo::default(),
+        times: Memo::default(),
+        searches: Arc::default(),
+    });
     let accepting = async {
         let mut incoming =
             kafka.gateway().connections(listener, "kafka").take_until(Box::pin(stop));

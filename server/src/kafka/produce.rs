@@ -11,15 +11,18 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::id::ProducerId;
 use anabranch_core::kafka::Code;
+use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::transaction::Sequences;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Limits, Refusal, Request};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::batch::Batch;
 use super::connection::Session;
-use super::record::events_of;
-use super::topics::{Partition, log_partitions};
+use super::once::{Retry, Writer, Written, birth_of};
+use super::record::events_with_subjects;
+use super::topics::Partition;
 use super::wire::{self, Broken, Fault, In, Out, Read};
 use crate::admission::Held;
 use crate::env::blocking;
@@ -43,6 +46,8 @@ struct Outcome {
     epoch: u32,
     sequences: Sequences,
     is_written: bool,
+    /// Time before which the batch was not written, if one is known. That holds for the next batch too.
+    since: Option<Instant>,
 }
 
 /// Batch of an idempotent producer.
@@ -83,14 +88,19 @@ impl Outcomes {
             || in_log(batch.tag(next)) == Some(true)
     }
 
-    fn note(&mut self, batch: Numbered, is_written: bool) {
+    /// Returns a time before which a batch was not written.
+    fn since(&self, batch: Numbered) -> Option<Instant> {
+        self.of(batch).filter(|last| last.sequences.next == batch.sequences.first)?.since
+    }
+
+    fn note(&mut self, batch: Numbered, is_written: bool, since: Option<Instant>) {
         if is_written || !self.has_earlier_failure(batch) {
             if self.0.len() >= OUTCOMES_MAX && !self.0.contains_key(&batch.id) {
                 self.0.pop_first();
             }
             self.0.insert(
                 batch.id,
-                Outcome { epoch: batch.epoch, sequences: batch.sequences, is_written },
+                Outcome { epoch: batch.epoch, sequences: batch.sequences, is_written, since },
             );
         }
     }
@@ -126,33 +136,41 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
         batches
             .push(session.check(&topic, partition, batch, transaction.is_some(), &mut held).await);
     }
+    let first_of = |batch: &Result<Checked, Fault>| {
+        session.kafka.first_at_hand(&Partition::Log(batch.as_ref().ok()?.stream.clone()))
+    };
+    let firsts: Vec<_> = batches.iter().map(first_of).collect();
     let offsets = match transaction {
         Some(id) => session.stage(&id, batches).await,
         None => {
             // From here on, the gateway counts the events.
             drop(held);
             let shared = &*session;
-            let offsets =
+            let began = Instant::now();
+            let written =
                 join_all(batches.into_iter().zip(&numbered).map(|(batch, numbered)| async {
                     shared.append(batch?, *numbered, within).await
                 }))
                 .await;
-            for (numbered, offset) in numbered.into_iter().zip(&offsets) {
-                numbered.into_iter().for_each(|batch| session.outcomes.note(batch, offset.is_ok()));
+            for (numbered, written) in numbered.into_iter().zip(&written) {
+                let since = written.as_ref().is_ok_and(|written| written.is_new).then_some(began);
+                if let Some(batch) = numbered {
+                    session.outcomes.note(batch, written.is_ok(), since);
+                }
             }
-            offsets
+            written.into_iter().map(|written| Ok(written?.offset.cast_signed())).collect()
         }
     };
     if acks == 0 {
         return if offsets.iter().all(Result::is_ok) { Ok(false) } else { Err(Broken::NotWritten) };
     }
-    let mut offsets = offsets.into_iter();
+    let mut offsets = offsets.into_iter().zip(firsts);
     out.by_topic(topics, |out, ()| {
-        let offset = offsets.next().expect("each batch has its outcome");
+        let (offset, first) = offsets.next().expect("each batch has its outcome");
         let fault = offset.as_ref().err();
         out.code(fault.map(|fault| fault.0)).i64(*offset.as_ref().unwrap_or(&-1));
-        // No time of the broker, the first offset of the log, and no errors for single records.
-        out.since(2, |out| out.i64(-1)).since(5, |out| out.i64(0));
+        // No time of the broker, the first offset of the log if it is known, and no errors for single records.
+        out.since(2, |out| out.i64(-1)).since(5, |out| out.i64(first.map_or(-1, u64::cast_signed)));
         out.since(8, |out| out.length(0).optional_text(fault.map(|fault| &*fault.1)))
     });
     out.throttle(1);
@@ -191,11 +209,11 @@ impl Session {
         };
         let kafka = Arc::clone(&self.kafka);
         // The client may know of a log topic that this node has not heard of yet.
-        let has_events = move || {
-            kafka.offsets.ends(&category).is_ok_and(|ends| ends.iter().any(|end| *end > 0))
+        let is_category = move || {
+            matches!(kafka.offsets.partitions(&**kafka.state(), &category), Ok(Some(_)))
                 && kafka.state().region(|region| log_partitions(region, &category)).is_none()
         };
-        Err(if blocking(has_events).await {
+        Err(if blocking(is_category).await {
             Fault::new(
                 Code::InvalidTopic,
                 format!("{topic} is a category topic, and only Anabranch's own API writes those"),
@@ -232,7 +250,7 @@ impl Session {
         let limits = self.gateway().settings().limits.clone();
         let read = move || {
             Ok::<_, Fault>(Checked {
-                events: events_of(&stream, batch.records(&limits)?)?,
+                events: events_with_subjects(&stream, batch.records(&limits)?)?,
                 stream,
                 batch,
             })
@@ -250,31 +268,36 @@ impl Session {
         checked
     }
 
-    /// Appends a batch, and returns its first offset.
+    /// Appends a batch, unless it is there.
     async fn append(
         &self,
-        Checked { events, .. }: Checked,
+        Checked { events, batch, .. }: Checked,
         numbered: Option<Numbered>,
         within: Duration,
-    ) -> Result<i64, Fault> {
-        let in_log = |tag| self.kafka.state().region(|region| region.has_written(tag));
-        if numbered.is_some_and(|batch| !self.outcomes.is_next(batch, in_log)) {
-            return Err(Fault::new(
-                Code::NotEnoughReplicas,
-                "the batch before this one is not written yet",
-            ));
+    ) -> Result<Written, Fault> {
+        let writer = Writer {
+            gateway: self.gateway(),
+            searches: &self.kafka.searches,
+            call: Call::new(Arc::clone(&self.pass), Some(within)),
+            deadline: Instant::now() + within,
+        };
+        let Some((numbered, (producer, sequences))) = numbered.zip(batch.producer) else {
+            return Ok(writer.append(submission(None, events).into()).await?);
+        };
+        let state = self.kafka.state();
+        let retry = Retry {
+            tag: numbered.tag(sequences.next),
+            previous: Some(numbered.tag(sequences.first)),
+            floor: birth_of(producer.id, state.region(|region| region.newest_stamp())),
+            since: self.outcomes.since(numbered),
+        };
+        if self.outcomes.is_next(numbered, |tag| state.region(|region| region.has_written(tag))) {
+            return Ok(writer.append_once(retry, events).await?);
         }
-        let records = events.len() as u64;
-        let producer = numbered.map(|batch| batch.tag(batch.sequences.next));
-        let appended = self
-            .gateway()
-            .append(
-                Call::new(Arc::clone(&self.pass), Some(within)),
-                submission(producer, events).into(),
-            )
-            .await;
-        let appended = appended.map_err(|failed| Fault::from(*failed.error))?;
-        Ok(appended.revisions.first().map_or(-1, |(_, last)| (last + 1 - records).cast_signed()))
+        // The region may remember only later batches of the producer.
+        writer.find(retry, &submission(None, events).into()).await?.map_err(|_| {
+            Fault::new(Code::NotEnoughReplicas, "the batch before this one is not written yet")
+        })
     }
 }
 
@@ -318,8 +341,8 @@ mod tests {
         assert!(
             outcomes.is_next(batch(50), |_| None) && !outcomes.is_next(batch(50), |_| Some(false))
         );
-        outcomes.note(batch(50), false);
-        outcomes.note(batch(60), false);
+        outcomes.note(batch(50), false, None);
+        outcomes.note(batch(60), false, None);
         assert!(!outcomes.is_next(batch(60), |_| None) && !outcomes.is_next(batch(70), |_| None));
         assert!(
             outcomes.is_next(batch(60), |_| Some(true)),
@@ -329,7 +352,7 @@ mod tests {
             outcomes.is_next(Numbered { epoch: 1, ..batch(60) }, |_| None)
                 && outcomes.is_next(batch(50), |_| None)
         );
-        outcomes.note(batch(50), true);
+        outcomes.note(batch(50), true, None);
         assert!(
             outcomes.is_next(batch(60), |_| Some(false))
                 && !outcomes.is_next(batch(70), |_| Some(false))

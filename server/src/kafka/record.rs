@@ -34,6 +34,24 @@ pub(super) fn events_of(stream: &str, records: Vec<Record>) -> Result<Vec<Event>
     records.into_iter().map(|record| event_of(stream, record)).collect()
 }
 
+/// Does the same as [`events_of`], and gives each event the subject that a header names. Its value is then encrypted.
+pub(super) fn events_with_subjects(
+    stream: &str,
+    records: Vec<Record>,
+) -> Result<Vec<Event>, Fault> {
+    let with_subject = |record: Record| {
+        let subject = batch::header(record.headers.clone(), SUBJECT)?;
+        let mut event = event_of(stream, record)?;
+        if let Some(subject) = subject {
+            event
+                .metadata
+                .insert(SUBJECT.to_owned(), String::from_utf8_lossy(&subject).into_owned());
+        }
+        Ok(event)
+    };
+    records.into_iter().map(with_subject).collect()
+}
+
 fn event_of(
     stream: &str,
     Record { timestamp, key, value, headers }: Record,
@@ -94,6 +112,12 @@ pub(super) fn record_of(one: &PlacedEvent, plain: Plain) -> Record {
     }
 }
 
+/// Returns the timestamp of the record for an event.
+pub(super) fn timestamp_of(one: &PlacedEvent) -> i64 {
+    let produced = (*one.event.kind == *KIND).then(|| as_produced(one, None)).flatten();
+    produced.map_or(one.stamp().unix_ms().cast_signed(), |record| record.timestamp)
+}
+
 /// Returns `None` if a client of our own API has used the type, with other metadata.
 fn as_produced(one: &PlacedEvent, value: Option<Bytes>) -> Option<Record> {
     let mut record = Record { timestamp: -1, key: None, value, headers: NO_HEADERS };
@@ -107,6 +131,7 @@ fn as_produced(one: &PlacedEvent, value: Option<Bytes>) -> Option<Record> {
                 batch::check_headers(record.headers.clone()).ok()?;
             }
             NO_VALUE => record.value = None,
+            SUBJECT if one.event.metadata().iter().any(|(name, _)| **name == *HEADERS) => {}
             _ => return None,
         }
     }

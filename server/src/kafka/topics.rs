@@ -5,10 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::kafka::{
-    Code, PARTITIONS_MAX, category_of, partition_stream, topic_of, topic_stream,
-};
-use anabranch_core::region::Region;
+use anabranch_core::kafka::kind::{declaring_stream, log_partitions};
+use anabranch_core::kafka::{Code, PARTITIONS_MAX, category_of, partition_stream, topic_of};
 use tokio::time::timeout;
 
 use super::Kafka;
@@ -26,19 +24,12 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(1);
 pub(super) const NOT_TOLD: i32 = i32::MIN;
 
 /// Place of the records of a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Partition {
     /// This stream of a log topic.
     Log(String),
     /// This part of a category.
     Category(String, usize),
-}
-
-/// Returns the number of partitions, if the category is a log topic.
-pub(super) fn log_partitions(region: &Region, category: &str) -> Option<u32> {
-    let stream = topic_stream(category);
-    region.homes().of(&stream)?;
-    Some(region.stream(&stream)?.next_revision.min(PARTITIONS_MAX.into()) as u32)
 }
 
 /// Returns the category of a topic, if the caller may do one of these things with it.
@@ -75,12 +66,16 @@ impl Kafka {
     ) -> Result<Partition, Code> {
         let category = permitted(pass, verbs, topic)?;
         let partition = partition.cast_unsigned();
+        let is_declared =
+            || self.state().region(|region| region.stream(&declaring_stream(&category)).is_some());
         // The record of a new topic can be behind a client that comes from another node.
         match self.state().region(|region| log_partitions(region, &category)) {
             Some(count) if partition < count => {
                 Ok(Partition::Log(partition_stream(&category, partition)))
             }
-            None if (partition as usize) < PARTITIONS => {
+            None if (partition as usize) < PARTITIONS
+                || (partition < PARTITIONS_MAX && is_declared()) =>
+            {
                 Ok(Partition::Category(category, partition as usize))
             }
             _ => Err(Code::UnknownTopicOrPartition),
@@ -106,16 +101,29 @@ impl Kafka {
         if !pass.sees(&Streams::Category(category.clone())) {
             permitted(pass, &[Verb::Read], topic)?;
         }
-        // This order, because the event that makes a log topic also gets an offset.
-        let ends = self.offsets.ends(&category);
-        if let Some(count) = self.state().region(|region| log_partitions(region, &category)) {
+        let of_log = || self.state().region(|region| log_partitions(region, &category));
+        if let Some(count) = of_log() {
             return Ok(count);
         }
-        match (ends, counted) {
-            (Ok(ends), _) if ends.iter().any(|end| *end > 0) => Ok(PARTITIONS as u32),
-            (Ok(_), Ok(())) => Err(Code::UnknownTopicOrPartition),
-            _ => Err(Code::LeaderNotAvailable),
+        let of_category = self.category_partitions(&category, counted);
+        // The event that makes a log topic also counts as one of its category. It may have come just now.
+        match of_log().map_or(of_category, |count| Ok(Some(count))) {
+            Ok(count) => count.ok_or(Code::UnknownTopicOrPartition),
+            Err(NotBuilt) => Err(Code::LeaderNotAvailable),
         }
+    }
+
+    fn category_partitions(
+        &self,
+        category: &str,
+        counted: Result<(), NotBuilt>,
+    ) -> Result<Option<u32>, NotBuilt> {
+        if let Some(count) = self.offsets.partitions(&**self.state(), category)? {
+            return Ok(Some(count));
+        }
+        counted?;
+        let ends = self.offsets.held_ends(&**self.state(), category)?;
+        Ok(ends.iter().any(|end| *end > 0).then_some(PARTITIONS as u32))
     }
 
     fn all_topics(&self, pass: &Pass) -> BTreeSet<String> {

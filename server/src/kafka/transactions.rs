@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::connection::Session;
 use super::coordinator::ask_transaction;
+use super::once::new_producer;
 use super::produce::{Checked, submission};
 use super::wire::{self, Fault, In, Out, Read};
 use crate::gateway::AppendError;
@@ -64,6 +65,10 @@ impl Session {
         for batch in batches {
             let checked = async {
                 let Checked { stream, batch, events } = batch?;
+                if events.iter().any(|event| event.subject().is_some()) {
+                    let why = "a record of a transaction may not have the header $subject: its staged copy could not be forgotten";
+                    return Err(Fault::new(Code::InvalidRecord, why));
+                }
                 self.check_as_commit(events).await.map_err(AppendError::from)?;
                 let (producer, sequences) = batch.producer.ok_or_else(|| {
                     Fault::new(
@@ -117,6 +122,7 @@ pub(super) async fn init(session: &mut Session, mut from: In, out: &mut Out) -> 
     let timeout_ms = from.i32()?.max(0).cast_unsigned();
     let known = from.since(3, read_producer)?.filter(|known| known.id >= 0);
     let nonce = session.kafka.random();
+    let newest = session.kafka.state().region(|region| region.newest_stamp());
     let begun = match id {
         Some(id) => {
             session
@@ -135,7 +141,7 @@ pub(super) async fn init(session: &mut Session, mut from: In, out: &mut Out) -> 
         None => session
             .pass
             .check_some(&Verb::Append.on(Streams::ALL))
-            .map(|()| Answer::Producer(Producer { id: nonce, epoch: 0 }))
+            .map(|()| Answer::Producer(Producer { id: new_producer(newest, nonce), epoch: 0 }))
             .map_err(|_| Code::ClusterAuthorizationFailed),
     };
     let producer = if let Ok(Answer::Producer(producer)) = begun {

@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::ledger::{Along, Ledger, events_in, stream_of};
+use super::ledger::{Along, Ledger, events_in, read, stream_of};
 use super::question::{Question, Reply, question};
 use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby};
 use crate::admission::Caller;
@@ -30,6 +30,7 @@ use crate::api::Api;
 use crate::env::blocking;
 use crate::gateway::{AppendError, Call, Gateway};
 use crate::kafka::batch::Batch;
+use crate::kafka::once::{Retry, Writer};
 use crate::kafka::produce::{producer_id, submission};
 use crate::kafka::record::events_of;
 use crate::shard::ShardState;
@@ -95,7 +96,7 @@ impl Coordinator {
                 )
                 .await);
         }
-        self.finish(gateway, id, &mut open.ledger).await?;
+        self.finish(gateway, id, &mut open.ledger, None).await?;
         let Some(asked) = asked else {
             // The record of a commit may still be on its way. This one is written after it, or not at all.
             if is_known {
@@ -124,25 +125,33 @@ impl Coordinator {
             if state.commit().is_some() {
                 self.committing.lock().insert(id.clone());
             }
+            let decided = Instant::now();
             open.ledger.store(gateway, along).await?;
-            self.finish(gateway, id, &mut open.ledger).await?;
+            self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
         }
         *slot = Some(open);
         Ok(answer)
     }
 
-    /// Carries a commit out, if one is under way.
+    /// Carries a commit out, if one is under way. Nothing of it was copied before `since`.
     async fn finish(
         &self,
         gateway: &Gateway,
         id: &str,
         ledger: &mut Ledger<Transaction>,
+        since: Option<Instant>,
     ) -> Result<(), Trouble> {
         while let Some(Commit { staged, served, groups, ticket }) = ledger.state.commit() {
             if !staged.is_empty() {
+                let writer = Writer {
+                    gateway,
+                    searches: &self.searches,
+                    call: Call::new(gateway.own_pass(), Some(COPY_WITHIN)).checked(),
+                    deadline: Instant::now() + COPY_WITHIN,
+                };
                 let copied =
-                    copy_page(gateway, id, &mut ledger.state, staged.clone(), &served).await;
-                // The retry keys of copies are forgotten one day, so the ledger must not be behind during a long wait.
+                    copy_page(&writer, id, &mut ledger.state, staged.clone(), &served, since).await;
+                // The retry keys of copies are forgotten one day, and a ledger that is behind would then cause a search.
                 let has_more = ledger.state.commit().is_some_and(|left| {
                     !left.staged.is_empty() && (left.staged != staged || left.served != served)
                 });
@@ -263,42 +272,40 @@ fn along(
 
 /// Copies the first page of the staged batches to the streams that are not `served`, and notes in `state` what is done.
 async fn copy_page(
-    gateway: &Gateway,
+    writer: &Writer<'_>,
     id: &str,
     state: &mut Transaction,
     staged: Range<u64>,
     served: &BTreeSet<String>,
+    since: Option<Instant>,
 ) -> Result<(), Trouble> {
     let staging = stream_of_kind(STAGED_PREFIX, id, state);
     let sequence = staged.start + 1;
-    let (reader, name) = (gateway.clone(), staging.clone());
-    let (end, mut streams) = blocking(move || read_page(&reader, &name, staged)).await?;
+    let (reader, name) = (writer.gateway.clone(), staging.clone());
+    let (floor, (end, mut streams)) = blocking(move || {
+        let log = reader.shard_of_access().state();
+        let first = read(log, &name, staged.start)?;
+        Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
+    })
+    .await?;
     streams.retain(|stream, _| !served.contains(stream));
     let copy = |(stream, events): (String, Vec<Event>)| {
         let tag = ProducerTag { id: producer_id(&staging, &stream), epoch: 0, sequence };
-        let append = submission((!planted::is(Bug::KafkaCommitCopiedTwice)).then_some(tag), events);
         async move {
-            (
-                stream,
-                gateway
-                    .append(
-                        Call::new(gateway.own_pass(), Some(COPY_WITHIN)).checked(),
-                        append.into(),
-                    )
-                    .await,
-            )
+            let written = if planted::is(Bug::KafkaCommitCopiedTwice) {
+                writer.append(submission(None, events).into()).await
+            } else {
+                writer.append_once(Retry { tag, previous: None, floor, since }, events).await
+            };
+            (stream, written)
         }
     };
     let mut outcome = Ok(());
     for (stream, appended) in join_all(streams.into_iter().map(copy)).await {
         match appended {
             // A partition that is deleted for good would have lost the records a moment later.
-            Err(failed)
-                if !matches!(*failed.error, AppendError::Refused(Refusal::Tombstoned { .. })) =>
-            {
-                outcome = Err(failed.into())
-            }
-            _ => state.serve(stream),
+            Ok(_) | Err(AppendError::Refused(Refusal::Tombstoned { .. })) => state.serve(stream),
+            Err(error) => outcome = Err(Trouble::Append(error.into())),
         }
     }
     outcome.map(|()| state.copied(end))

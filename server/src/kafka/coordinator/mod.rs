@@ -8,11 +8,13 @@
 //! this node still leads. Everything in its memory can be lost at any time. A request may arrive twice, and late.
 
 mod commit;
+mod frontier;
 mod groups;
 mod ledger;
 mod question;
 mod slots;
 
+pub(super) use frontier::frontier_of;
 pub(super) use groups::known_groups;
 pub(super) use question::{ask_group, ask_transaction};
 
@@ -76,6 +78,7 @@ pub struct Coordinator {
     committing: Mutex<BTreeSet<String>>,
     /// Term in which this node was last seen to lead, and since when.
     leading: Mutex<Option<(u64, Instant)>>,
+    searches: super::once::Searches,
 }
 
 impl Coordinate for Coordinator {
@@ -199,6 +202,7 @@ impl Coordinator {
                     .await?
                     .map(Reply::Transaction)
             }
+            Request::Frontier => Ok(frontier::answer(gateway).await?),
             Request::Resume => {
                 self.handle_transaction(gateway, &question, None).await?.map(Reply::Transaction)
             }

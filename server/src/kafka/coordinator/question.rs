@@ -48,12 +48,16 @@ pub(super) enum Request {
     },
     /// Finishes the commit of a transactional id, if one is under way.
     Resume,
+    /// Asks what the region holds.
+    Frontier,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
     Group(group::Answer),
     Transaction(transaction::Answer),
+    /// An encoded context.
+    Frontier(Vec<u8>),
     Refused(Code),
     /// The coordinator could not answer, for this reason.
     Again(String),
@@ -80,7 +84,7 @@ impl Question {
         format!("{prefix}{}", self.id)
     }
 
-    fn encode(&self, batches: &[Bytes]) -> Bytes {
+    pub(super) fn encode(&self, batches: &[Bytes]) -> Bytes {
         let mut out = Vec::new();
         out.put_slice_with_len(
             &serde_json::to_vec(self).expect("requests have only texts and numbers as keys"),

@@ -1,0 +1,159 @@
+//! Finding offsets: the two ends of a partition, and the first record at or after a time.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::kafka::Code;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Kafka;
+use super::connection::Session;
+use super::coordinator::frontier_of;
+use super::partition::not_built;
+use super::record::timestamp_of;
+use super::topics::Partition;
+use super::wire::{self, In, Out, Read};
+
+/// Times that stand for the two ends of a partition.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// Longest wait until this node holds what its leader holds, and the pause between two questions to the leader. The wait
+/// outlasts an election, because some admin clients do not ask again.
+const APPLIED_WITHIN: Duration = Duration::from_secs(8);
+const ASK_EVERY: Duration = Duration::from_millis(50);
+/// Longest wait until those events are final.
+const FINAL_WITHIN: Duration = Duration::from_millis(500);
+/// Bytes of events that a search reads at once.
+const PAGE_BYTES: usize = 1024 * 1024;
+/// Number of spans of a partition at which neighbours are joined.
+const SPANS_MAX: usize = 512;
+
+/// Highest timestamps of the records that searches have passed. Timestamps can fall, so only these say what may be left out.
+#[derive(Clone, Default)]
+pub(super) struct Times {
+    /// Offset before which all records were seen.
+    end: u64,
+    /// Number of offsets in a span, as a power of two.
+    span_log: u32,
+    highest: Vec<i64>,
+}
+
+impl Times {
+    fn note(&mut self, offset: u64, time: i64) {
+        while offset >> self.span_log >= SPANS_MAX as u64 {
+            self.highest =
+                self.highest.chunks(2).map(|two| two[0].max(two[two.len() - 1])).collect();
+            self.span_log += 1;
+        }
+        let span = (offset >> self.span_log) as usize;
+        self.highest.resize(self.highest.len().max(span + 1), i64::MIN);
+        self.highest[span] = self.highest[span].max(time);
+        self.end = self.end.max(offset + 1);
+    }
+
+    /// Returns the first offset from `offset` on whose record can be at or after a time.
+    fn candidate(&self, offset: u64, time: i64) -> u64 {
+        let mut spans = (0_u64..).zip(&self.highest).skip((offset >> self.span_log) as usize);
+        let found = spans.find(|(_, highest)| **highest >= time);
+        found.map_or(self.end, |(span, _)| span << self.span_log).max(offset)
+    }
+}
+
+pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let _replica = from.i32()?;
+    let _isolation = from.since(2, In::i8)?;
+    let asked =
+        from.by_topic(|from| from.since(4, In::i32).and_then(|_leader_epoch| from.i64()))?;
+    let kafka = Arc::clone(&session.kafka);
+    let is_current = kafka.catch_up().await;
+    let counted = kafka.await_counted().await;
+    let asked =
+        wire::map(asked, |topic, partition, time| match session.readable(topic, partition)? {
+            _ if !is_current => Err(Code::NotLeaderOrFollower),
+            Partition::Category(..) if counted.is_err() => Err(Code::LeaderNotAvailable),
+            partition => Ok((partition, time)),
+        });
+    if wire::entries(&asked).flatten().any(|(one, _)| matches!(one, Partition::Category(..))) {
+        kafka.await_final().await;
+    }
+    let search = move |_: &_| {
+        wire::map(asked, |_, _, asked| {
+            asked.and_then(|(partition, time)| kafka.offset_at(&partition, time))
+        })
+    };
+    let found = session.pass.account.long_work(search).await;
+    out.throttle(2).by_topic(found, |out, found| {
+        let (time, offset) = found.unwrap_or((-1, -1));
+        out.code(found.err()).i64(time).i64(offset).since(4, |out| out.i32(-1))
+    });
+    Ok(true)
+}
+
+impl Kafka {
+    /// Waits until this node holds all that its region has acknowledged. Returns false if it cannot be sure of that.
+    async fn catch_up(&self) -> bool {
+        let deadline = Instant::now() + APPLIED_WITHIN;
+        while Instant::now() < deadline {
+            if let Some(held) = frontier_of(&self.api, self.gateway().identity().region()).await {
+                return self.state().await_context(&held, deadline).await.is_ok();
+            }
+            sleep(ASK_EVERY).await;
+        }
+        false
+    }
+
+    /// Waits a moment for the offsets of all events that this node holds. A consumer that starts now can then read them.
+    async fn await_final(&self) {
+        let held = self.state().frontier();
+        let deadline = Instant::now() + FINAL_WITHIN;
+        let mut walked = self.offsets.walked();
+        // The count avoids the view's lock, which is held while the view waits for the disk.
+        let _ = timeout_at(deadline, walked.wait_for(|walked| *walked >= held.events())).await;
+    }
+
+    /// Returns the timestamp and the offset that a client asks for with `time`.
+    fn offset_at(&self, partition: &Partition, time: i64) -> Result<(i64, i64), Code> {
+        let offset = match (time, partition) {
+            (LATEST, Partition::Log(_)) => self.end(partition)?,
+            (LATEST, Partition::Category(category, nth)) => {
+                let ends = self.offsets.held_ends(&**self.state(), category).map_err(not_built)?;
+                ends.get(*nth).copied().unwrap_or_default()
+            }
+            (EARLIEST, _) => self.first(partition)?,
+            (0.., _) => {
+                let open = self.first(partition)?..self.end(partition)?;
+                let mut times = self.times.of(partition).unwrap_or_default();
+                let found = self.search(partition, open, time, &mut times);
+                self.times.keep(partition.clone(), times);
+                return found;
+            }
+            _ => return Err(Code::InvalidRequest),
+        };
+        Ok((-1, offset.cast_signed()))
+    }
+
+    fn search(
+        &self,
+        partition: &Partition,
+        mut open: Range<u64>,
+        time: i64,
+        times: &mut Times,
+    ) -> Result<(i64, i64), Code> {
+        loop {
+            open.start = times.candidate(open.start, time);
+            if open.is_empty() {
+                return Ok((-1, -1));
+            }
+            let page = self.page(partition, open.start, PAGE_BYTES)?;
+            for (one, offset) in page.into_iter().zip(&mut open) {
+                let record = one.filter(|one| self.is_record(one));
+                let found = record.map_or(i64::MIN, |one| timestamp_of(&one));
+                times.note(offset, found);
+                if found >= time {
+                    return Ok((found, offset.cast_signed()));
+                }
+            }
+        }
+    }
+}
