@@ -13,7 +13,9 @@ from inspect import isgenerator
 from threading import Semaphore, Thread
 
 import groups
+import kinds
 import logins
+import offsets
 import producers
 import records
 import tools
@@ -22,7 +24,8 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-CHECKS = [check for module in [logins, groups, producers, tours, records, tools] for check in module.CHECKS]
+MODULES = [logins, groups, offsets, producers, tours, kinds, records, tools]
+CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)
 

@@ -10,6 +10,7 @@ from uuid import UUID
 from cluster import SOON, eventually
 from confluent_kafka import KafkaError
 from librdkafka import CATEGORY_PARTITIONS, error_of, numbered, refused, send
+from world import World
 
 MIB = 1 << 20
 ALL_BYTES = bytes(range(256))
@@ -119,7 +120,19 @@ def only_log_topics_take_records(world):
     return "an unknown topic and a category topic refuse them"
 
 
+def a_subject_is_never_stored_in_plain(world: World) -> str:
+    us = world.us
+    topic = us.create("personal")
+    records = [{"value": "secret", "headers": [("$subject", "ada")]}]
+    refused(lambda: send(us.producer(), topic, records), "INVALID_RECORD")
+    producer = us.transactional(topic)
+    producer.begin_transaction()
+    refused(lambda: send(producer, topic, records), "INVALID_RECORD")
+    return "refused without a master key, and in a transaction"
+
+
 CHECKS = [
+    a_subject_is_never_stored_in_plain,
     records_come_back_byte_for_byte,
     compressed_batches_are_read,
     events_are_records_of_their_category,
