@@ -99,14 +99,9 @@ impl Shape {
             far,
             sync: millis(&mut random, 0, 4),
             segment_bytes: *[64, 64, 64, 128].choose(&mut random).expect("not empty") * 1024,
-            // Kafka's producers do not say that a batch is a retry, so one that is forgotten is written again.
-            remembered: *[
-                if speaks_kafka { REMEMBERED_BYTES } else { 24 * 1024 },
-                REMEMBERED_BYTES,
-                REMEMBERED_BYTES,
-            ]
-            .choose(&mut random)
-            .expect("not empty"),
+            remembered: *[24 * 1024, REMEMBERED_BYTES, REMEMBERED_BYTES]
+                .choose(&mut random)
+                .expect("not empty"),
         }
     }
 

@@ -19,6 +19,7 @@ use super::wire::{Producer, Wire};
 const TIMED_OUT: i16 = 7;
 /// Codes after which the outcome is unknown, and the request may be repeated.
 const RETRIABLE: [i16; 9] = [3, 5, 6, TIMED_OUT, 14, 15, 16, 19, 51];
+pub const OUT_OF_RANGE: i16 = 1;
 pub const OLD_GENERATION: i16 = 22;
 pub const UNKNOWN_MEMBER: i16 = 25;
 pub const REBALANCING: i16 = 27;
@@ -45,6 +46,8 @@ type Produced = (i16, i64, i64);
 pub const PRODUCE: Api<(Table<Produced>, i32)> = Api(0, 3, |got| first(&got.0, |one| one.0));
 /// The caller looks at the code of each partition.
 pub const FETCH: Api<(i32, Table<Fetched>)> = Api(1, 4, |_| 0);
+/// The answer has the error code, a time and the offset of each partition.
+pub const LIST_OFFSETS: Api<Table<(i16, i64, i64)>> = Api(2, 1, |got| first(got, |one| one.0));
 pub const OFFSET_COMMIT: Api<(i32, Table<i16>)> = Api(8, 3, |got| first(&got.1, |code| *code));
 pub const OFFSET_FETCH: Api<(i32, Table<Committed>, i16)> =
     Api(9, 3, |got| if got.2 == 0 { first(&got.1, |one| one.2) } else { got.2 });

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::client::{
     FETCH, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, OFFSET_COMMIT, OFFSET_FETCH, OLD_GENERATION,
-    REBALANCING, SYNC_GROUP, UNKNOWN_MEMBER,
+    OUT_OF_RANGE, REBALANCING, SYNC_GROUP, UNKNOWN_MEMBER,
 };
 use super::wire::{self, Wire};
 use super::{
@@ -120,8 +120,9 @@ impl Actor {
         let wanted = each(offsets, |offset| (*offset, FETCH_BYTES));
         let request = (-1, 100, 1, FETCH_BYTES, self.random.random_range(0..=1_i8), wanted);
         let Ok((_, fetched)) = self.kafka.ask(&FETCH, &request).await else { return };
-        for (partition, (.., batches)) in fetched {
+        for (partition, (code, .., batches)) in fetched {
             let from = offsets[&partition];
+            assert_ne!(code, OUT_OF_RANGE, "{partition:?} was read up to {from}");
             let mut records = wire::records(batches);
             // A batch may begin before the offset.
             records.retain(|(offset, _)| *offset >= from);

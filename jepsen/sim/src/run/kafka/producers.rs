@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anabranch_client::event;
 use anabranch_history::checks::kafka::{Commit, Outcome, Partition, Read, Table, Write};
+use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IteratorRandom;
 use tokio::time::timeout;
 
 use super::client::{
-    ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, INIT_PRODUCER_ID, PRODUCE,
+    ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, INIT_PRODUCER_ID, LIST_OFFSETS, PRODUCE,
     TXN_OFFSET_COMMIT,
 };
 use super::wire::{self, Producer, TRANSACTIONAL};
@@ -28,13 +29,23 @@ pub(super) struct Life {
     id: Option<String>,
     producer: Producer,
     sequences: Table<i32>,
+    /// Batches outside of transactions that were acknowledged.
+    sent: Vec<Sent>,
 }
+
+/// Batch with its partition and its values.
+type Sent = (Bytes, Partition, Vec<String>);
 
 impl Actor {
     pub(super) async fn init(&mut self, id: Option<String>) -> Life {
         let request = (id.clone(), TRANSACTION_TIMEOUT_MS);
         let answer = self.kafka.insist(&INIT_PRODUCER_ID, &request).await;
-        Life { id, producer: answer.expect("a producer gets an id").2, sequences: Table::new() }
+        Life {
+            id,
+            producer: answer.expect("a producer gets an id").2,
+            sequences: Table::new(),
+            sent: Vec::new(),
+        }
     }
 
     /// Notes the beginning of a write. Returns its number, and the values of its records.
@@ -66,19 +77,32 @@ impl Actor {
         let attributes = if life.id.is_some() { TRANSACTIONAL } else { 0 };
         let batch = wire::batch(attributes, life.producer, *sequence, values);
         *sequence += values.len() as i32;
-        let request =
-            (life.id.clone(), -1_i16, PRODUCE_TIMEOUT_MS, Table::from([(to.clone(), batch)]));
-        loop {
-            let from = self.kafka.insist(&PRODUCE, &request).await?.0[to].1;
-            if life.id.is_none() {
-                let records = (from..).zip(values.to_vec()).collect();
-                let region = region_name(self.home);
-                self.told().reads.push(Read { region, partition: to.clone(), from, records });
-            }
-            if self.random.random_ratio(7, 8) {
-                return Ok(());
-            }
+        let sent = (batch, to.clone(), values.to_vec());
+        self.deliver(life, &sent).await?;
+        while self.random.random_ratio(1, 8) {
+            self.deliver(life, &sent).await?;
         }
+        life.sent.extend(life.id.is_none().then_some(sent));
+        Ok(())
+    }
+
+    async fn deliver(&mut self, life: &Life, (batch, to, values): &Sent) -> Result<(), i16> {
+        let batches = Table::from([(to.clone(), batch.clone())]);
+        let request = (life.id.clone(), -1_i16, PRODUCE_TIMEOUT_MS, batches);
+        let from = self.kafka.insist(&PRODUCE, &request).await?.0[to].1;
+        if life.id.is_some() {
+            return Ok(());
+        }
+        let records = (from..).zip(values.clone()).collect();
+        let region = region_name(self.home);
+        self.told().reads.push(Read { region, partition: to.clone(), from, records });
+        let latest = (-1, Table::from([(to.clone(), -1_i64)]));
+        if let Ok(ends) = self.kafka.ask(&LIST_OFFSETS, &latest).await {
+            let end = ends[to].2;
+            let due = from + values.len() as i64;
+            assert!(end >= due, "{to:?} ends at {end} after an acknowledgement up to {due}");
+        }
+        Ok(())
     }
 
     pub(super) async fn produce(mut self) {
@@ -90,6 +114,11 @@ impl Actor {
             let to = self.some_partitions(1).remove(0);
             if self.send(&mut life, &to, &values).await.is_ok() {
                 self.end(write, Outcome::Committed);
+                // A retry can be so late that the region has forgotten the batch.
+                let late = if is_last { 4 } else { self.random.random_ratio(1, 4).into() };
+                for sent in life.sent.iter().choose_multiple(&mut self.random, late) {
+                    self.deliver(&life, sent).await.expect("a retry gets its first outcome");
+                }
                 if is_last {
                     return self.rest();
                 }
