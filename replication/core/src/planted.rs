@@ -46,6 +46,8 @@ bugs! {
     CursorAheadOfMerge = "cursor-ahead-of-merge",
     /// A rule is written to the first shard only (law 5).
     RuleInFirstShardOnly = "rule-in-first-shard-only",
+    /// Leaders do not copy the rules of the first shard: a change that stops half-way stays so (law of shards).
+    RulesNotCopied = "rules-not-copied",
     /// A region imports an event before the events in its context (law 3).
     ContextIgnored = "context-ignored",
     /// Imports do not raise the clock: an effect is stamped before its cause (law 10).
@@ -271,6 +273,7 @@ impl Bug {
         Self::IdleShardSilent,
         Self::CursorAheadOfMerge,
         Self::RuleInFirstShardOnly,
+        Self::RulesNotCopied,
     ];
 
     /// Bugs about access. Only the simulation's runs with users can find them.

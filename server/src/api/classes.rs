@@ -6,8 +6,9 @@
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::class::{Change, Declared, Home, Homes};
 use anabranch_core::event::category;
-use anabranch_core::{Context, Digest, RegionName};
-use anabranch_proto::convert::{Problem, invalid};
+use anabranch_core::sequencer::ClassRefused;
+use anabranch_core::{Context, Digest, Refusal, RegionName};
+use anabranch_proto::convert::{Problem, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::classes_client::ClassesClient;
 use anabranch_proto::v1::classes_server::Classes as Service;
@@ -103,6 +104,11 @@ impl Service for Api {
         let category = &self.name("category", message.category.clone())?;
         self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
         let session = (&message.session_token, message.deadline_ms);
+        // Once the first shard has ended the home, the others follow. So they have to object before.
+        for shard in self.gateway.shards().iter().skip(1) {
+            self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
+            shard.state().region(|region| check_together(region.homes(), category))?;
+        }
         self.change(self.shards_of_rules(), &request, session, |homes, is_first| {
             let asked = if is_first { message.epoch } else { 0 };
             let next = homes.next_epoch(category);
@@ -173,6 +179,13 @@ impl Service for Api {
             .unwrap_or_default();
         Ok(Response::new(all))
     }
+}
+
+/// Refuses if a stream has another home than its category.
+fn check_together(homes: &Homes, category: &str) -> Result<(), Status> {
+    let Some((stream, home)) = homes.away_from(category).next() else { return Ok(()) };
+    let apart = ClassRefused::Apart { stream: stream.to_owned(), home: home.region.clone() };
+    Err(refusal_status(Refusal::Class(apart)))
 }
 
 /// Adds what the copy of a class in another shard waits for. A shard with another home is itself waited for.

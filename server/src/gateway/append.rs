@@ -172,6 +172,8 @@ impl Gateway {
         let within = call.within.unwrap_or(self.settings().append_within);
         let mut first = self.admit(ShardId(0), call.clone(), append.clone(), span).await?;
         append.submission.expectations.clear();
+        // So each copy is stamped after the original.
+        append.seen.merge(&first.token.context);
         for shard in self.shards().of_rules().skip(1).map(Shard::id) {
             let call =
                 Call { within: Some(within.saturating_sub(began.elapsed())), ..call.clone() };
@@ -402,7 +404,7 @@ impl Gateway {
 /// Says that a change of a rule has stopped at a shard.
 pub(crate) fn in_some_shards(shard: ShardId, why: &str) -> String {
     format!(
-        "the change is made in the shards before shard {shard}, but not in all; repeat it. Shard {shard}: {why}"
+        "the change is made in the shards before shard {shard}, but not yet in all. Rules follow by themselves; repeat a change of a group. Shard {shard}: {why}"
     )
 }
 

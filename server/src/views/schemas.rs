@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anabranch_core::ShardId;
 use anabranch_log::store::StoreError;
 use anabranch_schema::{STREAM_PREFIX, Schema};
 use parking_lot::Mutex;
@@ -22,10 +23,10 @@ pub struct Current {
     pub schema: Option<Arc<Schema>>,
 }
 
-/// Schemas that were needed so far, by their streams.
+/// Schemas that were needed so far, by their shards and streams.
 #[derive(Default)]
 pub struct Schemas {
-    kept: Mutex<BTreeMap<String, Current>>,
+    kept: Mutex<BTreeMap<(Option<ShardId>, String), Current>>,
     /// Held while a schema is read, so that the appends that wait for it do not each compile it.
     loading: tokio::sync::Mutex<()>,
 }
@@ -38,8 +39,8 @@ impl Schemas {
             return Ok(Current::default());
         };
         let events = head.next_revision;
-        let known =
-            || self.kept.lock().get(&stream).filter(|known| known.events >= events).cloned();
+        let key = (view.region(|region| region.origin().map(|own| own.shard)), stream);
+        let known = || self.kept.lock().get(&key).filter(|known| known.events >= events).cloned();
         if let Some(known) = known() {
             return Ok(known);
         }
@@ -48,7 +49,7 @@ impl Schemas {
             return Ok(known);
         }
         let store = view.store().clone();
-        let name = stream.clone();
+        let name = key.1.clone();
         let parsed = blocking(move || {
             newest(&store, &name).map(|text| Schema::parse(&text.unwrap_or_default()))
         })
@@ -61,7 +62,7 @@ impl Schemas {
         if kept.len() >= KEPT_MAX {
             kept.pop_first();
         }
-        kept.insert(stream, current.clone());
+        kept.insert(key, current.clone());
         Ok(current)
     }
 }

@@ -1,5 +1,7 @@
 //! Regions with several shards.
 
+mod rules;
+
 use std::collections::BTreeSet;
 
 use anabranch_client::{Delivery, Order, Rule, Scope, shard_of};

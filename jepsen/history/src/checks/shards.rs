@@ -1,5 +1,6 @@
 //! Several shards are one store. Each acknowledged event is there once, all regions have one global order over all shards,
 //! and a cursor or a session means the same everywhere. Aggregates, conflicts, homes and groups hold in every shard.
+//! All shards end with the same rules.
 //!
 //! Source: docs/shards.md.
 //!
@@ -79,6 +80,8 @@ pub struct End {
     pub conflicts_counted: u64,
     /// Events that the group has not done.
     pub undone: u64,
+    /// Rules in force in each shard, by their streams.
+    pub rules: Vec<BTreeMap<String, String>>,
 }
 
 /// Experiences of all clients.
@@ -114,6 +117,14 @@ pub fn check(lived: &Lived) -> Verdict {
         verdict.check(end.conflicts == model.conflicts, || {
             format!("{first} and {region} list different conflicts")
         });
+        for (shard, rules) in end.rules.iter().enumerate().skip(1) {
+            verdict.check(*rules == end.rules[0], || {
+                format!(
+                    "in {region}, shard 0 has the rules {:?}, and shard {shard} has {rules:?}",
+                    end.rules[0]
+                )
+            });
+        }
         check_order(&mut verdict, region, end);
         check_folds(&mut verdict, region, end);
     }

@@ -1,6 +1,8 @@
 //! Runs with shards. Each region has writers, a banker at streams with a home, a member of the one group, and readers of
 //! both orders that go on from their cursors in any region.
 
+mod rules;
+
 use std::time::Duration;
 
 use anabranch_client::{
@@ -37,6 +39,7 @@ const PAUSE: Duration = Duration::from_millis(400);
 struct Actor {
     role: &'static str,
     home: usize,
+    shards: u16,
     sites: SimSites,
     client: Client,
     random: SmallRng,
@@ -59,6 +62,7 @@ pub(super) fn clients(
 ) -> impl Future<Output = turmoil::Result> + use<> {
     let sets_up = (0..).find(|at| !cluster.shape().guests.contains(at)) == Some(home);
     let sites = cluster.sites(&Default::default());
+    let shards = cluster.shape().shards.unwrap_or(1);
     let actor = move |role| {
         let mut random = seeds::rng(seed, &format!("{role} of {home}"));
         let client = sites.client(Wanted { home, roams: role == "roamer", seed: random.random() });
@@ -66,6 +70,7 @@ pub(super) fn clients(
         Actor {
             role,
             home,
+            shards,
             sites,
             client,
             random,
@@ -83,6 +88,7 @@ pub(super) fn clients(
         spawn_local(actor("writer").write());
         spawn_local(actor("roamer").write());
         spawn_local(actor("banker").bank());
+        spawn_local(actor("operator").change_rules());
         spawn_local(actor("member").consume());
         spawn_local(actor("global subscriber").subscribe(Order::Global));
         spawn_local(actor("regional subscriber").subscribe(Order::Regional));
@@ -313,6 +319,11 @@ impl Actor {
         for event in global().with_sources().collect().await? {
             end.order.push(seen(&event));
             end.places.extend(event.source.map(|source| source.place));
+        }
+        let all = client.read_all().collect().await?;
+        for shard in 0..self.shards {
+            end.rules
+                .push(rules::in_force(all.iter().filter(|one| one.dot.origin.shard.0 == shard)));
         }
         for is_backwards in [false, true, false, true] {
             let from = self.random.random_range(0..=end.held);

@@ -246,6 +246,14 @@ impl Homes {
             .filter(move |(stream, _)| category(stream) == of)
     }
 
+    /// Returns the streams that have another home than their category. They keep its home from ending.
+    pub fn away_from<'a>(&'a self, category: &'a str) -> impl Iterator<Item = (&'a str, &'a Home)> {
+        let declared = self.homed(category);
+        self.moved_of(category, "").filter(move |(_, home)| {
+            declared.is_some_and(|of| home.epoch > of.since && home.region != of.home.region)
+        })
+    }
+
     /// Returns the number of categories and single streams whose home is the region.
     pub fn count_in(&self, region: &RegionName) -> usize {
         let homes =

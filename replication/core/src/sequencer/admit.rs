@@ -9,7 +9,7 @@ use crate::class::{self, Change, Declared, Entry, Home, Lookup};
 use crate::declared::Versions;
 use crate::event::{Event, category};
 use crate::groups::{self, Record};
-use crate::id::{Dot, RegionName};
+use crate::id::{Dot, RegionName, ShardId};
 use crate::kafka;
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
@@ -474,7 +474,10 @@ impl Sequencer {
 ///
 /// Only applied versions are considered. Declarations on their way raise the versions, so at worst
 /// this refuses too much.
+///
+/// Only the first shard checks. The others get copies of its declarations, and may have missed some.
 fn leap(region: &Region, submission: &Submission) -> Option<Refusal> {
+    region.origin().filter(|own| own.shard == ShardId(0))?;
     let events = submission.request.events.iter().filter(|event| event.is_of_the_store());
     let declared = events.filter_map(|event| {
         Some((&event.stream, Versions::declared(&event.stream, &event.kind, &event.payload)?))

@@ -1,0 +1,134 @@
+//! The events that decide the rules of one shard. Each is read from the log once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_core::aggregate::Definition;
+use anabranch_core::class::{self, Change};
+use anabranch_core::conflict::Declaration;
+use anabranch_core::declared::Declare;
+use anabranch_core::event::category;
+use anabranch_core::retention::{self, Record, Scope};
+use anabranch_core::{Dot, Event, ShardId, Stamp};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_schema::STREAM_PREFIX;
+use bytes::Bytes;
+
+use crate::shard::{Shard, ShardState};
+
+const PAGE_EVENTS: usize = 256;
+const PAGE_BYTES: usize = 1024 * 1024;
+
+/// Event that sets a rule.
+pub(super) struct Setting {
+    /// Version of a definition or a policy; otherwise 0.
+    pub(super) version: u32,
+    pub(super) stamp: Stamp,
+    pub(super) dot: Dot,
+    pub(super) event: Event,
+}
+
+impl Setting {
+    /// Reads an event, if it sets a rule. A rule of retention comes with its scope.
+    fn read(placed: &PlacedEvent) -> Option<(Option<Scope>, Self)> {
+        let stream = placed.event.stream.as_str();
+        let kind = placed.event.kind.as_str();
+        let payload = &placed.event.payload[..];
+        let (scope, version) = match category(stream) {
+            Definition::CATEGORY => (None, Definition::read(stream, kind, payload).ok()?.version),
+            Declaration::CATEGORY => (None, Declaration::read(stream, kind, payload).ok()?.version),
+            class::CATEGORY => match Change::read(stream, kind, payload).ok()? {
+                // The home of one stream concerns only its own shard.
+                Change::Released { stream: Some(_), .. } => return None,
+                _ => (None, 0),
+            },
+            _ if stream.starts_with(retention::PREFIX) => {
+                let Record::Rule(scope, _) = Record::read(stream, kind, payload).ok()? else {
+                    return None;
+                };
+                (Some(scope), 0)
+            }
+            _ => (None, 0),
+        };
+        // A slice would keep the whole entry in memory.
+        let event = Event::bare(stream.to_owned(), kind, Bytes::copy_from_slice(payload));
+        Some((scope, Self { version, stamp: placed.stamp(), dot: placed.dot(), event }))
+    }
+
+    fn rank(&self) -> (u32, Stamp, &Dot) {
+        (self.version, self.stamp, &self.dot)
+    }
+}
+
+/// A stream of rules, as far as it was read.
+#[derive(Default)]
+struct Read {
+    events: u64,
+    last: BTreeMap<Option<Scope>, Arc<Setting>>,
+}
+
+/// Rules of one shard.
+pub(super) struct Catalog {
+    pub(super) shard: ShardId,
+    pub(super) state: Arc<ShardState>,
+    /// Number of streams whose names were looked at.
+    listed: usize,
+    documents: Vec<String>,
+    read: BTreeMap<String, Read>,
+}
+
+impl Catalog {
+    pub(super) fn of(shard: &Shard) -> Self {
+        let state = Arc::clone(shard.state());
+        Self { shard: shard.id(), state, listed: 0, documents: Vec::new(), read: BTreeMap::new() }
+    }
+
+    /// Returns the streams of definitions, policies and schemas. The applied state does not hold their content.
+    pub(super) fn documents(&mut self) -> &[String] {
+        let listing = self.state.region(|region| region.listing());
+        for stream in listing.names_after(self.listed) {
+            self.listed += 1;
+            if stream.starts_with(STREAM_PREFIX)
+                || [Definition::CATEGORY, Declaration::CATEGORY].contains(&category(stream))
+            {
+                self.documents.push(stream.to_owned());
+            }
+        }
+        &self.documents
+    }
+
+    /// Returns the last setting in a stream, by version and then by stamp. Waits for the disk.
+    pub(super) fn last(
+        &mut self,
+        stream: &str,
+        scope: Option<&Scope>,
+    ) -> Result<Option<Arc<Setting>>, StoreError> {
+        let Some(head) = self.state.region(|region| region.stream(stream)) else { return Ok(None) };
+        let read = self.read.entry(stream.to_owned()).or_default();
+        let store = self.state.store();
+        while read.events < head.next_revision {
+            let page = store.read_stream(
+                stream,
+                read.events,
+                Direction::Forward,
+                PAGE_EVENTS,
+                PAGE_BYTES,
+            )?;
+            // A repair expects the number of events that were read, so none is written after a short read.
+            let Some(end) = page.last() else { break };
+            read.events = end.revision + 1;
+            for (scope, setting) in page.iter().filter_map(Setting::read) {
+                if read.last.get(&scope).is_none_or(|known| known.rank() < setting.rank()) {
+                    read.last.insert(scope, Arc::new(setting));
+                }
+            }
+        }
+        Ok(read.last.get(&scope.cloned()).cloned())
+    }
+
+    /// Returns the number of events that [`last`](Self::last) has read of a stream.
+    pub(super) fn events_read(&self, stream: &str) -> u64 {
+        self.read.get(stream).map_or(0, |read| read.events)
+    }
+}
