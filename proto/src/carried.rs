@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 use tonic::{Code, Status};
 
-use crate::internal::carried_request::Request;
+use crate::internal::carried_request::{Bundles, Request};
 use crate::internal::carried_response::{Failure, Response};
 use crate::internal::{AskRights, Call, CarriedRequest, CarriedResponse, RightsPassed};
 use crate::v1;
@@ -53,6 +53,10 @@ pub enum Carried {
     HandOver(Bytes),
     /// Asks for the wrapped keys with these names.
     Keys(Bytes),
+    /// Asks for the public keys of all logs that the region knows.
+    Testimony,
+    /// Asks if the region holds these bundles too.
+    Confirm(Vec<Bytes>),
 }
 
 impl Carried {
@@ -69,6 +73,8 @@ impl Carried {
             Request::Founders(_) => Self::Founders,
             Request::HandOver(token) => Self::HandOver(token),
             Request::Keys(names) => Self::Keys(names),
+            Request::Testimony(_) => Self::Testimony,
+            Request::Confirm(Bundles { bundles }) => Self::Confirm(bundles),
         })
     }
 }
@@ -96,6 +102,16 @@ pub fn ask_hand_over(token: Bytes) -> Bytes {
 /// Returns the request for wrapped keys as bytes.
 pub fn ask_keys(names: Bytes) -> Bytes {
     question(Request::Keys(names))
+}
+
+/// Returns the question for public keys as bytes.
+pub fn ask_testimony() -> Bytes {
+    question(Request::Testimony(true))
+}
+
+/// Returns the request to confirm encoded bundles as bytes.
+pub fn ask_confirm(bundles: Vec<Bytes>) -> Bytes {
+    question(Request::Confirm(Bundles { bundles }))
 }
 
 fn question(request: Request) -> Bytes {

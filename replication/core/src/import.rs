@@ -5,6 +5,7 @@
 //! origin. It is never skipped and never applied, and its stamp never changes this region's clock.
 
 mod signed;
+mod witnesses;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -18,6 +19,7 @@ use crate::planted::{self, Bug};
 use crate::region::{OriginHead, Region};
 use crate::stamp::Stamp;
 use signed::Checks;
+pub use witnesses::{Testimony, Witnesses};
 
 /// Number of bundles of an origin whose chain hashes are remembered, to compare them with those of other regions.
 const CHAINS_MAX: usize = 4_096;
@@ -97,6 +99,22 @@ pub enum Held {
         origin: Origin,
         /// Region that offered them.
         via: RegionName,
+    },
+    /// The events were relayed, and cannot be checked yet. This ends when the neighbours have told their keys.
+    #[error("the key of {origin} is not known yet; the other regions are being asked")]
+    KeyUnknown {
+        /// Origin whose events were offered.
+        origin: Origin,
+    },
+    /// The neighbours contradict each other. This ends when the origin or a further witness answers, or when an operator
+    /// vouches for a sender.
+    #[error(
+        "the other regions disagree about the key of {origin}, so one of them is compromised or damaged; connect \
+         {region}, or name a region that you trust in `anabranch regions lift {region} --from`", region = .origin.region
+    )]
+    KeyDisputed {
+        /// Origin whose events were offered.
+        origin: Origin,
     },
     /// The region is parked, and the region that offers its events may not know that yet, or is parked
     /// too. This ends when another member offers them, or when the region returns.
@@ -277,6 +295,11 @@ impl Importer {
         }
         // This comes first, so that a forged bundle cannot pass for a fork.
         let checked = self.check_bundle(region, via, bundle);
+        if let Err(held @ (Held::KeyUnknown { .. } | Held::KeyDisputed { .. })) = checked {
+            // The origin may be invented. Its queue would keep the true log of that region out.
+            return Offered::Held(held);
+        }
+        checked.iter().for_each(|bundle| self.spend_confirmation(bundle));
         let queue = self.queue(region, &origin);
         let bundle = match checked {
             Ok(bundle) => bundle,

@@ -236,6 +236,8 @@ bugs! {
     ChangeNotAudited = "change-not-audited",
     /// The signature of a bundle is not checked: a relay invents events of another region (law 4).
     RelayedEventsUnchecked = "relayed-events-unchecked",
+    /// A region that lacks a key asks no witnesses: a relay invents events for a guest (law 4).
+    KeylessRelayBelieved = "keyless-relay-believed",
     /// A compacted bundle needs no signature: a relay calls its inventions compacted (law 4).
     CompactedUnchecked = "compacted-unchecked",
     /// The signature of a relayed digest is not checked: a relay promises time for another region (law 6).
@@ -287,6 +289,7 @@ impl Bug {
     /// Bugs about signatures. Only the simulation's runs with a region that lies can find them.
     pub const OF_SIGNATURES: &[Self] = &[
         Self::RelayedEventsUnchecked,
+        Self::KeylessRelayBelieved,
         Self::CompactedUnchecked,
         Self::RelayedDigestUnchecked,
         Self::ClaimUnchecked,

@@ -4,8 +4,8 @@
 //! of its own region when it sends them, so an append never waits for a signature. Other regions keep the signatures in
 //! their logs, and pass them on.
 //!
-//! A region learns a key only from the key's own region, in a session that TLS protects. It keeps the first key for
-//! ever. Source: docs/adr/0030-signatures.md.
+//! A region learns a key from the key's own region, in a session that TLS protects, or else from
+//! [witnesses](crate::import::Witnesses). It keeps the first key for ever. Source: docs/adr/0030-signatures.md.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,6 +48,18 @@ pub struct Key {
     pub public: [u8; 32],
     /// Last event that the origin wrote before it had the key. Other regions may hold these events without signatures.
     pub after: Seq,
+}
+
+impl Key {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.put(&self.public);
+        out.put_varint(self.after.0);
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let public = reader.array("public key")?;
+        Ok(Self { public, after: Seq(reader.varint("last unsigned seq")?) })
+    }
 }
 
 /// Signature of a bundle.
@@ -131,17 +143,15 @@ impl Proof {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put(&self.key.public);
-        out.put_varint(self.key.after.0);
+        self.key.encode(out);
         out.put(&self.chain.0);
         out.put(&self.bytes);
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let public = reader.array("public key")?;
-        let after = Seq(reader.varint("last unsigned seq")?);
+        let key = Key::decode(reader)?;
         let chain = Chain(reader.array("signed chain")?);
-        Ok(Self { key: Key { public, after }, chain, bytes: reader.array("signature")? })
+        Ok(Self { key, chain, bytes: reader.array("signature")? })
     }
 }
 

@@ -233,6 +233,10 @@ impl Answer for Answerer {
                 (Ok(Carried::Keys(names)), Ok(shard)) => {
                     carried::answered(shard.keys_for(from, &names))
                 }
+                (Ok(Carried::Testimony), Ok(shard)) => carried::answered(Ok(shard.testimony())),
+                (Ok(Carried::Confirm(bundles)), Ok(shard)) => {
+                    carried::answered(shard.confirm(bundles).await)
+                }
                 (Ok(Carried::Founders), Ok(shard)) => {
                     shard.state().region(|region| founders_as_answer(region.founders()))
                 }

@@ -19,11 +19,13 @@ impl Procedure<'_> {
 
     /// Lifts the holds on the events of the region. Returns true if there were none.
     pub(super) fn lift(&self, via: Option<&RegionName>) -> Result<bool, ChangeError> {
-        self.look(|state, _| {
+        self.look(|state, links| {
             // A renewed region fetches the events of its earlier life.
             if self.region != self.own {
                 self.status(state)?;
             }
+            // A guest may not have come to the admission of its neighbour yet.
+            let via = via.filter(|via| links.direct(via).is_none());
             via.map(|region| Procedure { region, ..*self }.status(state)).transpose()
         })?;
         Ok(!self.shard.lift(self.region, via))

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
-use anabranch_core::import::{Batch, Held, Importer, Offered};
+use anabranch_core::import::{Batch, Held, Importer, Offered, Witnesses};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::signing::SignedHead;
@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
 use super::state::ShardState;
+use super::witnesses::are_confirmed;
 use crate::env::Clock;
 
 /// Bytes of one origin's bundles that may wait for import.
@@ -35,6 +36,8 @@ pub(super) struct Inlet {
     importer: Mutex<Option<Importer>>,
     /// Notified when another region has offered something.
     pub(super) offered: Notify,
+    /// Notified when a neighbour has news of a log that has not told its key.
+    pub(super) lacks_key: Notify,
     /// Changes when bundles were taken from the importer, and when the importer itself changes.
     taken: watch::Sender<u64>,
     /// Changes with every digest heard. Appends that wait for other regions' receipts then look again.
@@ -96,6 +99,7 @@ impl Inlet {
         Self {
             importer: Mutex::new(None),
             offered: Notify::new(),
+            lacks_key: Notify::new(),
             taken: watch::Sender::new(0),
             heard: watch::Sender::new(0),
             about_us: Mutex::default(),
@@ -195,6 +199,12 @@ impl Inlet {
         })
     }
 
+    pub(super) fn hear_witnesses(&self, witnesses: Witnesses) {
+        if let Some(importer) = &mut *self.importer.lock() {
+            importer.hear_witnesses(witnesses);
+        }
+    }
+
     pub(super) fn lift(&self, region: &RegionName, via: Option<&RegionName>) -> bool {
         let Some(importer) = &mut *self.importer.lock() else { return false };
         via.into_iter().for_each(|via| importer.vouch(region, via));
@@ -283,7 +293,10 @@ fn told(held: &Held) -> String {
     let runbook = match held {
         Held::Clock { .. } => "clock",
         Held::Parked { .. } => "region-silent",
-        Held::Forged { .. } | Held::Unsigned { .. } => "signatures",
+        Held::Forged { .. }
+        | Held::Unsigned { .. }
+        | Held::KeyUnknown { .. }
+        | Held::KeyDisputed { .. } => "signatures",
         Held::Fork { .. }
         | Held::TwoHistories { .. }
         | Held::Forgetful { .. }
@@ -398,11 +411,11 @@ impl InletSink {
                 origin,
                 reason: format!("events from {from} on are missing"),
             }),
-            // These pass by themselves: another region is chosen to give the events, or the earlier ones arrive.
-            Some(Offered::Held(held @ (Held::Parked { .. } | Held::Restored { .. }))) => {
-                Err(OfferError::Held { origin, reason: held.to_string() })
-            }
-            Some(Offered::Held(forged @ Held::Forged { .. })) => {
+            // These pass by themselves: another region is chosen to give the events, or what they wait for arrives.
+            Some(Offered::Held(
+                held @ (Held::Parked { .. } | Held::Restored { .. } | Held::KeyUnknown { .. }),
+            )) => Err(OfferError::Held { origin, reason: held.to_string() }),
+            Some(Offered::Held(forged @ (Held::Forged { .. } | Held::KeyDisputed { .. }))) => {
                 self.note_forgery(via, &forged);
                 Err(OfferError::Held { origin, reason: forged.to_string() })
             }
@@ -416,6 +429,24 @@ impl InletSink {
                 Err(OfferError::Held { origin, reason })
             }
         }
+    }
+
+    /// Asks the other neighbours about the bundles that only a second region can prove.
+    async fn confirm(&self, via: &RegionName, bundles: &[Bundle]) -> Result<(), OfferError> {
+        if bundles.iter().all(Bundle::is_as_signed) {
+            return Ok(());
+        }
+        let unproven: Vec<Bundle> = self.ask(|importer, region| {
+            let unproven =
+                bundles.iter().filter(|one| importer.needs_confirmation(region, via, one));
+            unproven.cloned().collect()
+        })?;
+        let gossip = self.gossip.upgrade().and_then(|gossip| gossip.borrow().clone());
+        let (Some(gossip), Some(first)) = (gossip, unproven.first()) else { return Ok(()) };
+        if are_confirmed(&gossip, first.origin().shard, via, &unproven).await {
+            self.inlet.importer.lock().iter_mut().for_each(|importer| importer.confirm(&unproven));
+        }
+        Ok(())
     }
 
     /// Waits until `origin`'s queue has room. Gives up if the queue waits for other origins: their events may be
@@ -467,6 +498,7 @@ impl Sink for InletSink {
                 let reason = format!("their keys are not here: {error} (docs/forgetting.md)");
                 return Err(OfferError::Held { origin: bundles[0].origin().clone(), reason });
             }
+            self.confirm(&via, &bundles).await?;
             for (bundle, count) in bundles.into_iter().zip(1_usize..) {
                 self.room(bundle.origin()).await?;
                 self.offer_one(&via, bundle)?;
@@ -481,12 +513,19 @@ impl Sink for InletSink {
 
     fn offer_digest(&self, via: &RegionName, digest: Digest) -> bool {
         let is_believed = self.state.region(|region| {
-            let checked = self
-                .inlet
-                .importer
-                .lock()
-                .as_mut()
-                .map(|importer| importer.check_digest(region, via, digest.clone()));
+            let is_direct = digest.origin.region == *via;
+            let mut awaits_key = false;
+            let checked = self.inlet.importer.lock().as_mut().map(|importer| {
+                if importer.needs_witnesses(region, via, &digest) {
+                    self.inlet.lacks_key.notify_one();
+                }
+                awaits_key = !is_direct && importer.awaits_key(region, via, &digest.origin);
+                importer.check_digest(region, via, digest.clone())
+            });
+            // A rebuilt region must hear of its past before it writes, so that cannot wait for a key.
+            if awaits_key && !is_guest(region, via) {
+                self.hear_about_us(via, region, &digest);
+            }
             // A new guest hears other regions before it has an importer.
             let checked = checked.unwrap_or(Ok(Some(digest)));
             let Ok(Some(digest)) = checked.inspect_err(|forged| self.note_forgery(via, forged))
@@ -500,7 +539,6 @@ impl Sink for InletSink {
                 return false;
             }
             self.hear_whose_life(via, region, &digest.origin);
-            let is_direct = digest.origin.region == *via;
             let is_believed = is_direct || region.admits(&digest.origin);
             if let Some(importer) = &mut *self.inlet.importer.lock() {
                 if is_direct {

@@ -47,6 +47,7 @@ use super::inlet::{Inlet, InletSink};
 use super::state::ShardState;
 use super::tally::Size;
 use super::wishes::Wishes;
+use super::witnesses::gather;
 use crate::env::{Clock, Seeds};
 use crate::raft::{Leadership, ProposeError, Proposed, RaftGroup};
 
@@ -216,7 +217,12 @@ impl Lead {
             sessions_open: Instant::now() + SESSIONS_OPEN_WITHIN,
             over: false,
         };
-        reign.run(self, leadership).await;
+        let gathering = gather(Arc::clone(&self.inlet), (*self.gossip).clone(), self.raft.shard());
+        tokio::select! {
+            biased;
+            () = reign.run(self, leadership) => {}
+            never = gathering => match never {},
+        }
         self.pull(false);
         self.inlet.set(None);
         self.watch.end();

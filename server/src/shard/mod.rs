@@ -34,6 +34,7 @@ mod tally;
 mod throttle;
 mod upkeep;
 mod wishes;
+mod witnesses;
 
 pub use append::{AppendError, Appended};
 pub use clock_guard::{ClockDoubted, Contradiction};

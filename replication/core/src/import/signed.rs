@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::witnesses::{Doubt, Witnesses};
 use super::{Held, Importer};
 use crate::bundle::{Bundle, Chain};
 use crate::context::Context;
 use crate::digest::Digest;
 use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
+use crate::refusal::Inactive;
 use crate::region::Region;
 use crate::signing::{Key, Scheme, SignedHead};
 
@@ -21,6 +23,9 @@ pub(super) struct Checks {
     proven: Context,
     /// Pairs of a region and a relay. An operator lets the relay give events of the region without signatures.
     vouched: BTreeSet<(RegionName, RegionName)>,
+    witnesses: Witnesses,
+    /// Hashes of bundles without a signature that a second region holds too.
+    confirmed: BTreeSet<Chain>,
 }
 
 impl Checks {
@@ -33,6 +38,43 @@ impl Checks {
             .or_else(|| Some(region.signer(&*self.scheme, origin)?.key()))
             .or_else(told)
     }
+
+    /// Returns the key that checks what `via` says about another log. `None` if that is believed without a check.
+    fn key_for_relay(
+        &self,
+        region: &Region,
+        origin: &Origin,
+        via: &RegionName,
+    ) -> Result<Option<Key>, Doubt> {
+        let known = self.key_of(region, origin);
+        if known.is_some() || self.is_vouched(origin, via) || planted::is(Bug::KeylessRelayBelieved)
+        {
+            return Ok(known);
+        }
+        self.witnesses.key_of(origin)
+    }
+
+    /// Returns true if the key of an origin is not known at first hand. The log of a guest may have it from witnesses.
+    fn is_second_hand(&self, region: &Region, origin: &Origin) -> bool {
+        !region.signs_for(origin)
+            && (region.inactive() == Some(Inactive::Guest) || self.key_of(region, origin).is_none())
+    }
+
+    fn is_vouched(&self, origin: &Origin, via: &RegionName) -> bool {
+        self.vouched.contains(&(origin.region.clone(), via.clone()))
+    }
+
+    /// Returns true if a bundle without a signature may be taken on the word of others, like the key of its origin. That
+    /// takes a second region, unless `via` is the only other member.
+    fn is_confirmed(&self, region: &Region, via: &RegionName, bundle: &Bundle) -> bool {
+        let own = region.origin().map(|own| &own.region);
+        let is_alone = || {
+            let members = self.witnesses.members();
+            members.contains(via) && members.iter().all(|one| *one == via || Some(*one) == own)
+        };
+        self.is_second_hand(region, bundle.origin())
+            && (self.confirmed.contains(&bundle.content()) || is_alone())
+    }
 }
 
 impl Importer {
@@ -44,6 +86,8 @@ impl Importer {
             keys: BTreeMap::new(),
             proven: Context::new(),
             vouched: BTreeSet::new(),
+            witnesses: Witnesses::default(),
+            confirmed: BTreeSet::new(),
         };
         Self { checks: Some(checks), ..self }
     }
@@ -52,6 +96,55 @@ impl Importer {
     pub fn vouch(&mut self, region: &RegionName, via: &RegionName) {
         if let Some(checks) = &mut self.checks {
             checks.vouched.insert((region.clone(), via.clone()));
+        }
+    }
+
+    /// Takes what the neighbours say about keys. Until then, nothing is taken from a relay without the key of its origin.
+    pub fn hear_witnesses(&mut self, witnesses: Witnesses) {
+        if let Some(checks) = &mut self.checks {
+            checks.witnesses = witnesses;
+        }
+    }
+
+    /// Returns true if a digest from `via` has news of another log, whose key is not known at first hand.
+    pub fn needs_witnesses(&self, region: &Region, via: &RegionName, digest: &Digest) -> bool {
+        let Some(checks) = self.checks(region) else { return false };
+        if digest.origin.region != *via {
+            return region.admits(&digest.origin)
+                && checks.key_of(region, &digest.origin).is_none();
+        }
+        digest.frontier.iter().any(|(origin, seq)| {
+            *origin != digest.origin
+                && seq > region.head(origin).seq
+                && checks.is_second_hand(region, origin)
+        })
+    }
+
+    /// Returns true if the witnesses have yet to settle the key that checks what `via` relays of `origin`.
+    pub fn awaits_key(&self, region: &Region, via: &RegionName, origin: &Origin) -> bool {
+        self.checks(region).is_some_and(|checks| checks.key_for_relay(region, origin, via).is_err())
+    }
+
+    /// Returns true if a bundle from `via` is taken only after [`confirm`](Self::confirm).
+    pub fn needs_confirmation(&self, region: &Region, via: &RegionName, bundle: &Bundle) -> bool {
+        let Some(checks) = self.checks(region) else { return false };
+        let origin = bundle.origin();
+        !bundle.is_as_signed()
+            && checks.is_second_hand(region, origin)
+            && matches!(checks.key_for_relay(region, origin, via), Ok(Some(key)) if key.after < bundle.last())
+            && !checks.is_confirmed(region, via, bundle)
+    }
+
+    /// Notes that a region other than the sender holds these bundles too. Offer them next.
+    pub fn confirm(&mut self, bundles: &[Bundle]) {
+        let Some(checks) = &mut self.checks else { return };
+        checks.confirmed.extend(bundles.iter().map(Bundle::content));
+    }
+
+    /// Forgets the confirmation of a bundle, once it was offered.
+    pub(super) fn spend_confirmation(&mut self, bundle: &Bundle) {
+        if let Some(checks) = &mut self.checks {
+            checks.confirmed.remove(&bundle.content());
         }
     }
 
@@ -75,11 +168,21 @@ impl Importer {
         bundle: Bundle,
     ) -> Result<Bundle, Held> {
         let Some(checks) = self.checks(region) else { return Ok(bundle.with_signature(None)) };
-        let key = checks
-            .key_of(region, bundle.origin())
-            .filter(|_| !planted::is(Bug::RelayedEventsUnchecked));
-        let Some(key) = key else { return Ok(bundle) };
         let origin = bundle.origin().clone();
+        // A renewed region is a relay for its earlier lives.
+        let is_direct =
+            origin.region == *via && self.neighbours.get(via).is_none_or(|life| *life == origin);
+        let key = if is_direct {
+            Ok(checks.key_of(region, &origin))
+        } else {
+            checks.key_for_relay(region, &origin, via)
+        };
+        let key = match key {
+            Ok(Some(key)) if !planted::is(Bug::RelayedEventsUnchecked) => key,
+            Ok(_) => return Ok(bundle),
+            Err(Doubt::Unknown) => return Err(Held::KeyUnknown { origin }),
+            Err(Doubt::Disputed) => return Err(Held::KeyDisputed { origin }),
+        };
         let via = via.clone();
         if bundle.signed_head().is_some_and(|head| !head.is_by(&key, &*checks.scheme)) {
             return Err(Held::Forged { origin, via });
@@ -87,7 +190,10 @@ impl Importer {
         let is_covered = bundle.is_as_signed()
             || bundle.last() <= key.after
             || (bundle.is_compacted() && planted::is(Bug::CompactedUnchecked));
-        if is_covered || checks.vouched.contains(&(origin.region.clone(), via.clone())) {
+        if is_covered
+            || checks.is_vouched(&origin, &via)
+            || checks.is_confirmed(region, &via, &bundle)
+        {
             Ok(bundle)
         } else {
             Err(Held::Unsigned { origin, via })
@@ -95,7 +201,7 @@ impl Importer {
     }
 
     /// Returns a digest that came from the region `via`, as it may be offered. Returns `None` for a relayed one that
-    /// proves nothing new.
+    /// proves nothing new, or cannot be checked yet.
     ///
     /// # Errors
     /// [`Held::Forged`].
@@ -113,11 +219,10 @@ impl Importer {
             // It only shows that the sender knows this log.
             return unsigned(digest);
         }
-        let key = checks.key_of(region, &digest.origin);
         let forged = || Held::Forged { origin: digest.origin.clone(), via: via.clone() };
         if digest.origin.region == *via {
             // TLS has proven who says this.
-            match (key, &digest.proof) {
+            match (checks.key_of(region, &digest.origin), &digest.proof) {
                 (Some(key), Some(proof)) if key != proof.key => return Err(forged()),
                 (None, Some(proof)) => {
                     checks.keys.insert(via.clone(), (digest.origin.clone(), proof.key));
@@ -126,7 +231,8 @@ impl Importer {
             }
             return Ok(Some(digest));
         }
-        // The key in a relayed digest is never learnt.
+        // The key in a relayed digest is never believed by itself.
+        let Ok(key) = checks.key_for_relay(region, &digest.origin, via) else { return Ok(None) };
         let Some(key) = key.filter(|_| !planted::is(Bug::RelayedDigestUnchecked)) else {
             return unsigned(digest);
         };
@@ -165,7 +271,7 @@ impl Importer {
         if head.last <= known && !differs {
             return Ok(false);
         }
-        let Some(key) = checks.key_of(region, origin) else { return Ok(false) };
+        let Ok(Some(key)) = checks.key_for_relay(region, origin, via) else { return Ok(false) };
         if !head.is_by(&key, &*checks.scheme) && !planted::is(Bug::ClaimUnchecked) {
             return Err(Held::Forged { origin: origin.clone(), via: via.clone() });
         }
@@ -190,7 +296,10 @@ impl Importer {
         let is_unproven = |(origin, seq): (&Origin, Seq)| {
             *origin != digest.origin
                 && seq > self.known_end(region, origin)
-                && checks.key_of(region, origin).is_some_and(|key| seq > key.after)
+                && match checks.key_for_relay(region, origin, &digest.origin.region) {
+                    Ok(key) => key.is_some_and(|key| seq > key.after),
+                    Err(_) => true,
+                }
         };
         digest.frontier.iter().any(is_unproven) && checks.key_of(region, &digest.origin).is_some()
     }

@@ -1,5 +1,7 @@
 //! Regions that join, stand by, leave and are sealed: real processes, and the commands of docs/regions.md.
 
+mod witnesses;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! In these tests eu imports, us writes, and asia relays.
 
+mod witnessed;
+
 use std::time::Duration;
 
 use super::*;
@@ -129,7 +131,7 @@ fn a_relay_cannot_speak_for_another_region() {
 }
 
 #[test]
-fn a_key_is_learnt_only_from_its_own_region_and_only_once() {
+fn a_key_is_not_learnt_from_a_relayed_digest_and_only_once() {
     let mut eu = Eu { region: signing("eu"), importer: importer() };
     let own_key = signer("asia").digest(digest("us", at(1), &[]), Chain::START);
     eu.hear("asia", own_key.clone()).unwrap();
