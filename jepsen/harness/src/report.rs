@@ -83,7 +83,7 @@ fn happened(findings: &Findings) -> Table {
     let rows = [
         ("wiped nodes that came back, noticed it and stopped", findings.done.noticed as usize),
         ("wiped nodes that a new voter replaced", findings.done.replaced as usize),
-        ("faults left out", findings.done.left_out as usize),
+        ("faults left out for lack of time", findings.done.left_out as usize),
         ("packets lost between regions", findings.packets.stopped as usize),
         ("bytes held back within regions", findings.bytes.stopped as usize),
         ("appends acknowledged", outcomes(|outcome| matches!(outcome, Outcome::Acknowledged(_)))),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::{Cluster, NODES, Network, NodeAt, Region};
-use crate::nemesis::{Change, Fault, Filling, Kind, Line, Loss, Procedure, What};
+use crate::nemesis::{Change, Fault, Filling, Kind, Line, Loss, What};
 
 /// Interval at which free space is taken again on a disk that should be full.
 const FILL_AGAIN: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ const FILL_AGAIN: Duration = Duration::from_millis(100);
 pub struct Done {
     /// Number of times that each kind of fault occurred.
     pub struck: BTreeMap<Kind, u32>,
-    /// Number of faults that came too late, and of lies that came before a guest had joined.
+    /// Number of faults for which there was no time left.
     pub left_out: u32,
     /// Number of nodes that came back under their old id without their data, noticed it and stopped.
     pub noticed: u32,
@@ -52,8 +52,6 @@ struct Stage<'a> {
     over: Instant,
     /// Longest time until a new node is a voter, or until a command succeeds.
     patience: Duration,
-    /// True if a region joins during the run.
-    has_guest: bool,
     done: Mutex<Done>,
 }
 
@@ -73,9 +71,7 @@ pub async fn torture(
     let began = Instant::now();
     let done = Mutex::default();
     let regions = regions.iter_mut().map(tokio::sync::Mutex::new).collect();
-    let has_guest = changes.iter().any(|change| change.procedure == Procedure::Join);
-    let over = began + lasts;
-    let stage = Stage { regions, network, ledger, began, over, patience, has_guest, done };
+    let stage = Stage { regions, network, ledger, began, over: began + lasts, patience, done };
     let of = |line: Line| faults.iter().filter(move |fault| fault.what.line() == line);
     let in_regions =
         (0..stage.regions.len()).map(|number| stage.in_region(number, of(Line::Region(number))));
@@ -91,14 +87,10 @@ pub async fn torture(
 
 impl Stage<'_> {
     /// Waits until it is time for a fault. Returns false, and counts the fault as left out, if there is not
-    /// enough time left, or if it is a lie that a guest would believe.
+    /// enough time left.
     async fn is_due(&self, fault: &Fault) -> bool {
         sleep_until(self.began + fault.at).await;
-        // A guest has no keys yet, so it believes forged events. SECURITY.md names that limit.
-        let is_believed = matches!(fault.what, What::Hostile { .. })
-            && self.has_guest
-            && !self.done.lock().commands.contains_key("join");
-        let due = !is_believed && Instant::now() + fault.lasts <= self.over;
+        let due = Instant::now() + fault.lasts <= self.over;
         if !due {
             self.done.lock().left_out += 1;
         }

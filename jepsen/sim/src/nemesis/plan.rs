@@ -98,12 +98,20 @@ impl Plan {
                 faults.extend(scene::of_lost_answers(seeds::rng(seed, "answers"), shape, lasts));
             }
         }
-        // Lies are told between regions that stay. The other kinds of runs have laws of their own.
-        let stay = !faults.iter().any(|fault| is_for_good(fault.what.kind()));
+        // Lies are told between regions that stay, and to regions that begin a log. The other kinds of runs have laws of
+        // their own.
+        let changes: Vec<_> =
+            faults.iter().filter(|fault| is_for_good(fault.what.kind())).collect();
+        let only = |kinds: &[Kind]| changes.iter().all(|fault| kinds.contains(&fault.what.kind()));
+        let stay = only(&[Kind::JoinedRegion]) || only(&[Kind::RebuiltRegion, Kind::RenewedRegion]);
+        let newcomer = changes.first().and_then(|fault| match fault.what {
+            What::Operator { region, .. } => Some((region, fault.at)),
+            _ => Some((fault.what.gives_up()?, fault.at)),
+        });
         let is_wanted =
             (from.only.is_empty() && !from.plain) || from.only.contains(&Kind::HostileRegion);
         if stay && is_wanted && (LEAN_FROM..DELETING_FROM).contains(&seed) {
-            faults.extend(scene::of_a_liar(seeds::rng(seed, "liar"), shape, lasts));
+            faults.extend(scene::of_a_liar(seeds::rng(seed, "liar"), shape, lasts, newcomer));
         }
         // The law of access is about regions and nodes that stay.
         faults.retain(|fault| !(shape.is_guarded && is_for_good(fault.what.kind())));

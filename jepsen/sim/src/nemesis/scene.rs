@@ -131,16 +131,27 @@ pub(super) fn of_lost_answers(mut random: SmallRng, shape: &Shape, lasts: Durati
 }
 
 /// Draws a time in which a region lies. Two other regions are cut apart then, so they need it as a relay.
-pub(super) fn of_a_liar(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
+///
+/// `newcomer` is a region that begins a log, and the time of that. It is one of the two, and the lies begin then.
+pub(super) fn of_a_liar(
+    mut random: SmallRng,
+    shape: &Shape,
+    lasts: Duration,
+    newcomer: Option<(usize, Duration)>,
+) -> Vec<Fault> {
     if lasts < CALM_BEFORE * 4 {
         return Vec::new();
     }
     let mut regions: Vec<usize> = (0..shape.regions()).collect();
     regions.shuffle(&mut random);
+    if let Some((newcomer, _)) = newcomer {
+        regions.retain(|region| *region != newcomer);
+        regions.insert(1, newcomer);
+    }
     let [region, one, other, ..] = regions[..] else { return Vec::new() };
     let mut stage = Stage { random, shape, lasts, region, faults: Vec::new() };
-    let at = stage.begin();
-    let lies = stage.millis(8_000, 12_000);
+    let at = newcomer.map_or_else(|| stage.begin(), |(_, at)| at);
+    let lies = stage.millis(8_000, 12_000).min(lasts.saturating_sub(at));
     stage.put(at, lies, What::HostileRegion(region));
     let [one, other] = [one, other].map(|region| shape.nodes_of(region).collect::<Vec<_>>());
     stage.put(
