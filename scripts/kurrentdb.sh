@@ -11,7 +11,7 @@ ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
 export ANABRANCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cp -r "$checks/rust" "$checks/orders.mjs" "$work"
+cp -r "$checks/rust" "$checks"/*.mjs "$work"
 cd "$work"
 
 python3 -m venv --without-pip venv
@@ -19,7 +19,7 @@ PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version
     kurrentdbclient==1.3.5 eventsourcing-kurrentdb==1.2.2 'eventsourcing[crypto]==9.5.6'
 
 echo '{}' >package.json
-npm install --silent --no-fund --no-audit @kurrent/kurrentdb-client@1.3.1
+npm install --silent --no-fund --no-audit @kurrent/kurrentdb-client@1.3.1 kurrentdb-1.1@npm:@kurrent/kurrentdb-client@1.1.0
 
 # The published crate has its tests. They take a client, so our own main function can run them.
 unset RUSTC_WORKSPACE_WRAPPER CARGO_TARGET_DIR

@@ -176,6 +176,7 @@ def main(rust_suite):
         step(order_service, cluster)
         step(a_position_means_one_place, read_in_asia, us, exact=True, name="positions of the dead region")
         step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
+        step(run, "node", "doubles.mjs", cluster.address("us"), name="positions as doubles")
 
         cluster.start("asia")
         cluster.must("eu", "verify", f"--wait={SOON}")

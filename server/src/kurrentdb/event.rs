@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
-use anabranch_core::{Event, EventId};
+use anabranch_core::subject::FORGOTTEN;
+use anabranch_core::{Dot, Event, EventId};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_proto::kurrentdb::{self as wire, uuid::Halves};
 use anabranch_proto::v1;
@@ -17,13 +18,15 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::error::missing;
+use super::link::PIN;
+use super::subject;
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 const TYPE: &str = "type";
 const CONTENT_TYPE: &str = "content-type";
 const CREATED: &str = "created";
 /// Keys of our metadata for theirs, if it is text and if it is not.
-const METADATA: &str = "kurrentdb-metadata";
+pub(super) const METADATA: &str = "kurrentdb-metadata";
 const METADATA_BASE64: &str = "kurrentdb-metadata-base64";
 /// Key of the position that an imported event had in KurrentDB.
 pub const IMPORTED_FROM: &str = "kurrentdb-position";
@@ -137,6 +140,7 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
     event
         .metadata
         .extend(ticks.map(|ticks| (TIME_KEY.to_owned(), (ticks / TICKS_PER_MS).to_string())));
+    subject::lift(&event.kind, &mut event.metadata);
     Ok(event)
 }
 
@@ -161,6 +165,10 @@ pub(super) fn id_in(event: &v1::RecordedEvent) -> EventId {
     EventId(event.id[..].try_into().expect("the node gives every event an id"))
 }
 
+pub(super) fn dot_in(event: &v1::RecordedEvent) -> Option<Dot> {
+    event.dot.clone()?.try_into().ok()
+}
+
 pub(super) fn system(kind: String, content_type: String, unix_ms: u64) -> BTreeMap<String, String> {
     let created = unix_ms.saturating_mul(TICKS_PER_MS).to_string();
     [
@@ -180,6 +188,11 @@ pub(super) fn recorded(
     let id = uuids.write(id_in(&event));
     let kind = type_of(&event).into_owned();
     let pairs = &mut event.metadata;
+    if pairs.contains_key(FORGOTTEN) {
+        subject::mark_forgotten(pairs);
+        // Clients would fail to parse the empty payload as JSON.
+        pairs.remove(CONTENT_TYPE);
+    }
     let unix_ms =
         pairs.remove(TIME_KEY).and_then(|time| parse_time(&time)).unwrap_or(event.unix_ms);
     let content_type = pairs.remove(CONTENT_TYPE).unwrap_or_else(|| {
@@ -187,6 +200,7 @@ pub(super) fn recorded(
         if is_json { JSON } else { BINARY }.to_owned()
     });
     pairs.remove(IMPORTED_FROM);
+    pairs.remove(PIN);
     pairs.remove(TRACEPARENT);
     let binary = pairs.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
     let metadata = match binary.or_else(|| pairs.remove(METADATA).map(String::into_bytes)) {

@@ -10,15 +10,18 @@
 
 mod batch;
 mod discovery;
+mod erased;
 mod error;
 pub mod event;
 mod filter;
+pub mod link;
 mod position;
 mod read;
 mod records;
 pub mod settings;
 mod show;
 mod streams;
+pub mod subject;
 mod subscriptions;
 mod write;
 

@@ -1,7 +1,7 @@
 //! Positions in `$all`. One number means one place, in whichever region it is used.
 //!
-//! The upper 19 of its 63 bits are the *mark* of the log that it counts in. The lower 44 count that log's events from 1.
-//! Clients add 1 to a position, so the mark cannot be in the lower bits.
+//! A position is the *mark* of a log plus the number of an event in that log, from 1. Marks are hashes, spread over the
+//! numbers that a double holds exactly. Earlier releases gave out *long* positions, whose marks reach up to 2^63.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,29 +17,43 @@ use super::error::unreadable;
 use crate::gateway::Pass;
 use crate::views::read::{Snapshot, cut_abroad, cut_at};
 
-const COUNT_BITS: u32 = 44;
-const MARKS: u64 = 1 << (63 - COUNT_BITS);
+/// Number of events that a log has room for. Positions of KurrentDB itself are below it.
+const EVENTS_MAX: u64 = 1 << 44;
+/// End of the whole numbers that a double holds exactly.
+const EXACT_END: u64 = 1 << 53;
+/// Number of events by which a log may be ahead of this node. A position beyond that belongs to another log.
+const AHEAD_MAX: u64 = 1 << 32;
 /// Longest wait for the events or words that a position is about.
 const PLACE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Name of an order, within a position. Positions of KurrentDB itself have the mark 0.
+/// Position before the first event of a log. Clients store positions, so marks must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark(u64);
 
 impl Mark {
-    pub(super) const GLOBAL: Self = Self(1);
+    pub(super) const GLOBAL: Self = Self(EVENTS_MAX);
 
-    /// Clients store positions, so this must never change.
-    pub(super) fn of(origin: &Origin) -> Self {
-        let hash =
-            u128::from_be_bytes(EventId::of_dot(&Dot { origin: origin.clone(), seq: Seq(0) }).0);
-        Self(2 + hash as u64 % (MARKS - 2))
+    fn of(origin: &Origin) -> Self {
+        Self(2 * EVENTS_MAX + hash_of(origin) % (EXACT_END - 3 * EVENTS_MAX))
+    }
+
+    fn long(origin: &Origin) -> Self {
+        Self((2 + hash_of(origin) % ((1 << 19) - 2)) * EVENTS_MAX)
+    }
+
+    /// Returns the number of the event at `position`, if the position counts from this mark.
+    fn number_in(self, region: &Region, position: u64) -> Option<u64> {
+        position.checked_sub(self.0).filter(|number| *number <= region.position() + AHEAD_MAX)
     }
 
     /// Returns the position of the event that has `before` events before it.
     pub(super) fn position(self, before: u64) -> u64 {
-        self.0 << COUNT_BITS | (before + 1)
+        self.0 + before + 1
     }
+}
+
+fn hash_of(origin: &Origin) -> u64 {
+    u128::from_be_bytes(EventId::of_dot(&Dot { origin: origin.clone(), seq: Seq(0) }).0) as u64
 }
 
 /// Order that a position counts in.
@@ -71,15 +85,21 @@ pub(super) fn origins(region: &Region) -> BTreeSet<&Origin> {
     writers.chain(region.peers().map(|word| &word.origin)).chain(region.origin()).collect()
 }
 
-fn log_of(region: &Region, position: u64) -> Result<Log, Status> {
-    let mark = Mark(position >> COUNT_BITS);
-    let marked =
-        Vec::from_iter(origins(region).into_iter().filter(|origin| Mark::of(origin) == mark));
-    let problem = match marked[..] {
-        _ if mark == Mark::GLOBAL => return Ok(Log::Global),
-        [origin] if Some(origin) == region.origin() => return Ok(Log::Own),
-        [origin] => return Ok(Log::Abroad(origin.clone())),
-        [] if mark == Mark(0) => "was not given out by Anabranch; it may be one of KurrentDB",
+/// Returns the log that a position counts in, and the number of its event.
+fn log_of(region: &Region, position: u64) -> Result<(Log, u64), Status> {
+    if position / EVENTS_MAX == 1 {
+        return Ok((Log::Global, position - Mark::GLOBAL.0));
+    }
+    let marks = origins(region)
+        .into_iter()
+        .flat_map(|origin| [(origin, Mark::of(origin)), (origin, Mark::long(origin))]);
+    let fitting = Vec::from_iter(
+        marks.filter_map(|(origin, mark)| Some((origin, mark.number_in(region, position)?))),
+    );
+    let problem = match fitting[..] {
+        [(origin, number)] if Some(origin) == region.origin() => return Ok((Log::Own, number)),
+        [(origin, number)] => return Ok((Log::Abroad(origin.clone()), number)),
+        [] if position < EVENTS_MAX => "was not given out by Anabranch; it may be one of KurrentDB",
         [] => "is of a region that is not known here",
         _ => "fits two regions",
     };
@@ -95,10 +115,22 @@ impl KurrentDb {
         mark.ok_or_else(|| Status::unavailable("the region is not born yet"))
     }
 
+    /// Returns the mark for a reader that resumes at `position`. After a long position it gets long ones: read models
+    /// ignore events whose position is below their checkpoint.
+    pub(super) fn mark_after(&self, position: u64) -> Result<Mark, Status> {
+        let long = self.state().region(|region| {
+            let is_long = origins(region)
+                .into_iter()
+                .any(|origin| Mark::long(origin).number_in(region, position).is_some());
+            region.origin().filter(|_| is_long).map(Mark::long)
+        });
+        long.map_or_else(|| self.mark(), Ok)
+    }
+
     /// Returns the place on one side of the event at `position`.
     pub(super) async fn place(&self, position: u64, side: Side) -> Result<Place, Status> {
-        let log = self.state().region(|region| log_of(region, position))?;
-        let events = (position % (1 << COUNT_BITS)).saturating_sub(u64::from(side == Side::Before));
+        let (log, number) = self.state().region(|region| log_of(region, position))?;
+        let events = number.saturating_sub(u64::from(side == Side::Before));
         let until = Instant::now() + PLACE_WITHIN;
         match &log {
             Log::Own if !self.await_state(until, |region| region.position() >= events).await => {
@@ -171,7 +203,7 @@ mod tests {
             incarnation: Incarnation(7),
             shard: ShardId(0),
         };
-        assert_eq!(Mark::of(&origin).position(41), 2_741_249_613_812_989_994);
+        assert_eq!(Mark::long(&origin).position(41), 2_741_249_613_812_989_994);
         assert_eq!(Mark::GLOBAL.position(0), (1 << 44) + 1);
     }
 }

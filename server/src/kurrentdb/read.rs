@@ -6,7 +6,7 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
-use anabranch_core::{Context, Cursor, Dot, ReadOrder};
+use anabranch_core::{Context, Cursor, ReadOrder};
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
 use anabranch_proto::v1::events_server::Events;
@@ -20,7 +20,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use tonic::Status;
 
 use super::error::{deleted, missing, plain, refused, unreadable};
-use super::event::{IMPORTED_FROM, Uuids, name_of, named};
+use super::event::{IMPORTED_FROM, Uuids, dot_in, name_of, named};
 use super::filter::{Filter, Source};
 use super::position::{Log, Place, Side};
 use super::show::Show;
@@ -88,7 +88,6 @@ struct Overdue {
 
 impl Overdue {
     fn has(&self, event: &v1::RecordedEvent) -> bool {
-        let dot = || event.dot.clone().and_then(|dot| Dot::try_from(dot).ok());
         let imported_ms = || {
             event
                 .metadata
@@ -97,7 +96,7 @@ impl Overdue {
         };
         (self.until_ms > 0 && imported_ms().unwrap_or(event.unix_ms) <= self.until_ms)
             || (!self.too_many.is_empty()
-                && dot().is_some_and(|dot| self.too_many.covers_dot(&dot)))
+                && dot_in(event).is_some_and(|dot| self.too_many.covers_dot(&dot)))
     }
 }
 
@@ -112,8 +111,12 @@ enum Due {
 
 /// A read in progress.
 struct Reading {
-    show: Arc<Show>,
+    show: Show,
     frames: Frames,
+    /// Messages of the last frame that are not sent yet.
+    due: std::vec::IntoIter<Due>,
+    /// True if an event was counted, and then deleted before its turn.
+    is_short: bool,
     way: Way,
     filter: Arc<Filter>,
     overdue: Overdue,
@@ -189,17 +192,23 @@ impl KurrentDb {
         };
         let frames = self.frames(&pass, request).await?;
         let uuids = Uuids::asked(options.uuids);
+        let mark = match (begin, Source::of(&source)) {
+            (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.mark()?,
+            (Begin::At(position), _) => self.mark_after(position)?,
+        };
         let show = Show {
             door: self.clone(),
             pass,
             source,
             resolves_links: options.resolve_links,
             uuids,
-            mark: self.mark()?,
+            mark,
         };
         let reading = Reading {
-            show: show.into(),
-            frames,
+            show,
+            frames: frames.fuse().boxed(),
+            due: Vec::new().into_iter(),
+            is_short: false,
             way,
             filter: filter.into(),
             overdue,
@@ -353,26 +362,36 @@ impl KurrentDb {
 
 impl Reading {
     fn responses(self) -> impl futures_util::Stream<Item = Result<wire::ReadResponse, Status>> {
-        let show = Arc::clone(&self.show);
-        let steps = stream::try_unfold(Some(self), |reading| async move {
-            let Some(mut reading) = reading else { return Ok(None) };
-            let frame = if reading.left == 0 { None } else { reading.frames.try_next().await? };
-            Ok::<_, Status>(Some(match frame {
-                Some(frame) => (reading.step(frame.frame).await?, Some(reading)),
-                None => (Vec::from_iter(reading.ending.map(Due::Ready)), None),
-            }))
-        });
-        let all = steps.map_ok(|messages| stream::iter(messages).map(Ok)).try_flatten();
-        all.and_then(move |due| {
-            let show = Arc::clone(&show);
-            async move {
-                match due {
-                    Due::Event(event) => Ok(response(Content::Event(show.event(event).await?))),
-                    Due::Ready(content) => Ok(response(content)),
-                    Due::Failed(status) => Err(status),
+        stream::try_unfold(self, |mut reading| async move {
+            Ok(reading.next().await?.map(|content| (response(content), reading)))
+        })
+    }
+
+    /// Returns the next message, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Content>, Status> {
+        loop {
+            match self.due.next() {
+                Some(Due::Event(event)) if self.show.door.is_deleted_by_now(&event) => {
+                    self.is_short = true
+                }
+                Some(Due::Event(event)) => {
+                    return Ok(Some(Content::Event(self.show.event(event).await?)));
+                }
+                Some(Due::Ready(content)) => return Ok(Some(content)),
+                Some(Due::Failed(status)) => return Err(status),
+                // The client would take a short page for the last one.
+                None if self.left == 0 && self.is_short => {
+                    return Err(Status::unavailable(
+                        "events were deleted during this read; read again",
+                    ));
+                }
+                None => {
+                    let frame = if self.left == 0 { None } else { self.frames.try_next().await? };
+                    let Some(frame) = frame else { return Ok(self.ending.take()) };
+                    self.due = self.step(frame.frame).await?.into_iter();
                 }
             }
-        })
+        }
     }
 
     /// Returns the messages for one frame.

@@ -26,7 +26,7 @@ use super::position::origins;
 use super::write::{Fault, State, Violation, Written};
 use crate::env::blocking;
 use crate::gateway::Call;
-use crate::views::read::{View, is_deleted, newest};
+use crate::views::read::{View, first_kept, is_deleted, newest};
 use crate::views::retention::before_revision;
 
 const MAX_COUNT: &str = "$maxCount";
@@ -77,6 +77,13 @@ impl StreamSettings {
         self
     }
 
+    /// Returns the settings without `$tb`, if that names a revision.
+    pub fn without_revision(mut self) -> Option<Self> {
+        self.truncate_before().ok().filter(|before| (1..ALL_REVISIONS).contains(before))?;
+        self.set(TRUNCATE_BEFORE, None);
+        Some(self)
+    }
+
     /// Returns the payload of the event.
     pub fn payload(&self) -> Bytes {
         serde_json::to_vec(&self.0).expect("it was JSON").into()
@@ -114,17 +121,42 @@ pub(super) fn settings_in_force(
     Ok(settings)
 }
 
-/// Returns true if a stream was deleted as a whole, and got no event since. `last` is its last revision.
+/// Returns true if a stream was deleted as a whole, and has no event left. `last` is its last revision.
 pub(super) fn is_soft_deleted(
     view: &impl View,
     stream: &str,
     last: u64,
 ) -> Result<bool, StoreError> {
-    let newest = view.store().read_stream(stream, last, Direction::Forward, 1, 1)?;
-    Ok(newest.first().is_some_and(|one| is_deleted(view, one))
+    Ok(last_kept(view, stream, last)?.is_none()
         && settings_in_force(view, stream)?
             .truncate_before()
             .is_ok_and(|before| before == ALL_REVISIONS))
+}
+
+/// Returns the highest revision up to `last` that is not deleted. Deleted events of another region may follow it.
+pub(super) fn last_kept(
+    view: &impl View,
+    stream: &str,
+    last: u64,
+) -> Result<Option<u64>, StoreError> {
+    let mut open = 0..last + 1;
+    let mut events = 1;
+    while !open.is_empty() {
+        let page = view.store().read_stream(
+            stream,
+            open.end - 1,
+            Direction::Backward,
+            events,
+            1024 * 1024,
+        )?;
+        if let Some(kept) = page.iter().find(|one| !is_deleted(view, one)) {
+            return Ok(Some(kept.revision));
+        }
+        let end = page.last().map_or(0, |oldest| oldest.revision);
+        open = first_kept(view, stream, end)..end;
+        events = 256;
+    }
+    Ok(None)
 }
 
 fn own_event(stream: String, kind: &str, payload: Bytes) -> Event {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_core::EventId;
+use anabranch_core::atlas::access::Verb;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{kurrentdb as wire, v1};
@@ -10,8 +11,10 @@ use futures_util::TryStreamExt;
 use tonic::{Code, Status};
 
 use super::KurrentDb;
+use super::error::unreadable;
 use super::event::{BINARY, LINK, Uuids, id_in, named, recorded, system};
 use super::filter::Source;
+use super::link::{GONE, PIN, pin_of, search, target_in};
 use super::position::Mark;
 use crate::gateway::Pass;
 
@@ -40,7 +43,11 @@ impl Show {
             .map_or(self.mark.position(event.position), |before| Mark::GLOBAL.position(before))
     }
 
-    pub(super) async fn event(&self, event: v1::RecordedEvent) -> Result<wire::ReadEvent, Status> {
+    pub(super) async fn event(
+        &self,
+        mut event: v1::RecordedEvent,
+    ) -> Result<wire::ReadEvent, Status> {
+        self.door.redact(&mut event);
         let position = self.position_of(&event);
         let (event, link) = if Source::of(&self.source).has_links() {
             let link = self.link_to(&event, position);
@@ -50,7 +57,7 @@ impl Show {
                 (Some(link), None)
             }
         } else if self.resolves_links && event.r#type == LINK {
-            (self.target_of(&event.payload).await?, Some(recorded(event, position, self.uuids)))
+            (self.target_of(&event).await?, Some(recorded(event, position, self.uuids)))
         } else {
             (Some(recorded(event, position, self.uuids)), None)
         };
@@ -74,13 +81,48 @@ impl Show {
     }
 
     /// Returns the event that a link points to, if it is there and the reader may read it.
-    async fn target_of(&self, link: &[u8]) -> Result<Option<wire::RecordedEvent>, Status> {
-        let parts = std::str::from_utf8(link).ok().and_then(|link| link.split_once('@'));
-        let Some((Ok(revision), stream)) =
-            parts.map(|(revision, stream)| (revision.parse(), stream))
-        else {
+    async fn target_of(
+        &self,
+        link: &v1::RecordedEvent,
+    ) -> Result<Option<wire::RecordedEvent>, Status> {
+        let pin = link.metadata.get(PIN);
+        let target =
+            target_in(&link.r#type, &link.payload).filter(|_| pin.is_none_or(|pin| pin != GONE));
+        let Some((revision, stream)) = target else { return Ok(None) };
+        let mut found = self.event_at(stream, revision).await?;
+        if let Some(pin) = pin
+            && found.as_ref().is_none_or(|event| pin_of(id_in(event)) != *pin)
+        {
+            found = self.pinned(stream, revision, pin.clone()).await?;
+        }
+        Ok(found.map(|event| {
+            let position = self.position_of(&event);
+            recorded(event, position, self.uuids)
+        }))
+    }
+
+    /// Finds the event of a link that has another revision in this region.
+    async fn pinned(
+        &self,
+        stream: &str,
+        near: u64,
+        pin: String,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        if self.pass.check_on(Verb::Read, stream).is_err() {
             return Ok(None);
-        };
+        }
+        let state = Arc::clone(self.door.state());
+        let name = stream.to_owned();
+        let found = self.pass.account.long_work(move |_| search(&*state, &name, near, &pin)).await;
+        let Some(revision) = found.map_err(unreadable)? else { return Ok(None) };
+        self.event_at(stream, revision).await
+    }
+
+    async fn event_at(
+        &self,
+        stream: &str,
+        revision: u64,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
         let target = Some(Target::Stream(stream.to_owned()));
         let request = v1::ReadRequest {
             target,
@@ -98,11 +140,7 @@ impl Show {
         };
         while let Some(frame) = frames.try_next().await? {
             if let Some(Frame::Batch(batch)) = frame.frame {
-                let found = batch.events.into_iter().find(|event| event.revision == revision);
-                return Ok(found.map(|event| {
-                    let position = self.position_of(&event);
-                    recorded(event, position, self.uuids)
-                }));
+                return Ok(batch.events.into_iter().find(|event| event.revision == revision));
             }
         }
         Ok(None)

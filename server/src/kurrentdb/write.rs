@@ -12,18 +12,20 @@ use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use anabranch_log::store::{PlacedEvent, StoreError};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::KurrentDb;
 use super::error::{keeps_changing, plain, unreadable};
-use super::settings::is_soft_deleted;
+use super::event::LINK;
+use super::settings::{is_soft_deleted, last_kept};
+use super::{KurrentDb, link, subject};
 use crate::admission::{Held, Method, Outcome};
 use crate::api::{is_repeat, outcome_of};
 use crate::env::blocking;
 use crate::gateway::{Append, AppendError, Appended, Call, Pass};
 use crate::views::read::groups::by_dots;
+use crate::views::read::{View, is_deleted};
 
 /// Number of events at the end of a stream in which a retry without an expected revision is looked for.
 const SEARCHED: u64 = 10_000;
@@ -124,7 +126,8 @@ impl KurrentDb {
     }
 
     /// Adds an event to an append.
-    pub(super) fn add(&self, to: &mut Gathered, event: Event) -> Result<(), Status> {
+    pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
+        subject::lift(&event.kind, &mut event.metadata);
         let limits = &self.gateway().settings().limits;
         let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());
         to.bytes +=
@@ -192,7 +195,10 @@ impl KurrentDb {
         let deadline = self.deadline(call);
         match (events.iter().find(|event| event.stream.starts_with('$')), &checks[..]) {
             (None, [check]) if events.is_empty() => self.append_nothing(call, check).await,
-            (None, _) => self.write(call, deadline, events, checks).await,
+            (None, _) => {
+                let events = self.pin_links(&call.pass, events, &checks).await?;
+                self.write(call, deadline, events, checks).await
+            }
             (Some(own), [check]) if settings_of(&check.stream).is_some() && own.stream == check.stream => {
                 self.write_settings(call, deadline, events, check).await
             }
@@ -202,6 +208,23 @@ impl KurrentDb {
             ))
             .into()),
         }
+    }
+
+    async fn pin_links(
+        &self,
+        pass: &Pass,
+        events: Vec<Event>,
+        checks: &[Expectation],
+    ) -> Result<Vec<Event>, Status> {
+        if events.iter().all(|event| event.kind != LINK) {
+            return Ok(events);
+        }
+        let state = Arc::clone(self.state());
+        let checks = checks.to_vec();
+        pass.account
+            .append_work(move |_| link::pin_all(&*state, events, &checks))
+            .await
+            .map_err(unreadable)
     }
 
     async fn append_nothing(&self, call: &Call, check: &Expectation) -> Result<Written, Fault> {
@@ -289,7 +312,11 @@ impl KurrentDb {
         let mut wrong = Vec::new();
         for Expectation { stream, expected } in checks.iter().cloned() {
             let actual = self.state_of(&stream).await?;
+            let has_read_all = self.is_last_shown(&stream, expected, actual).await?;
             match expected {
+                _ if has_read_all => {
+                    expectations.push(Expectation { stream, expected: actual.exactly() })
+                }
                 _ if !actual.meets(expected) => wrong.push(Violation { stream, expected, actual }),
                 Expected::NoStream => {
                     expectations.push(Expectation { stream, expected: actual.exactly() })
@@ -298,6 +325,25 @@ impl KurrentDb {
             }
         }
         if wrong.is_empty() { Ok(expectations) } else { Err(Fault::Wrong(wrong)) }
+    }
+
+    /// Returns true if only deleted events follow the expected one. A client cannot read their revisions.
+    async fn is_last_shown(
+        &self,
+        stream: &str,
+        expected: Expected,
+        actual: State,
+    ) -> Result<bool, Status> {
+        let (Expected::Revision(revision), State::At(last)) = (expected, actual) else {
+            return Ok(false);
+        };
+        if self.state().region(|region| region.retention().deleted().of_stream(stream).is_empty()) {
+            return Ok(false);
+        }
+        let state = Arc::clone(self.state());
+        let stream = stream.to_owned();
+        let kept = blocking(move || last_kept(&*state, &stream, last)).await.map_err(unreadable)?;
+        Ok(kept == Some(revision))
     }
 
     /// Waits for the event that has made an append fail. A client reads the stream next, and must find it.
@@ -404,10 +450,10 @@ impl KurrentDb {
         if revisions.end > end {
             return Ok(None);
         }
-        let store = self.state().store().clone();
+        let state = Arc::clone(self.state());
         let name = stream.clone();
         let last =
-            blocking(move || find(&store, &name, revisions, &ids)).await.map_err(unreadable)?;
+            blocking(move || find(&*state, &name, revisions, &ids)).await.map_err(unreadable)?;
         let mark = self.mark()?;
         Ok(last.map(|last| Written {
             revisions: vec![(stream.clone(), last.revision)],
@@ -421,13 +467,16 @@ fn only_to(stream: &str, events: &[Event]) -> bool {
     events.iter().all(|event| event.stream == stream)
 }
 
-/// Returns the last of the events with these ids, if all of them are within `revisions`, in this order.
+/// Returns the last of the events with these ids, if all of them are within `revisions`, in this order. Deleted
+/// events in the middle of the stream do not count as revisions.
 fn find(
-    store: &Store,
+    view: &impl View,
     stream: &str,
     mut revisions: std::ops::Range<u64>,
     mut ids: &[EventId],
 ) -> Result<Option<PlacedEvent>, StoreError> {
+    let store = view.store();
+    let is_in_the_middle = revisions.start > 0;
     while !revisions.is_empty() {
         let events = (revisions.end - revisions.start).min(256) as usize;
         let page =
@@ -437,6 +486,7 @@ fn find(
             match ids {
                 [only] if one.event.id == Some(*only) => return Ok(Some(one)),
                 [next, rest @ ..] if one.event.id == Some(*next) => ids = rest,
+                _ if is_in_the_middle && is_deleted(view, &one) => revisions.end += 1,
                 _ => {}
             }
         }

@@ -6,23 +6,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::EventId;
 use anabranch_core::groups::{HELD_MAX, Outcome};
 use anabranch_proto::kurrentdb::consume_request::Action;
 use anabranch_proto::v1::groups_server::Groups;
 use anabranch_proto::v1::settlement::Outcome as Settled;
 use anabranch_proto::{Message, kurrentdb as wire, v1};
 use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::share::{Item, Share};
+use super::share::{Item, LOST, Share};
 use super::{Subscription, dropped, too_many_subscribers};
 use crate::admission::{Account, Held};
 use crate::gateway::Pass;
 use crate::kurrentdb::error::plain;
-use crate::kurrentdb::event::{id_in, id_of};
+use crate::kurrentdb::event::{dot_in, id_in, id_of};
 use crate::kurrentdb::filter::{Filter, Source};
 use crate::kurrentdb::read::sift;
 use crate::kurrentdb::show::link_id;
@@ -39,6 +43,8 @@ const CONNECTIONS_MAX: usize = 1_024;
 /// Event whose memory counts on an account.
 pub(super) struct Counted {
     pub(super) event: v1::RecordedEvent,
+    /// Id by which the client settles it.
+    id: EventId,
     _held: Held,
 }
 
@@ -86,7 +92,7 @@ impl Hubs {
         subscription: Subscription,
         filter: Filter,
         joining: Joining,
-    ) -> Result<mpsc::Receiver<Sent>, Status> {
+    ) -> Result<BoxStream<'static, Sent>, Status> {
         let mut hubs = self.0.lock();
         let running = hubs
             .get(&subscription.name)
@@ -120,12 +126,20 @@ impl Hubs {
                     pass: door.gateway().own_pass(),
                     account,
                     id: door.gateway().seeds().next_u64(),
-                    hub,
+                    hub: Arc::clone(&hub),
                 }
                 .run(),
             );
         }
-        Ok(sent)
+        let door = door.clone();
+        let kept = ReceiverStream::new(sent).try_filter(move |(counted, _)| {
+            let is_deleted = door.is_deleted_by_now(&counted.event);
+            if is_deleted {
+                hub.change(|state| state.share.settle(number, counted.id, Outcome::Done));
+            }
+            std::future::ready(!is_deleted)
+        });
+        Ok(kept.boxed())
     }
 
     /// Adds what this node knows about the connections of a subscription.
@@ -283,6 +297,7 @@ impl Member {
         if let Err(why) = ended {
             self.door.hubs.remove(&self.hub, |_| true);
             self.hub.change(|state| {
+                state.share.release();
                 while let Some(number) = state.connections.keys().next().copied() {
                     state.leave(number, Some(why.clone()));
                 }
@@ -378,16 +393,31 @@ impl Member {
             .deliveries)
     }
 
+    /// Returns true if the last failed attempt of an event ended with its connection.
+    fn was_lost(&self, event: &v1::RecordedEvent) -> bool {
+        let Some(dot) = dot_in(event) else { return false };
+        self.door.state().region(|region| {
+            region.groups().named(&self.hub.subscription.name).is_ok_and(|group| {
+                group.failing().any(|(one, failed)| *one == dot && failed.reason == LOST)
+            })
+        })
+    }
+
     async fn offer(&self, deliveries: Vec<v1::Delivery>) -> Result<(), Status> {
         let terms = &self.hub.subscription.terms;
         let source = Source::of(&terms.source);
         let (attempts, events): (Vec<_>, _) = deliveries
             .into_iter()
-            .filter_map(|one| Some(((one.receipt, one.attempt), *one.event?)))
+            .filter_map(|one| {
+                let event = *one.event?;
+                let was_lost = one.attempt > 1 && self.was_lost(&event);
+                Some(((one.receipt, one.attempt, was_lost), event))
+            })
             .unzip();
         let events = sift(&self.hub.filter, &self.account, events).await?;
         self.hub.change(|state| {
-            for ((receipt, attempt), (event, passes)) in attempts.into_iter().zip(events) {
+            for ((receipt, attempt, was_lost), (event, passes)) in attempts.into_iter().zip(events)
+            {
                 if !passes || !source.has(&event) || event.revision < terms.first_revision {
                     state.share.pass_over(receipt);
                     continue;
@@ -395,8 +425,8 @@ impl Member {
                 let id = if source.has_links() { link_id(&event) } else { id_in(&event) };
                 let lane = terms.settings.strategy.lane(&event);
                 let bytes = event.encoded_len();
-                let event = Arc::new(Counted { event, _held: self.account.count(bytes) });
-                state.share.offer(Item { receipt, attempt, id, lane, bytes, event });
+                let event = Arc::new(Counted { event, id, _held: self.account.count(bytes) });
+                state.share.offer(Item { receipt, attempt, was_lost, id, lane, bytes, event });
             }
         });
         Ok(())

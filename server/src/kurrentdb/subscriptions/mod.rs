@@ -17,7 +17,6 @@ use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubsc
 use anabranch_proto::kurrentdb::{self as wire, Empty};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::error::{exception, missing, plain, refused, unreadable};
@@ -227,7 +226,7 @@ impl PersistentSubscriptions for KurrentDb {
                 settlements,
             },
         )?;
-        let events = ReceiverStream::new(sent).and_then(move |(counted, attempt)| {
+        let events = sent.and_then(move |(counted, attempt)| {
             let show = Arc::clone(&show);
             async move {
                 let retries = Some(i32::try_from(attempt - 1).unwrap_or(i32::MAX));

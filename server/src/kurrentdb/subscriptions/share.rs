@@ -3,7 +3,7 @@
 //! An event *waits* for a free slot, is *out* with a connection, and is then *ended* until its settlement is durable. The
 //! node holds it in the consumer group all that time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use anabranch_core::EventId;
@@ -14,6 +14,8 @@ use super::terms::Strategy;
 
 /// Bytes of events that wait or are out, at which no more are fetched.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
+/// Reason of an attempt that ended with its connection.
+pub(super) const LOST: &str = "its client did not settle it, and is gone";
 
 /// Event that the consumer group has handed to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +23,8 @@ pub(super) struct Item<T> {
     pub(super) receipt: Bytes,
     /// Number of the attempt, from 1.
     pub(super) attempt: u32,
+    /// True if the attempt before this one ended with its connection.
+    pub(super) was_lost: bool,
     /// Id by which the client settles it.
     pub(super) id: EventId,
     /// Hash of its stream, or of its correlation.
@@ -41,6 +45,10 @@ pub(super) struct Share<T> {
     attempts: u32,
     /// Free slots of each connection, oldest first.
     free: BTreeMap<u64, usize>,
+    /// Connections that have a suspect.
+    isolated: BTreeSet<u64>,
+    /// Number of settlements that must be durable before more events are taken.
+    blocking: usize,
     /// Connection that got the last event.
     turn: u64,
     waiting: VecDeque<Item<T>>,
@@ -56,6 +64,8 @@ impl<T: Clone> Share<T> {
             timeout,
             attempts,
             free: BTreeMap::new(),
+            isolated: BTreeSet::new(),
+            blocking: 0,
             turn: 0,
             waiting: VecDeque::new(),
             out: VecDeque::new(),
@@ -68,13 +78,35 @@ impl<T: Clone> Share<T> {
         self.free.insert(connection, slots);
     }
 
-    /// Removes a connection. Its events go to the others, before all that wait.
+    /// Removes a connection, and counts a failed attempt for each of its events. Parks an event only if it was alone.
+    ///
+    /// Waiting events go back to the consumer group, which hands them out again after the failed ones.
     pub(super) fn leave(&mut self, connection: u64) {
         self.free.remove(&connection);
         let (left, kept): (VecDeque<_>, _) =
             std::mem::take(&mut self.out).into_iter().partition(|out| out.connection == connection);
         self.out = kept;
-        left.into_iter().rev().for_each(|out| self.waiting.push_front(out.item));
+        self.isolated.remove(&connection);
+        for Out { item, .. } in &left {
+            let is_poison = left.len() == 1 && item.attempt >= self.attempts;
+            let outcome = if is_poison { Outcome::Park } else { Outcome::Retry };
+            self.ended.push((item.receipt.clone(), outcome(LOST.to_owned())));
+        }
+        if !left.is_empty() {
+            self.waiting.clear();
+            self.blocking = self.ended.len();
+        }
+    }
+
+    /// Gives up all events without counting an attempt, because the node itself ends the connections.
+    pub(super) fn release(&mut self) {
+        self.waiting.clear();
+        self.out.clear();
+    }
+
+    /// Returns true for the last attempt of an event that may have ended its consumer. A suspect goes out alone.
+    fn is_suspect(&self, item: &Item<T>) -> bool {
+        item.was_lost && item.attempt >= self.attempts
     }
 
     pub(super) fn free_slots(&self, connection: u64) -> usize {
@@ -96,7 +128,7 @@ impl<T: Clone> Share<T> {
 
     /// Returns the number of further events. An event that has ended still takes a slot, so that its retry comes first.
     pub(super) fn credits(&self) -> usize {
-        if self.items().map(|item| item.bytes).sum::<usize>() >= HELD_BYTES {
+        if self.blocking > 0 || self.items().map(|item| item.bytes).sum::<usize>() >= HELD_BYTES {
             return 0;
         }
         let unsent = self.waiting.len() + self.ended.len();
@@ -109,12 +141,12 @@ impl<T: Clone> Share<T> {
 
     /// Takes an event from the consumer group.
     pub(super) fn offer(&mut self, item: Item<T>) {
-        if item.attempt > self.attempts {
+        if item.attempt > self.attempts && !item.was_lost {
             self.ended.push((
                 item.receipt,
                 Outcome::Park("its last attempt ended with its node".to_owned()),
             ));
-        } else {
+        } else if self.blocking == 0 || item.was_lost {
             self.waiting.push_back(item);
         }
     }
@@ -126,14 +158,26 @@ impl<T: Clone> Share<T> {
 
     /// Returns the next event to send, and its connection.
     pub(super) fn poll_send(&mut self, now: Duration) -> Option<(u64, Item<T>)> {
-        let (nth, connection) = self.waiting.iter().enumerate().find_map(|(nth, item)| {
-            Some((nth, self.choose(item.lane).filter(|to| self.place_of(*to, item.id).is_none())?))
-        })?;
+        let (nth, connection) = self.next_to_send()?;
         let item = self.waiting.remove(nth)?;
+        if self.is_suspect(&item) {
+            self.isolated.insert(connection);
+        }
         self.free.entry(connection).and_modify(|free| *free -= 1);
         self.turn = connection;
         self.out.push_back(Out { item: item.clone(), connection, since: now });
         Some((connection, item))
+    }
+
+    /// Finds the first event that has a connection. None overtakes a suspect, or no connection might become idle.
+    fn next_to_send(&self) -> Option<(usize, u64)> {
+        for (nth, item) in self.waiting.iter().enumerate() {
+            let chosen = self.choose(item).filter(|to| self.place_of(*to, item.id).is_none());
+            if chosen.is_some() || self.is_suspect(item) {
+                return Some((nth, chosen?));
+            }
+        }
+        None
     }
 
     /// Finds an event among those that are out. Events of two streams may share an id, so a connection gets one at a time.
@@ -141,8 +185,13 @@ impl<T: Clone> Share<T> {
         self.out.iter().position(|out| out.connection == connection && out.item.id == id)
     }
 
-    fn choose(&self, lane: u64) -> Option<u64> {
-        let has_room = |(_, free): &(&u64, &usize)| **free > 0;
+    fn choose(&self, item: &Item<T>) -> Option<u64> {
+        let lane = item.lane;
+        let has_room = |&(to, free): &(&u64, &usize)| {
+            *free > 0
+                && !self.isolated.contains(to)
+                && (!self.is_suspect(item) || self.out.iter().all(|out| out.connection != *to))
+        };
         let chosen = match self.strategy {
             Strategy::DispatchToSingle => self.free.iter().find(has_room),
             Strategy::RoundRobin => {
@@ -187,6 +236,7 @@ impl<T: Clone> Share<T> {
 
     fn end(&mut self, Out { item, connection, .. }: Out<T>, outcome: Outcome) {
         self.free.entry(connection).and_modify(|free| *free += 1);
+        self.isolated.remove(&connection);
         let outcome = match outcome {
             Outcome::Retry(reason) if item.attempt >= self.attempts => Outcome::Park(reason),
             outcome => outcome,
@@ -202,6 +252,7 @@ impl<T: Clone> Share<T> {
     /// Notes that the first `count` settlements are durable.
     pub(super) fn on_durable(&mut self, count: usize) {
         self.ended.drain(..count);
+        self.blocking = self.blocking.saturating_sub(count);
     }
 }
 
@@ -215,6 +266,7 @@ mod tests {
         Item {
             receipt: vec![nth].into(),
             attempt,
+            was_lost: false,
             id: EventId([nth; 16]),
             lane,
             bytes: 1,
@@ -260,11 +312,17 @@ mod tests {
     }
 
     #[test]
-    fn the_events_of_a_connection_that_leaves_come_first_and_stay_held() {
+    fn the_events_of_a_connection_that_leaves_have_failed_and_come_first() {
         let mut share = share(Strategy::Pinned, &[1, 1, 1]);
         sent(&mut share);
         share.leave(2);
-        assert_eq!(share.wants().0.len(), 3);
+        assert!(matches!(share.ended(), [(_, Outcome::Retry(_)), (_, Outcome::Retry(_))]));
+        share.join(3, 9);
+        share.offer(item(3, 1, 1));
+        assert_eq!((share.wants().0.len(), share.credits(), sent(&mut share)), (2, 0, Vec::new()));
+        share.leave(3);
+        share.on_durable(2);
+        (0..3).for_each(|nth| share.offer(item(nth, 1, 2)));
         assert_eq!(sent(&mut share), [(1, 0), (1, 1)]);
     }
 
