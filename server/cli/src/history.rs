@@ -141,6 +141,10 @@ pub enum HistoryError {
 
 /// Longest line that is accepted, in bytes. Every allowed event fits.
 const LINE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Time from which a number is surely not in seconds. It means the year 5138, or 1973 in milliseconds.
+const SECONDS_END: u64 = 100_000_000_000;
+/// Bytes that some editors put before UTF-8 text.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// First bytes of a zstd frame.
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Compression level of zstd for exports. History is compressed once and read often.
@@ -151,6 +155,7 @@ pub struct HistoryFile {
     path: PathBuf,
     reader: Box<dyn BufRead + Send>,
     line: u64,
+    blank_lines: u64,
     text: Vec<u8>,
     ended: bool,
 }
@@ -177,7 +182,12 @@ impl HistoryFile {
         };
         let path = path.to_owned();
         let text = Vec::new();
-        Ok(Self { path, reader, line: 0, text, ended: false })
+        Ok(Self { path, reader, line: 0, blank_lines: 0, text, ended: false })
+    }
+
+    /// Returns the number of blank lines that were passed over so far.
+    pub fn blank_lines(&self) -> u64 {
+        self.blank_lines
     }
 
     /// Reads the next line that is not empty into `text`. Returns false at the end.
@@ -196,9 +206,13 @@ impl HistoryFile {
                 let problem = format!("longer than {LINE_BYTES_MAX} bytes");
                 return Err(self.bad_line(problem));
             }
+            if self.text.starts_with(BYTE_ORDER_MARK) {
+                self.text.drain(..BYTE_ORDER_MARK.len());
+            }
             if !self.text.trim_ascii().is_empty() {
                 return Ok(true);
             }
+            self.blank_lines += 1;
         }
     }
 
@@ -215,6 +229,10 @@ impl HistoryFile {
             (None, None) => return Err(self.bad_line("missing field `data`".to_owned())),
         };
         let Line { region, time, ms, stream, r#type: kind, metadata, id, source, .. } = line;
+        // An export has any time that a client gave its event.
+        if time >= SECONDS_END && source.is_none() {
+            return Err(self.bad_line(format!("time must be in seconds since 1970, but {time} looks like milliseconds or a smaller unit")));
+        }
         let unix_ms = time.saturating_mul(1_000).saturating_add(ms.unwrap_or(0).into());
         if ms > Some(999) || i64::try_from(unix_ms).is_err() {
             return Err(self.bad_line("time or ms is too large".to_owned()));

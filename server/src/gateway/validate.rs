@@ -60,6 +60,19 @@ pub(crate) fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid
     Ok(Checked { bytes, weight })
 }
 
+impl Append {
+    /// Checks one event by itself, for tools that check their input before they send any.
+    ///
+    /// # Errors
+    /// [`Invalid`] names the field of the event that no node would accept.
+    pub fn check_event(event: &Event) -> Result<(), Invalid> {
+        check_event(0, event, &Limits::DEFAULT).map(drop).map_err(|wrong| Invalid {
+            field: wrong.field.trim_start_matches("events[0].").to_owned(),
+            ..wrong
+        })
+    }
+}
+
 /// Checks the name of something that is asked for.
 pub(crate) fn check_name(field: &str, name: String, limits: &Limits) -> Result<String, Invalid> {
     if name.is_empty() {

@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod difference;
+mod links;
 mod own;
 mod replay;
 mod send;
@@ -14,9 +15,11 @@ use std::time::Duration;
 use crate::history::Entry;
 use crate::screen::Progress;
 use anabranch_client::{AppendError, Client, EventId, ProducerId};
-use anabranch_core::RegionName;
 use anabranch_core::event::category;
+use anabranch_core::happened::TIME_KEY;
+use anabranch_core::{Event, RegionName};
 use anabranch_proto::convert::shard_count;
+use anabranch_server::gateway::Append;
 use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
@@ -24,6 +27,7 @@ use serde_json::json;
 use super::connect::Connect;
 use super::print::clean;
 use super::{Exit, kurrentdb};
+use links::Links;
 use own::{Fate, Own};
 use replay::{Checked, Step};
 use send::{Batch, Sender};
@@ -174,10 +178,16 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut own = Own::new(&args.map_region)?;
     let fingerprint = fingerprint(path)?;
     let client = args.connect.client().await?;
-    let file = Checked::read(path, |entry| own.note(entry))?;
+    let mut links = Links::default();
+    let file = Checked::read(path, |entry| {
+        own.note(entry);
+        links.note(entry);
+        args.check(entry)
+    })?;
+    links.locate(&client, &file).await?;
     let shards = shard_count(client.status().await?.shards);
     let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
-    let imported = import(&args, &client, &file, &own, &mut sender).await;
+    let imported = import(&args, &client, &file, &own, &links, &mut sender).await;
     sender.tally.print(args.json);
     match imported {
         Ok(()) if sender.remarks.has_lost => Ok(Exit::Failed),
@@ -197,9 +207,10 @@ async fn import(
     client: &Client,
     file: &Checked,
     own: &Own,
+    links: &Links,
     sender: &mut Sender,
 ) -> Result<()> {
-    let unsure = append_events(args, file, own, sender).await?;
+    let unsure = append_events(args, file, own, links, sender).await?;
     for schema in own.schemas().filter(|schema| args.wants_region(schema)) {
         sender.send_alone(Step::alone(schema.clone())).await?;
     }
@@ -209,6 +220,21 @@ async fn import(
 }
 
 impl Args {
+    /// Refuses an event that is to be appended, and that no node would accept.
+    fn check(&self, entry: &Entry) -> Result<(), String> {
+        if entry.line < self.from_line
+            || !self.wants_region(entry)
+            || Fate::of(entry) != Fate::Appended
+        {
+            return Ok(());
+        }
+        let mut event = Event::bare(entry.stream.clone(), &entry.kind, entry.payload.clone());
+        event.metadata.clone_from(&entry.metadata);
+        // The time of the line replaces it.
+        event.metadata.remove(TIME_KEY);
+        Append::check_event(&event).map_err(|wrong| wrong.to_string())
+    }
+
     fn wants_region(&self, entry: &Entry) -> bool {
         self.region.as_ref().is_none_or(|region| *region == entry.region)
     }
@@ -219,6 +245,7 @@ async fn append_events(
     args: &Args,
     file: &Checked,
     own: &Own,
+    links: &Links,
     sender: &mut Sender,
 ) -> Result<BTreeSet<String>> {
     let progress = Progress::new("importing", file.entries);
@@ -229,6 +256,9 @@ async fn append_events(
     let mut conflicts = 0;
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
+        if fate == Fate::Appended && args.wants_region(&step.entry) {
+            sender.choose_id(&mut step).await?;
+        }
         let may_differ = own::carry(&mut step.entry) || step.is_concurrent;
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();
@@ -243,6 +273,7 @@ async fn append_events(
             Fate::Appended if step.is_retry => retries += 1,
             Fate::Appended => {
                 conflicts += u64::from(step.is_concurrent);
+                links.carry(&mut step.entry, &mut sender.remarks);
                 batch.add(step);
             }
         }
@@ -283,7 +314,8 @@ fn fingerprint(path: &Path) -> Result<blake3::Hash> {
 }
 
 fn producer_id(file: &blake3::Hash, args: &Args) -> ProducerId {
-    let mut hasher = blake3::Hasher::new_derive_key("anabranch import producer");
+    // The number rises when a release makes other batches of the same file.
+    let mut hasher = blake3::Hasher::new_derive_key("anabranch import producer 2");
     hasher.update(file.as_bytes()).update(&args.batch.to_le_bytes());
     hasher.update(&args.from_line.to_le_bytes());
     if let Some(region) = &args.region {
@@ -292,9 +324,9 @@ fn producer_id(file: &blake3::Hash, args: &Args) -> ProducerId {
     ProducerId(half(&hasher.finalize()))
 }
 
-/// Makes the id of the line's number and content, so that the lines of a file that has grown are
+/// Makes the id of the event's number and content, so that the lines of a file that has grown are
 /// recognised.
-fn event_id(entry: &Entry) -> EventId {
+fn event_id(entry: &Entry, number: u64) -> EventId {
     let mut hasher = blake3::Hasher::new_derive_key("anabranch import event");
     let texts = [&entry.region, &entry.stream, &entry.kind].map(|text| text.as_bytes());
     let metadata = entry.metadata.iter().flat_map(|(key, value)| [key, value]);
@@ -302,13 +334,14 @@ fn event_id(entry: &Entry) -> EventId {
     for part in texts.into_iter().chain([&entry.payload[..]]).chain(metadata) {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
     }
-    hasher.update(&entry.line.to_le_bytes()).update(&(entry.unix_ms / 1_000).to_le_bytes());
+    hasher.update(&number.to_le_bytes()).update(&(entry.unix_ms / 1_000).to_le_bytes());
     EventId(half(&hasher.finalize()))
 }
 
 /// Returns a hash of the type and payload of an event.
 fn content(kind: &str, payload: &[u8]) -> blake3::Hash {
-    blake3::Hasher::new().update(kind.as_bytes()).update(&[0]).update(payload).finalize()
+    let payload = links::without_revision(kind, payload);
+    blake3::Hasher::new().update(kind.as_bytes()).update(&[0]).update(&payload).finalize()
 }
 
 fn half(hash: &blake3::Hash) -> [u8; 16] {
@@ -335,13 +368,13 @@ mod tests {
     #[test]
     fn ids_depend_on_line_and_content_and_on_nothing_else() {
         let file = blake3::hash(b"file");
-        let id = |line, payload| event_id(&entry(line, payload));
+        let id = |line, payload| event_id(&entry(line, payload), line);
         assert_eq!(id(1, "a"), id(1, "a"));
         assert_ne!(id(1, "a"), id(2, "a"));
         assert_ne!(id(1, "a"), id(1, "b"));
         let mut noted = entry(1, "a");
         noted.metadata.insert("by".into(), "x".into());
-        assert_ne!(event_id(&noted), id(1, "a"));
+        assert_ne!(event_id(&noted, 1), id(1, "a"));
 
         let producer = |flags: &[&str]| {
             let args = [&["import", "file"], flags].concat();

@@ -1,5 +1,9 @@
 //! KurrentDB's protocol at real nodes, and moving in from it. `scripts/kurrentdb.sh` has the real clients.
 
+mod consumers;
+mod imports;
+mod places;
+
 use std::process::Stdio;
 
 use anabranch_client::{Channel, Login};
@@ -56,10 +60,20 @@ impl Kurrent {
         kind: &str,
         data: &str,
     ) -> Result<wire::AppendResponse, Status> {
-        let messages = [
-            wire::AppendRequest { expectation: any(stream), event: None },
-            wire::AppendRequest { expectation: None, event: Some(new_event(id, kind, data)) },
-        ];
+        self.send(any(stream), vec![new_event(id, kind, data)]).await
+    }
+
+    async fn send(
+        &mut self,
+        expectation: Option<wire::Expectation>,
+        events: Vec<wire::NewEvent>,
+    ) -> Result<wire::AppendResponse, Status> {
+        let mut messages = vec![wire::AppendRequest { expectation, event: None }];
+        messages.extend(
+            events
+                .into_iter()
+                .map(|event| wire::AppendRequest { expectation: None, event: Some(event) }),
+        );
         Ok(self.0.append(stream::iter(messages)).await?.into_inner())
     }
 
@@ -75,7 +89,26 @@ impl Kurrent {
 
     /// Reads a stream, or `$all`, and resolves links.
     pub async fn read(&mut self, stream: &str) -> Result<Vec<wire::ReadEvent>, Status> {
-        let stream = Some(wire::StreamStart { stream: named(stream), ..Default::default() });
+        self.read_from(stream, None).await
+    }
+
+    /// Returns the payloads in a stream, without the links that point to nothing.
+    async fn data(&mut self, stream: &str) -> Vec<String> {
+        self.read(stream)
+            .await
+            .unwrap()
+            .into_iter()
+            .filter_map(|one| Some(text(&one.event?.data)))
+            .collect()
+    }
+
+    async fn read_from(
+        &mut self,
+        stream: &str,
+        revision: Option<u64>,
+    ) -> Result<Vec<wire::ReadEvent>, Status> {
+        let stream =
+            Some(wire::StreamStart { stream: named(stream), revision, ..Default::default() });
         let options = Some(Options { stream, resolve_links: true, ..Options::default() });
         let all: Vec<_> =
             self.0.read(wire::ReadRequest { options }).await?.into_inner().try_collect().await?;

@@ -25,6 +25,16 @@ use anabranch_core::{
 use super::{Remarks, TIMEOUT};
 use crate::commands::WrongUsage;
 
+/// Categories with the groups and transactions of Kafka's and KurrentDB's clients.
+const FOREIGN_PROGRESS: [&str; 6] = [
+    "$kafka.group",
+    "$kafka.home",
+    "$kafka.transaction",
+    "$kafka.staged",
+    "$kafka.commit",
+    "$subscription",
+];
+
 /// Treatment of an event by the import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
@@ -63,6 +73,7 @@ impl Fate {
             stream if stream.starts_with(anabranch_schema::STREAM_PREFIX) => Self::Schema,
             stream if stream.starts_with(prepared::PREFIX) => Self::Progress,
             stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,
+            stream if FOREIGN_PROGRESS.contains(&category(stream)) => Self::Progress,
             stream if groups::name_in(stream).is_some() => Self::Progress,
             stream if stream.starts_with(retention::PREFIX) => {
                 if entry.kind == retention::RULE_SET { Self::Rule } else { Self::Dropped }

@@ -30,8 +30,11 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// Reads the whole file, and shows each entry to `look`.
-    pub fn read(path: &Path, mut look: impl FnMut(&Entry)) -> Result<Self, HistoryError> {
+    /// Reads the whole file, and shows each entry to `look`, which may name a problem with it.
+    pub fn read(
+        path: &Path,
+        mut look: impl FnMut(&Entry) -> Result<(), String>,
+    ) -> Result<Self, HistoryError> {
         let mut checked = Self { path: path.to_owned(), ends: BTreeMap::new(), entries: 0 };
         for entry in HistoryFile::open(path)? {
             let entry = entry?;
@@ -50,16 +53,27 @@ impl Checked {
                 return Err(bad(format!("the file has more than {ORIGINS_MAX} origins")));
             }
             checked.entries += 1;
-            look(&entry);
+            look(&entry).map_err(bad)?;
         }
         Ok(checked)
+    }
+
+    /// Opens the file again, to read it in its own order.
+    pub fn open(&self) -> Result<HistoryFile, HistoryError> {
+        HistoryFile::open(&self.path)
+    }
+
+    /// Returns true for an export in which no origin has a gap.
+    pub fn is_whole(&self) -> bool {
+        self.ends.values().try_fold(0, |sum: u64, (last, _)| sum.checked_add((*last)?.0))
+            == Some(self.entries)
     }
 
     /// Begins a replay from the first event.
     pub fn replay(&self) -> Result<Replay, HistoryError> {
         let mut replay = Replay::default();
         for (origin, &(_, last_line)) in &self.ends {
-            let mut file = HistoryFile::open(&self.path)?;
+            let mut file = self.open()?;
             let head = next_of(&mut file, origin.as_ref())?;
             replay.lanes.extend(head.map(|head| Lane { file, head, last_line }));
             replay.last_line = replay.last_line.max(last_line);
@@ -84,6 +98,8 @@ pub struct Step {
     pub entry: Entry,
     /// Id that the event gets here.
     pub id: EventId,
+    /// Other id that earlier releases gave it, because they counted blank lines.
+    pub former_id: Option<EventId>,
     /// True if its region did not hold the event before it in its stream.
     pub is_concurrent: bool,
     /// True if another region has written the same request. The two counted once, so this one is left out.
@@ -93,8 +109,14 @@ pub struct Step {
 impl Step {
     /// Returns the step of an event that no other event matters to.
     pub fn alone(entry: Entry) -> Self {
-        let id = own::id_for_lists(&entry).or(entry.id).unwrap_or_else(|| event_id(&entry));
-        Self { entry, id, is_concurrent: false, is_retry: false }
+        Self::after(0, entry)
+    }
+
+    fn after(blank_lines: u64, entry: Entry) -> Self {
+        let given = own::id_for_lists(&entry).or(entry.id);
+        let id = given.unwrap_or_else(|| event_id(&entry, entry.line - blank_lines));
+        let former_id = (given.is_none() && blank_lines > 0).then(|| event_id(&entry, entry.line));
+        Self { entry, id, former_id, is_concurrent: false, is_retry: false }
     }
 }
 
@@ -123,11 +145,15 @@ impl Replay {
         });
         let Some(first) = first else { return Ok(None) };
         let Lane { file, head, last_line } = &mut self.lanes[first];
+        let blank_lines = file.blank_lines();
         let next = if head.line < *last_line { next_of(file, head.origin())? } else { None };
-        let mut step = Step::alone(match next {
-            Some(next) => std::mem::replace(head, next),
-            None => self.lanes.remove(first).head,
-        });
+        let mut step = Step::after(
+            blank_lines,
+            match next {
+                Some(next) => std::mem::replace(head, next),
+                None => self.lanes.remove(first).head,
+            },
+        );
         self.compare(&mut step);
         Ok(Some(step))
     }
@@ -197,7 +223,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, lines.iter().map(Value::to_string).collect::<Vec<_>>().join("\n"))
             .unwrap();
-        Checked::read(file.path(), |_| {})?.replay()
+        Checked::read(file.path(), |_| Ok(()))?.replay()
     }
 
     #[test]
@@ -218,7 +244,7 @@ mod tests {
             (2, false, false, true, 3),
             (4, true, false, false, 4),
         ] {
-            let Step { entry, id, is_concurrent, is_retry } = replay.step().unwrap().unwrap();
+            let Step { entry, id, is_concurrent, is_retry, .. } = replay.step().unwrap().unwrap();
             assert_eq!(
                 (entry.line, is_concurrent, is_retry, entry.id == Some(id), replay.line_done()),
                 expected

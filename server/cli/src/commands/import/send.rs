@@ -9,6 +9,7 @@ use anabranch_client::{
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::shard::{is_of_rules, shard_of};
 use anabranch_core::{Limits, Origin, ShardId};
+use anabranch_server::kurrentdb::subject;
 use anyhow::{Context, Result};
 
 use super::replay::Step;
@@ -30,6 +31,7 @@ pub struct Batch {
 
 impl Batch {
     pub fn add(&mut self, mut step: Step) {
+        subject::lift(&step.entry.kind, &mut step.entry.metadata);
         self.bare += u64::from(!try_label(&mut step.entry));
         self.bytes += step.entry.bytes();
         self.events.push(step);
@@ -67,6 +69,8 @@ pub struct Sender {
     /// Origins that had an event in a batch of which nothing existed. The events of an origin are imported in
     /// order, so none of its later events exists in that shard either.
     new: BTreeSet<(ShardId, Option<Origin>)>,
+    /// True if an earlier release has imported this file. `None` before the first blank line.
+    keeps_former_ids: Option<bool>,
 }
 
 impl Sender {
@@ -79,7 +83,22 @@ impl Sender {
             tally: Tally::default(),
             remarks: Remarks::default(),
             new: BTreeSet::new(),
+            keeps_former_ids: None,
         }
+    }
+
+    /// Gives an event its former id, if the first event after a blank line is stored under such an id.
+    pub async fn choose_id(&mut self, step: &mut Step) -> Result<()> {
+        let Some(id) = step.former_id else { return Ok(()) };
+        if self.keeps_former_ids.is_none() {
+            let former = Step { id, ..Step::alone(step.entry.clone()) };
+            let there = self.there(&[&*step, &former]).await?;
+            self.keeps_former_ids = Some(there.keys().map(|(_, found)| *found).eq([id]));
+        }
+        if self.keeps_former_ids == Some(true) {
+            step.id = id;
+        }
+        Ok(())
     }
 
     /// Sends a batch and waits for the result, because the next batch must be written after this one. With it,
