@@ -77,6 +77,11 @@ def check_groups(cluster, program, file):
     print("ok  a member of a group reports, retries, parks, appends once and leaves")
 
 
+def check_slips(cluster: Cluster, program: str, file: str) -> None:
+    check_output([program, HERE / file, cluster.endpoints["us"][0]], timeout=SOON)
+    print("ok  slips are errors, and no event is settled before its handler has run")
+
+
 def check_sessions(program, file):
     check_output([program, HERE / file], timeout=SOON)
     print("ok  large session tokens are combined in time")
@@ -91,12 +96,14 @@ def main(language, port):
             check_cases(cluster, sys.executable, HERE / "steps.py")
             check_readme(cluster, sys.executable, "readme.py")
             check_groups(cluster, sys.executable, "groups.py")
+            check_slips(cluster, sys.executable, "slips.py")
             check_sessions(sys.executable, "sessions.py")
             check_projections(cluster.endpoints["us"][0])
         else:
             check_cases(cluster, "node", "steps.mjs")
             check_readme(cluster, "node", "readme.mjs")
             check_groups(cluster, "node", "groups.mjs")
+            check_slips(cluster, "node", "slips.mjs")
             check_sessions("node", "sessions.mjs")
     finally:
         cluster.kill(list(cluster.running))

@@ -39,8 +39,8 @@ const steps: Record<string, (step: any) => Promise<object | void>> = {
     await Promise.all(Array.from({ length: count }, () => steps.append({ stream, types: ["A"] })));
     return { count: (await all(client.read({ stream }))).length };
   },
-  async read(step) {
-    const events = await all(client.read({ ...step, fromRevision: step.from_revision }));
+  async read({ from_revision, ...step }) {
+    const events = await all(client.read({ ...step, fromRevision: from_revision }));
     return { types: events.map((each) => each.type) };
   },
   async first(step) {
@@ -97,8 +97,8 @@ const steps: Record<string, (step: any) => Promise<object | void>> = {
 };
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const step = JSON.parse(line);
-  const result = await steps[step.do](step).catch((error) => {
+  const { do: call, ...step } = JSON.parse(line);
+  const result = await steps[call](step).catch((error) => {
     if (!(error instanceof AnabranchError)) throw error;
     if (error instanceof Unknown) key = error.retryKey!;
     const actual = error instanceof Conflict ? error.actual[step.stream] : undefined;

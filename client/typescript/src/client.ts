@@ -1,5 +1,6 @@
 // The client and its calls.
 import { randomBytes } from "node:crypto";
+import * as check from "./checks.js";
 import { RegionsShort } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
@@ -25,6 +26,7 @@ export class Client {
 
   /** Takes nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, a call tries the next one. */
   constructor(endpoints: string[], options: ClientOptions = {}) {
+    check.clientOptions("options", options);
     this.nodes = new Nodes(endpoints, options);
     this.timeoutMs = options.timeoutMs ?? 10_000;
     this.attemptTimeoutMs = options.attemptTimeoutMs ?? 4000;
@@ -50,6 +52,8 @@ export class Client {
 
   /** Writes all events or none. Throws `Refused`, `Unknown` or `RegionsShort`. */
   async append(events: NewEvent[], options: AppendOptions = {}): Promise<Appended> {
+    check.events("events", events);
+    check.appendOptions("options", options);
     const { expect = {}, done, regions = 1, regionsWithinMs = 5000, firstSentMsAgo = 0 } = options;
     const tokens = await this.tokens();
     const producer = this.idleProducers.pop() ?? { id: randomBytes(16), epoch: 1, sequence: 0 };
@@ -85,6 +89,7 @@ export class Client {
    * Throws `Invalid` while the name has a transaction in doubt.
    */
   async prepareTransaction(name: string, events: NewEvent[]): Promise<Uint8Array> {
+    check.events("events", events);
     const request = { name, events: events.map(toWire), id: randomBytes(16) };
     return (await this.call(Transactions.Prepare, request, { writes: true })).ticket;
   }
@@ -101,6 +106,8 @@ export class Client {
 
   /** Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`. */
   async *inDoubt(prefix = ""): AsyncGenerator<Transaction, void> {
+    // A prefix that is missing by mistake would list the transactions of other programs.
+    if (arguments.length > 0) check.text("prefix", arguments[0]);
     const request = { prefix, after: "" };
     do {
       const { answer } = await this.ask(Transactions.InDoubt, request);
@@ -111,6 +118,7 @@ export class Client {
 
   /** Yields the existing events. */
   async *read(options: ReadOptions = {}): AsyncGenerator<Event, void> {
+    check.readOptions("options", options);
     const selection = toRequest(options);
     if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
     let place: ReadRequest = { revision: options.fromRevision };
@@ -135,6 +143,7 @@ export class Client {
 
   /** Yields existing and new events, from the start or after a cursor. Reconnects without a time limit. */
   async *follow(options: FollowOptions = {}): AsyncGenerator<Batch, void> {
+    check.followOptions("options", options);
     const selection = toRequest(options);
     let cursor = options.cursor ?? new Uint8Array();
     const request = () => ({ ...selection, follow: true, cursor: cursor.length > 0 ? cursor : undefined });
@@ -147,6 +156,7 @@ export class Client {
 
   /** Saves a cursor under a name, for all regions. It replaces an earlier one of that name. */
   async save(name: string, cursor: Uint8Array): Promise<void> {
+    check.bytes("cursor", cursor);
     if (cursor.length === 0) throw new TypeError("the cursor is empty");
     await this.call(Groups.Savepoint, { name, cursor }, { writes: true });
   }
@@ -158,6 +168,7 @@ export class Client {
 
   /** Creates a consumer group. Repeating it has no effect. */
   async createGroup(group: string, settings: GroupOptions = {}): Promise<void> {
+    check.groupOptions("settings", settings);
     await this.call(Groups.Create, { group, settings }, { writes: true });
   }
 
@@ -170,12 +181,15 @@ export class Client {
     group: string,
     handler: (delivery: Delivery) => unknown,
     stop: AbortSignal,
-    { upcast = false } = {},
+    options: { upcast?: boolean } = {},
   ): Promise<void> {
+    check.callable("handler", handler);
+    check.signal("stop", stop);
+    check.consumeOptions("options", options);
     // The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
     const limits = { timeoutMs: 0, attemptTimeoutMs: Math.max(this.attemptTimeoutMs, 2000) };
     const once: Client = Object.assign(Object.create(Client.prototype), this, limits);
-    const member = new Member(group, once.call.bind(once), stop, this.timeoutMs, upcast);
+    const member = new Member(group, once.call.bind(once), stop, this.timeoutMs, options.upcast ?? false);
     await member.run(({ event, attempt, receipt }) => handler({ event: toEvent(event!), attempt, group, receipt }));
   }
 
@@ -189,6 +203,7 @@ export class Client {
    * With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
    */
   async prepare(stream: string, operations: object[], observed?: Uint8Array): Promise<NewEvent> {
+    if (observed != null) check.bytes("observed", observed);
     const texts = operations.map((each) => JSON.stringify(each));
     const { answer } = await this.ask(Aggregates.Prepare, { stream, operations: texts, observed });
     const { type, payload, metadata } = answer.event!;
@@ -196,7 +211,9 @@ export class Client {
   }
 
   /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
-  async aggregate(stream: string, { final = false } = {}): Promise<Aggregate> {
+  async aggregate(stream: string, options: { final?: boolean } = {}): Promise<Aggregate> {
+    check.aggregateOptions("options", options);
+    const { final = false } = options;
     const { answer, tokens } = await this.ask(Aggregates.Get, { stream, final });
     // The token of a final aggregate does not cover the session.
     this.session.add(answer.sessionToken, final ? [] : tokens);
@@ -216,6 +233,7 @@ export class Client {
 
   /** Yields the aggregates of a category that meet all conditions, ordered by stream name. */
   async *query(category: string, where: [string, Comparison, unknown][] = []): AsyncGenerator<Aggregate, void> {
+    for (const [, comparison] of where) check.comparison("comparison", comparison);
     const conditions = where.map(([field, comparison, value]) => ({ field, comparison, value: toJson(value) }));
     const request = { category, conditions, after: "" };
     do {

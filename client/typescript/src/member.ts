@@ -1,6 +1,7 @@
 // A member of a consumer group. It holds one event at a time.
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
+import { types } from "node:util";
 import { GroupRefused, Park, Unavailable } from "./errors.js";
 import type { Delivery__Output as Delivery } from "./generated/anabranch/v1/Delivery.js";
 import type { Settlement } from "./generated/anabranch/v1/Settlement.js";
@@ -12,6 +13,9 @@ const PAUSE_MS = 100;
 /** One attempt of a call. */
 type Ask = <R, A extends { sessionToken: Buffer }>(method: Method<R, A>, request: NoInfer<R>) => Promise<A>;
 type Handler = (delivery: Delivery) => unknown;
+
+/** The handler is of a kind that cannot be run. Its event is not at fault. */
+class NotRun extends TypeError {}
 
 export class Member {
   private readonly id = randomBytes(8).readBigUInt64LE().toString();
@@ -35,6 +39,9 @@ export class Member {
         const request = { group: this.group, settlements: [await handle(handler, delivery)] };
         // This has no effect if a time-out or an append with `done` has ended the attempt.
         await this.repeat(() => this.ask(Groups.Settle, request));
+      }).catch(async (error: unknown) => {
+        if (error instanceof NotRun) await this.fetch({ credits: 0 }).catch(() => {});
+        throw error;
       });
     }
     // A call without receipts gives back an event that came too late, or whose answer was lost.
@@ -83,9 +90,12 @@ export class Member {
 async function handle(handler: Handler, delivery: Delivery): Promise<Settlement> {
   const { receipt } = delivery;
   try {
-    await handler(delivery);
+    if (types.isGeneratorObject(await handler(delivery))) {
+      throw new NotRun("the handler returned a generator, whose code has not run; remove its `*`");
+    }
     return { receipt, outcome: "DONE" };
   } catch (error) {
+    if (error instanceof NotRun) throw error;
     const reason = Buffer.from(String(error)).toString("utf8", 0, 256);
     return { receipt, outcome: error instanceof Park ? "PARK" : "RETRY", reason };
   }

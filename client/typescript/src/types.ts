@@ -1,4 +1,5 @@
 // Values that calls take and return.
+import * as check from "./checks.js";
 import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 
 export type { Transaction__Output as Transaction } from "./generated/anabranch/v1/Transaction.js";
@@ -79,6 +80,7 @@ export interface NewEvent {
 
 /** Returns an event with `data` as its JSON payload. */
 export function event(stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata">): NewEvent {
+  if (more != null) check.eventOptions("more", more);
   const metadata = { "content-type": "application/json", ...more?.metadata };
   return { stream, type, payload: Buffer.from(JSON.stringify(data)), metadata, id: more?.id };
 }

@@ -14,6 +14,7 @@ import grpc
 from ._errors import RegionsShort
 from ._member import Member
 from ._nodes import Attempts, Node, Nodes, refusal_of
+from ._process import PerProcess
 from ._session import Session
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
@@ -21,10 +22,12 @@ from ._types import (
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, transactions_pb2
 
 Method = Callable[[Node], Any]
+# Default of a name. It differs from None, which is usually a value that is missing by mistake.
+_OMITTED: Any = object()
 
 
 class Client:
-    """Client of one region. Threads may share it. All times are in seconds.
+    """Client of one region. Threads and forked processes may share it. All times are in seconds.
 
     `endpoints` are nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, or does not answer
     within `attempt_timeout`, a call tries the next one. No attempt begins after `timeout`.
@@ -44,7 +47,8 @@ class Client:
         self._attempt_timeout = attempt_timeout
         self._session = Session()
         # Each producer has one append in progress at most, so its sequences arrive in order.
-        self._idle_producers: list[events_pb2.Producer] = []
+        # If two processes had the same producer, the appends of one would count as retries of the other.
+        self._idle_producers: PerProcess[list[events_pb2.Producer]] = PerProcess(list)
 
     def close(self) -> None:
         """Closes the connections, which the clients from `with_session` share."""
@@ -80,8 +84,11 @@ class Client:
 
         `done` settles an event of a group in the same write. If its attempt has ended, this raises `GroupRefused`.
         """
+        if expect is not None and not isinstance(expect, Mapping):
+            raise TypeError(f"expect must map streams to conditions, such as {{'order-1': 0}}, not {expect!r}")
+        idle = self._idle_producers.get()
         try:
-            producer = self._idle_producers.pop()
+            producer = idle.pop()
         except IndexError:
             producer = events_pb2.Producer(id=os.urandom(16), epoch=1)
         producer.sequence += 1
@@ -100,7 +107,7 @@ class Client:
         try:
             return self._send(key, tokens, self._timeout if timeout is None else timeout, in_doubt=False)
         finally:
-            self._idle_producers.append(producer)
+            idle.append(producer)
 
     def retry(self, key: RetryKey) -> Appended:
         """Repeats an append whose outcome is unknown. It never writes twice, and never raises `Refused`."""
@@ -130,6 +137,8 @@ class Client:
 
     def in_doubt(self, prefix: str = "") -> Generator[transactions_pb2.Transaction, None, None]:
         """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`."""
+        if prefix is None:
+            raise TypeError("prefix is None; leave it out to list all transactions")
         request = transactions_pb2.InDoubtRequest(prefix=prefix)
         while True:
             page, _ = self._ask(lambda node: node.transactions.InDoubt, request)
@@ -140,9 +149,9 @@ class Client:
 
     def read(
         self,
-        stream: str | None = None,
+        stream: str | None = _OMITTED,
         *,
-        category: str | None = None,
+        category: str | None = _OMITTED,
         types: Sequence[str] = (),
         order: Order = "regional",
         from_revision: int | None = None,
@@ -178,9 +187,9 @@ class Client:
 
     def follow(
         self,
-        stream: str | None = None,
+        stream: str | None = _OMITTED,
         *,
-        category: str | None = None,
+        category: str | None = _OMITTED,
         types: Sequence[str] = (),
         order: Order = "regional",
         cursor: bytes | None = None,
@@ -220,6 +229,8 @@ class Client:
         A member has `timeout` for an event. After `attempts` failures, the event is parked. With `regional`, each
         region hands out the events that were written there.
         """
+        if category is None:
+            raise TypeError("category is None; leave it out to select all streams")
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
         request = groups_pb2.CreateGroupRequest(group=group, settings=settings)
         self._call(lambda node: node.groups.Create, request, writes=True)
@@ -231,7 +242,11 @@ class Client:
 
         If the handler returns, the event is done. `Park` parks it, and any other exception retries it. After `stop`,
         this settles the present event and leaves the group. If no node answers then, it raises `Unavailable`.
+
+        If the handler returns a coroutine or a future, its result counts. A generator raises `TypeError`.
         """
+        if not callable(handler):
+            raise TypeError(f"handler must be a function, not {handler!r}")
         # The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
         once = copy.copy(self)
         once._timeout = 0
@@ -366,11 +381,20 @@ def _ms(seconds: float) -> int:
 
 
 def _expectation(stream: str, expected: Expected) -> events_pb2.Expectation:
+    is_revision = isinstance(expected, int) and not isinstance(expected, bool) and expected >= 0
+    if not is_revision and expected not in ("no_stream", "exists", "any"):
+        raise ValueError(f'expectation {expected!r} of {stream} is not a revision, "no_stream" or "exists"')
     condition: dict[str, Any] = {"revision": expected} if isinstance(expected, int) else {expected: {}}
     return events_pb2.Expectation(stream=stream, **condition)
 
 
 def _selection(stream: str | None, category: str | None, types: Sequence[str], order: Order) -> events_pb2.ReadRequest:
+    names = {key: name for key, name in [("stream", stream), ("category", category)] if name is not _OMITTED}
+    stream, category = names.get("stream"), names.get("category")
+    if names and stream is None and category is None:
+        raise TypeError(f"{next(iter(names))} is None; leave it out to select all streams")
+    if isinstance(types, str):
+        raise TypeError(f"types must be a list, such as [{types!r}]")
     if stream is not None and category is not None:
         raise ValueError("name a stream or a category, not both")
     request = events_pb2.ReadRequest(
@@ -382,6 +406,8 @@ def _selection(stream: str | None, category: str | None, types: Sequence[str], o
 
 
 def _new_event(new: NewEvent) -> events_pb2.NewEvent:
+    if getattr(new, "payload", None) is None:
+        raise TypeError(f"this {type(new).__name__} is not an event with a payload; make one with `event`")
     id = new.id.bytes if new.id else b""
     return events_pb2.NewEvent(stream=new.stream, type=new.type, payload=new.payload, metadata=new.metadata, id=id)
 

@@ -3,10 +3,11 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from ._errors import GroupRefused, Park, Refused, Unavailable
+from ._handler import Finisher, NotRun
 from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 
 # Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members.
@@ -29,6 +30,17 @@ class Member:
 
     def run(self, handler: Callable[[Delivery], object]) -> None:
         """Handles and settles events until `stop`, and then leaves the group."""
+        try:
+            with closing(Finisher()) as finisher:
+                self._work(lambda delivery: finisher.finish(handler(delivery)))
+        except NotRun:
+            with suppress(Refused):
+                self._fetch(credits=0)
+            raise
+        # A call without receipts gives back an event that came too late, or whose answer was lost.
+        self._repeat(lambda: self._fetch(credits=0))
+
+    def _work(self, handler: Callable[[Delivery], object]) -> None:
         while not self._stop.is_set():
             deliveries = self._repeat(lambda: [] if self._stop.is_set() else self._fetch(credits=1))
             if deliveries and not self._stop.is_set():
@@ -36,8 +48,6 @@ class Member:
                     request = SettleRequest(group=self._group, settlements=[_handle(handler, deliveries[0])])
                     # This has no effect if a time-out or an append with `done` has ended the attempt.
                     self._repeat(lambda: self._ask(lambda node: node.groups.Settle, request))
-        # A call without receipts gives back an event that came too late, or whose answer was lost.
-        self._repeat(lambda: self._fetch(credits=0))
 
     def _fetch(self, *, credits: int, held: Sequence[bytes] = ()) -> Sequence[Delivery]:
         self._number += 1
@@ -87,6 +97,8 @@ class Member:
 def _handle(handler: Callable[[Delivery], object], delivery: Delivery) -> Settlement:
     try:
         handler(delivery)
+    except NotRun:
+        raise
     except Exception as error:
         outcome = Settlement.PARK if isinstance(error, Park) else Settlement.RETRY
         reason = f"{type(error).__name__}: {error}"[:256].encode(errors="replace").decode()

@@ -6,6 +6,7 @@ answer may still be on its way. After such an attempt, a write either succeeds o
 import random
 import time
 from collections.abc import Callable, Sequence
+from typing import NoReturn
 
 import grpc
 from google.rpc.status_pb2 import Status
@@ -74,6 +75,9 @@ class Nodes:
         self.endpoints = tuple(endpoints)
         self.all = [Node(endpoint, tls, login) for endpoint in endpoints]
         self.current = self.all[0]
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("connections cannot be pickled or copied; make a new Client, and pass it the session token")
 
 
 def refusal_of(error: grpc.RpcError) -> Refusal:

@@ -6,6 +6,8 @@ its request, and replaces them. So a session holds one token for each call that 
 from collections.abc import Callable, Iterable
 from threading import Lock
 
+from ._process import PerProcess
+
 # Most tokens in one request, and the bytes that a node accepts. Tokens grow with the regions and shards.
 TOKENS_MAX = 16
 BYTES_MAX = 16 * 1024
@@ -18,18 +20,19 @@ def _most(tokens: list[bytes]) -> int:
 class Session:
     def __init__(self, token: bytes = b"") -> None:
         self._tokens = {token} if token else set()
-        self._changing = Lock()
-        self._combining = Lock()
+        # A fork copies a lock, but not the thread that would release it.
+        self._changing = PerProcess(Lock)
+        self._combining = PerProcess(Lock)
 
     def add(self, token: bytes, covered: Iterable[bytes]) -> None:
         """Adds the token of an answer, and removes the tokens that it covers."""
         if token:
-            with self._changing:
+            with self._changing.get():
                 self._tokens = self._tokens.difference(covered) | {token}
 
     def tokens(self, combine: Callable[[bytes], bytes]) -> list[bytes]:
         """Returns the tokens for a request. If there are too many, `combine` makes one out of several."""
-        with self._combining:
+        with self._combining.get():
             while len(tokens := list(self._tokens)) > _most(tokens):
                 some = tokens[: _most(tokens)]
                 self.add(combine(b"".join(some)), some)

@@ -1,0 +1,111 @@
+"""Slips, forks and unusual handlers with the Python client: `slips.py ENDPOINT`. None may go wrong silently."""
+import asyncio
+import copy
+import multiprocessing
+import pickle
+import sys
+import threading
+import unittest
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from anabranch import Client, Delivery, Invalid, NewEvent, event
+
+client: Any = Client([sys.argv.pop()], timeout=60, attempt_timeout=30)
+
+
+def consume(group: str, handler: Callable[[Delivery], object], count: int = 1) -> list[int]:
+    """Consumes a group of one event, which the first call makes. Returns the attempts."""
+    if not list(client.read(f"{group}-1")):
+        client.append([event(f"{group}-1", "Placed", {})])
+    client.create_group(group, category=group, regional=True, timeout=600)
+    attempts: list[int] = []
+    stop = threading.Event()
+
+    def counted(delivery: Delivery) -> object:
+        attempts.append(delivery.attempt)
+        if len(attempts) == count:
+            stop.set()
+        return handler(delivery)
+
+    client.consume(group, counted, stop)
+    return attempts
+
+
+class Slips(unittest.TestCase):
+    def test_forks_copies_and_threads_store_every_append(self) -> None:
+        def work(through: Client) -> None:
+            for _ in range(5):
+                through.append([event("forked-1", "Liked", {})])
+
+        work(client)
+        clients = [client, client.with_session(), copy.copy(client)]
+        children = [multiprocessing.get_context("fork").Process(target=work, args=[each]) for each in clients]
+        for child in children:
+            child.start()
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(work, clients))
+        for child in children:
+            child.join()
+        self.assertEqual([child.exitcode for child in children], [0, 0, 0])
+        self.assertEqual(len(list(client.read("forked-1"))), 35)
+        for duplicate in [pickle.dumps, copy.deepcopy]:
+            self.assertRaisesRegex(TypeError, "make a new Client", duplicate, client)
+
+    def test_an_event_is_settled_after_the_work_that_its_handler_returns(self) -> None:
+        ran: list[int] = []
+
+        async def handle(delivery: Delivery) -> None:
+            await asyncio.sleep(0)
+            ran.append(delivery.attempt)
+            if delivery.attempt == 1:
+                raise ValueError("no luck")
+
+        consume("awaited", handle)
+        self.assertEqual(ran, [1])
+        self.assertEqual(consume("awaited", handle), [2])
+        with ThreadPoolExecutor() as pool:
+            self.assertEqual(consume("pooled", lambda each: pool.submit(asyncio.run, handle(each)), 2), [1, 2])
+
+    def test_a_handler_that_cannot_run_leaves_its_event_to_others(self) -> None:
+        def generator(_: Delivery) -> Iterator[None]:
+            yield
+
+        async def async_generator(_: Delivery) -> AsyncIterator[None]:
+            yield
+
+        async def blocking() -> None:
+            consume("lazy", lambda _: asyncio.sleep(0))
+
+        for handler in [generator, async_generator]:
+            self.assertRaisesRegex(TypeError, "generator", consume, "lazy", handler)
+        self.assertRaisesRegex(TypeError, "to_thread", asyncio.run, blocking())
+        self.assertRaisesRegex(TypeError, "handler", client.consume, "lazy", None, threading.Event())
+        self.assertEqual(len(consume("lazy", lambda _: None)), 1)
+
+    def test_slips_are_errors(self) -> None:
+        one = [event("slip-1", "Made", {})]
+        expectations = [0, "", [], False, "no_stream", *({"slip-1": each} for each in [None, False, -1, "0", "nostream"])]
+        slips: list[Callable[[], object]] = [
+            lambda: list(client.read(None)),
+            lambda: list(client.read("")),
+            lambda: list(client.read(category=None)),
+            lambda: list(client.read("slip-1", types="Made")),
+            lambda: next(client.follow(None)),
+            lambda: list(client.in_doubt(None)),
+            lambda: client.create_group("slip", category=None),
+            lambda: client.append([{"stream": "slip-1", "type": "Made", "data": {}}]),
+            lambda: client.append([NewEvent("slip-1", "Made", None)]),  # type: ignore[arg-type]
+            *(lambda each=each: client.append(one, expect=each) for each in expectations),
+        ]
+        for nth, slip in enumerate(slips):
+            with self.subTest(nth):
+                self.assertRaises((TypeError, ValueError, Invalid), slip)
+        client.append(one, expect={"slip-1": "no_stream"})
+        client.append(one, expect=None)
+        self.assertEqual(len(list(client.read(None, category="slip"))), 2)
+        self.assertEqual(len(list(client.read(limit=1))), 1)
+
+
+unittest.main()

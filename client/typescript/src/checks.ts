@@ -1,0 +1,95 @@
+// Checks of arguments. JavaScript has no compiler to catch a slip, and protobuf drops or converts what does not fit.
+import { inspect, types } from "node:util";
+import type {
+  AppendOptions, ClientOptions, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
+} from "./types.js";
+
+/** Check that throws a `TypeError` if the value does not fit. `name` says where the value stands. */
+type Check = (name: string, value: unknown) => void;
+type Fields<T> = Record<keyof T, Check>;
+
+function is(wanted: string, fits: (value: unknown) => boolean): Check {
+  return (name, value) => {
+    if (fits(value)) return;
+    // Options may hold passwords and keys, so the contents of objects are not shown.
+    const shown = typeof value === "object" && value ? value.constructor?.name : inspect(value, { maxStringLength: 24 });
+    throw new TypeError(`${name} must be ${wanted}, not ${shown}`);
+  };
+}
+
+const oneOf = (...words: unknown[]): Check => is(`one of ${words.join(", ")}`, (value) => words.includes(value));
+const anything: Check = () => {};
+const object = is("a plain object", (value) => Object.prototype.toString.call(value) === "[object Object]");
+const array = is("an array", Array.isArray);
+const flag = is("true or false", (value) => typeof value === "boolean");
+const count = is("a whole number from 0", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
+const time = is("a number of milliseconds", (value) => typeof value === "number" && value >= 0);
+export const text = is("a string", (value) => typeof value === "string");
+export const bytes = is("a Uint8Array", types.isUint8Array);
+export const callable = is("a function", (value) => typeof value === "function");
+export const signal = is("an AbortSignal", (value) => "aborted" in Object(value));
+export const comparison = oneOf("EQUAL", "NOT_EQUAL", "LESS", "LESS_OR_EQUAL", "GREATER", "GREATER_OR_EQUAL");
+
+function each(container: Check, item: Check): Check {
+  return (name, value) => {
+    container(name, value);
+    for (const [key, one] of Object.entries(value as object)) item(`${name}[${key}]`, one);
+  };
+}
+
+/** Returns a check for an object with only these keys. Those that are not `required` may be undefined or null. */
+function shape<T>(fields: Fields<T>, required: (keyof T & string)[] = []): Check {
+  return (name, value) => {
+    object(name, value);
+    for (const [key, one] of Object.entries(value as object)) {
+      if (!Object.hasOwn(fields, key)) {
+        throw new TypeError(`${name} has the unknown key "${key}"; known are ${Object.keys(fields).join(", ")}`);
+      }
+      if (one != null) fields[key as keyof T](`${name}.${key}`, one);
+    }
+    for (const key of required) fields[key](`${name}.${key}`, (value as T)[key]);
+  };
+}
+
+/** Adds to `check` that a name without a value does not select all streams. */
+function selecting(check: Check): Check {
+  return (name, value) => {
+    check(name, value);
+    const options = value as Selection;
+    const key = (["stream", "category"] as const).find((key) => key in options);
+    if (key && !options.stream && !options.category) {
+      throw new TypeError(`${name}.${key} is ${inspect(options[key])}; leave the key out to select all streams`);
+    }
+  };
+}
+
+const delivery = is("the delivery that a handler got", (value) => types.isUint8Array(Object(value).receipt));
+const metadata = each(object, text);
+const selection: Fields<Selection> = {
+  stream: text, category: text, types: each(array, text), order: oneOf("regional", "global"), upcast: flag,
+};
+
+export const clientOptions = shape<ClientOptions>({
+  tls: shape<Tls>({ ca: anything, cert: anything, key: anything }),
+  login: anything, timeoutMs: time, attemptTimeoutMs: time,
+});
+export const appendOptions = shape<AppendOptions>({
+  expect: object, done: delivery, regions: count, regionsWithinMs: time, firstSentMsAgo: time, timeoutMs: time,
+});
+export const readOptions = selecting(
+  shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),
+);
+export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes }));
+export const groupOptions = selecting(
+  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count }),
+);
+export const consumeOptions = shape({ upcast: flag });
+export const aggregateOptions = shape({ final: flag });
+
+// An event that was read may be appended again, or lend its id and metadata to a new one.
+const event: Fields<Event> = {
+  stream: text, type: text, payload: bytes, metadata, id: text,
+  region: text, unixMs: count, revision: count, position: count, json: callable,
+};
+export const eventOptions = shape<Event>(event);
+export const events = each(array, shape<Event>(event, ["stream", "type"]));
