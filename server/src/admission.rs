@@ -5,6 +5,7 @@
 //! expensive work, so that no caller has to wait behind another.
 
 mod calls;
+mod stalled;
 mod window;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::env::{Awaited, blocking_while_awaited};
 pub use calls::{Calls, Method, Outcome};
+use stalled::Deposits;
+pub use stalled::{Deposit, Evicted};
 use window::{Entry, Window};
 
 /// Divisor for the share of one caller: each may hold this part of the total limit.
@@ -33,6 +36,8 @@ const STEPS: usize = 4;
 
 /// Longest wait for room, while the caller reads data that was already sent.
 const READ_WITHIN: Duration = Duration::from_secs(10);
+/// Time between two looks for stalled calls, while a call waits for room.
+const EVICT_EVERY: Duration = Duration::from_millis(250);
 
 /// A caller.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,6 +104,8 @@ impl Admission {
             ledger: Arc::clone(&self.0),
             caller: caller.clone(),
             held: AtomicUsize::new(0),
+            unsent: AtomicUsize::new(0),
+            deposits: Mutex::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS)),
             steps: Arc::new(Semaphore::new(STEPS)),
             long: Arc::new(Semaphore::new(1)),
@@ -132,6 +139,9 @@ pub struct Account {
     ledger: Arc<Ledger>,
     caller: Caller,
     held: AtomicUsize,
+    /// The part of `held` that evictions can free: events that were read, and are not sent yet.
+    unsent: AtomicUsize,
+    deposits: Mutex<Deposits>,
     connections: Arc<Semaphore>,
     steps: Arc<Semaphore>,
     long: Arc<Semaphore>,
@@ -142,12 +152,26 @@ pub struct Account {
 impl Account {
     /// Fails if the caller has used up its share, or holds more than is left for all. So callers that stall leave
     /// room for those that hold less. The last request may exceed both limits, so even the largest one can be made.
+    /// Unsent events have a share of their own, so readers that stall leave room for requests.
     ///
     /// # Errors
     /// [`Full`].
     pub fn check(&self) -> Result<(), Full> {
+        let unsent = self.unsent.load(Ordering::SeqCst).min(self.ledger.share());
+        self.check_holding(self.held().saturating_sub(unsent))
+    }
+
+    fn check_for_reads(&self) -> Result<(), Full> {
+        self.check_holding(self.held())
+    }
+
+    /// Returns true while the caller uses less than a quarter of what it may hold.
+    pub fn has_plenty(&self) -> bool {
+        self.check_holding(self.held().saturating_mul(4)).is_ok()
+    }
+
+    fn check_holding(&self, held: usize) -> Result<(), Full> {
         let held_by_all = self.ledger.held.load(Ordering::SeqCst);
-        let held = self.held();
         let share = self.ledger.share();
         if held >= share {
             return Err(Full {
@@ -191,7 +215,14 @@ impl Account {
 
     /// Counts bytes that are already held, even beyond the limit.
     pub fn count(self: &Arc<Self>, bytes: usize) -> Held {
-        let mut held = Held { account: Arc::clone(self), bytes: 0 };
+        let mut held = Held { account: Arc::clone(self), bytes: 0, is_unsent: false };
+        held.set(bytes);
+        held
+    }
+
+    /// Does the same as [`count`](Self::count), for bytes of an answer that an eviction would free.
+    pub fn count_unsent(self: &Arc<Self>, bytes: usize) -> Held {
+        let mut held = Held { account: Arc::clone(self), bytes: 0, is_unsent: true };
         held.set(bytes);
         held
     }
@@ -219,6 +250,7 @@ impl Account {
     }
 
     /// Waits until there is room, but no longer than a caller may take to read the data that was sent to it.
+    /// Evicts calls of the caller that have stalled.
     ///
     /// # Errors
     /// [`Full`].
@@ -227,15 +259,23 @@ impl Account {
     }
 
     async fn room_until(&self, until: Instant) -> Result<(), Full> {
-        while self.check().is_err() {
+        while self.check_for_reads().is_err() {
+            self.evict_stalled();
             let mut freed = std::pin::pin!(self.ledger.freed.notified());
             // From here on no notification is missed.
             freed.as_mut().enable();
-            let full = match self.check() {
+            let full = match self.check_for_reads() {
                 Ok(()) => return Ok(()),
                 Err(full) => full,
             };
-            timeout_at(until, freed).await.map_err(|_| self.refuse(full))?;
+            // As long as evictions make room, the queue of reads still moves.
+            let evicted = self.deposits.lock().evicted;
+            let until = evicted.map_or(until, |at| until.max(at + READ_WITHIN));
+            let now = Instant::now();
+            if now >= until {
+                return Err(self.refuse(full));
+            }
+            let _ = timeout_at(until.min(now + EVICT_EVERY), freed).await;
         }
         Ok(())
     }
@@ -326,7 +366,7 @@ pub struct Turn {
 impl Turn {
     /// Ends the turn, and counts the bytes that were found. They count before the next turn begins.
     pub fn end(self, bytes: usize) -> Held {
-        self.account.count(bytes)
+        self.account.count_unsent(bytes)
     }
 }
 
@@ -335,6 +375,7 @@ impl Turn {
 pub struct Held {
     account: Arc<Account>,
     bytes: usize,
+    is_unsent: bool,
 }
 
 impl Held {
@@ -347,6 +388,10 @@ impl Held {
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         let ledger = &self.account.ledger;
+        if self.is_unsent {
+            self.account.unsent.fetch_add(bytes, Ordering::SeqCst);
+            self.account.unsent.fetch_sub(before, Ordering::SeqCst);
+        }
         // Below these, every caller has room.
         let counts = [
             (&self.account.held, ledger.share()),
@@ -379,7 +424,7 @@ impl Held {
     /// # Errors
     /// Same as [`Account::room`].
     pub async fn set_with_room(&mut self, bytes: usize) -> Result<(), Full> {
-        if bytes > self.bytes {
+        if bytes > self.bytes && self.account.check().is_err() {
             self.account.room().await?;
         }
         self.set(bytes);

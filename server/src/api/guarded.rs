@@ -135,6 +135,6 @@ impl Api {
                 answer
             }
         });
-        checked.boxed()
+        super::metered::one_by_one(checked).boxed()
     }
 }

@@ -4,13 +4,15 @@
 //! A call is refused before anything is done for it. Once something was done, the answer is sent, no matter
 //! how much the caller holds. Otherwise an append could be written and then refused.
 
+mod leaving;
+
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::{Request, Response};
-use http_body_util::{BodyExt, BodyStream, StreamBody};
+use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
@@ -18,6 +20,8 @@ use tower::Service;
 use crate::admission::{Admission, Caller, Held};
 use crate::env::Remote;
 use crate::gateway::Pass;
+use leaving::leaving;
+pub(super) use leaving::one_by_one;
 
 /// Number of bytes that an open call counts as, even if nothing is sent.
 pub(super) const CALL_BYTES: usize = 16 * 1024;
@@ -50,6 +54,9 @@ where
             Some(pass) => Arc::clone(&pass.account),
             None => self.admission.account(Caller::Address(from.ip())),
         };
+        if account.check().is_err() {
+            account.evict_stalled();
+        }
         let call = match account.take(CALL_BYTES) {
             Ok(call) => call,
             Err(full) => return async move { Ok(Status::from(full).into_http()) }.boxed(),
@@ -59,12 +66,7 @@ where
         let answering = self.inner.call(request.map(|body| arriving(body, held, most)));
         async move {
             let answer = answering.await?;
-            Ok(answer.map(|body| {
-                Body::new(body.map_frame(move |frame| {
-                    let _as_long_as_it_answers = &call;
-                    frame.map_data(|bytes| account.lend(bytes))
-                }))
-            }))
+            Ok(answer.map(|body| leaving(body, &account, call)))
         }
         .boxed()
     }
@@ -138,7 +140,7 @@ mod tests {
     use std::sync::mpsc;
 
     use bytes::Bytes;
-    use http_body_util::Full;
+    use http_body_util::{BodyExt, Full};
     use tonic::Code;
     use tower::service_fn;
 

@@ -4,9 +4,10 @@ use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{All, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{self, NewEvent};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status, Streaming};
 
 use super::cluster::{Cluster, SOON};
 use super::{append_of, event};
@@ -79,9 +80,7 @@ async fn reads_whose_answers_nobody_takes_hold_their_callers_share_and_others_re
     }
     let admission = cluster.apis[0].gateway.admission();
     let account = admission.account(Caller::Address([127, 0, 0, 2].into()));
-    until("the share is used up", || account.check().is_err()).await;
-    let refused = greedy.read(read()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
+    until("the share is used up", || account.held() >= 4 * MIB).await;
     let mut frames = other.read(read()).await.unwrap().into_inner();
     let mut events = 0;
     while let Some(frame) = timeout(SOON, frames.message()).await.unwrap().unwrap() {
@@ -95,4 +94,64 @@ async fn reads_whose_answers_nobody_takes_hold_their_callers_share_and_others_re
     assert!(account.held() < 17 * MIB, "{} bytes", account.held());
     drop((unread, greedy));
     until("all is given back", || account.held() == 0).await;
+}
+
+/// Takes frames until `wanted` events have come. None may be skipped.
+async fn take(frames: &mut Streaming<v1::ReadResponse>, wanted: u64) -> Result<(), Status> {
+    let mut next = 0;
+    while next < wanted {
+        let frame = timeout(4 * SOON, frames.message()).await.expect("the read moves")?;
+        if let Some(Frame::Batch(batch)) = frame.expect("only an error ends it early").frame {
+            for event in batch.events {
+                assert_eq!(event.revision, next);
+                next += 1;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Lets subscribers stall, while their caller appends and reads. Returns the errors that they get afterwards.
+async fn stall(subscribers: usize) -> Vec<Status> {
+    const ROUNDS: u64 = 4;
+    let settings = Settings::default();
+    let bytes_max = settings.held_bytes_max;
+    let cluster = Cluster::start_with(1, settings).await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.addresses[0])).unwrap();
+    let endpoint =
+        endpoint.initial_stream_window_size(1 << 16).initial_connection_window_size(1 << 30);
+    let mut client = EventsClient::new(endpoint.connect().await.unwrap());
+    let read = |follow| v1::ReadRequest {
+        target: Some(Target::All(All {})),
+        follow,
+        ..Default::default()
+    };
+    let mut stalled = Vec::new();
+    for _ in 0..subscribers {
+        stalled.push(client.read(read(true)).await.unwrap().into_inner());
+    }
+    for round in 1..=ROUNDS {
+        client.append(large()).await.unwrap();
+        client.append(append_of(vec![event("cart-1")])).await.unwrap();
+        take(client.read(read(false)).await.unwrap().get_mut(), 2 * round).await.unwrap();
+        assert!(cluster.apis[0].gateway.admission().held() < bytes_max / 2);
+    }
+    let resumed = stalled.iter_mut().map(|frames| take(frames, 2 * ROUNDS));
+    join_all(resumed).await.into_iter().filter_map(Result::err).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_subscribers_keep_no_turns_from_their_callers_other_reads() {
+    let errors = stall(15).await;
+    assert!(errors.is_empty(), "{errors:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_subscribers_that_fill_the_share_give_way_and_are_told() {
+    let errors = stall(80).await;
+    assert!(!errors.is_empty());
+    for error in errors {
+        assert_eq!(error.code(), Code::Unavailable, "{error:?}");
+        assert!(error.message().contains("stopped reading"), "{error:?}");
+    }
 }
