@@ -340,6 +340,11 @@ impl Node {
     /// Starts the tasks that record the incarnation of each shard's log, report a shard that stops, enforce retention, and react to
     /// regions that are silent or behind.
     fn watch_over(&self) {
+        if self.inner.shards.len() > 1 {
+            let copying =
+                crate::shard::converge_rules(self.inner.shards.values().cloned().collect());
+            tokio::spawn(self.inner.ended.clone().run_until_cancelled_owned(copying));
+        }
         for shard in self.inner.shards.values() {
             let born = record_birth(
                 Arc::clone(&self.inner.folder),
