@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::conflict::Declaration;
+use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
@@ -272,8 +274,11 @@ impl KurrentDb {
                 region.retention().rule(&Scope::Stream(stream.to_owned()))
             }
         });
+        // By age alone, the winner of a conflict could be hidden before its loser. The leader deletes them together.
+        let policies = Declaration::stream_of(category(stream));
         let until_ms = rule
             .max_age_ms
+            .filter(|_| self.state().region(|region| region.stream(&policies).is_none()))
             .map_or(0, |age| self.gateway().clock().unix_ms().saturating_sub(age.get()));
         let Some(most) = rule.max_events else {
             return Ok(Overdue { too_many: Context::new(), until_ms });
