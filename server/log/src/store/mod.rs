@@ -333,7 +333,7 @@ impl Store {
     /// Shape: events in the requested direction. At most `max_events`, and at most `max_bytes` of encoded
     /// events, but at least one event if there is any. The result is empty only at the end.
     /// # Errors
-    /// [`StoreError`] if the log or the index cannot be read.
+    /// [`StoreError`] if the log or the index cannot be read; [`StoreError::Unindexed`] at a gap in the revisions.
     pub fn read_stream(
         &self,
         stream: &str,
@@ -354,13 +354,20 @@ impl Store {
                 index.stream_places_after(stream, from, after, direction, limit)
             })?;
             if page.is_empty() {
-                return Ok(found);
+                // A stream begins at revision 0, even if its first events are deleted.
+                let is_short = direction == Direction::Backward && !found.is_empty();
+                return if is_short { Err(unindexed(stream, from)) } else { Ok(found) };
             }
             let mut events = self.events_at(&page, &mut decoded)?;
             after = page.get(events.len() - 1).copied();
             // Streams whose names have the same hash are skipped.
             events.retain(|event| &*event.event.stream == stream);
             for event in events {
+                // Only a backward read may begin beyond the end.
+                if event.revision != from && (direction == Direction::Forward || !found.is_empty())
+                {
+                    return Err(unindexed(stream, from));
+                }
                 bytes += event.event.encoded.len();
                 if !found.is_empty() && bytes > max_bytes {
                     return Ok(found);
@@ -376,6 +383,27 @@ impl Store {
                 }
             }
         }
+    }
+
+    /// Does the same as [`read_stream`](Self::read_stream), from a revision that is known to be applied. Only the
+    /// caller can tell a missing event from the end of the stream.
+    ///
+    /// Shape: never empty, and the first event has `revision`.
+    /// # Errors
+    /// Also [`StoreError::Unindexed`] if the index lacks that event.
+    pub fn read_applied(
+        &self,
+        stream: &str,
+        revision: u64,
+        direction: Direction,
+        max_events: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<PlacedEvent>, StoreError> {
+        let events = self.read_stream(stream, revision, direction, max_events, max_bytes)?;
+        if events.first().is_none_or(|first| first.revision != revision) {
+            return Err(unindexed(stream, revision));
+        }
+        Ok(events)
     }
 
     /// Returns bundles of an origin in the form in which they are sent to other regions. The first one
@@ -468,6 +496,10 @@ impl Store {
         });
         events.collect()
     }
+}
+
+fn unindexed(stream: &str, revision: u64) -> StoreError {
+    StoreError::Unindexed { stream: stream.to_owned(), revision }
 }
 
 fn in_direction<'a, T: 'a>(

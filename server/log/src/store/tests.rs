@@ -1,3 +1,5 @@
+mod gaps;
+
 use std::path::Path;
 use std::sync::Arc;
 

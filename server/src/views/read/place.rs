@@ -237,7 +237,7 @@ pub(super) fn first_revision_from(
     let mut high = revisions;
     while low < high {
         let middle = low + (high - low) / 2;
-        let found = store.read_stream(stream, middle, Direction::Forward, 1, 1)?;
+        let found = store.read_applied(stream, middle, Direction::Forward, 1, 1)?;
         match found.first() {
             Some(event) if event.position < position => low = middle + 1,
             Some(_) | None => high = middle,

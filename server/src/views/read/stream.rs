@@ -97,18 +97,13 @@ impl<V: View> Walk<V> for StreamWalk {
         while self.next < end.revision && read < STEP_EVENTS {
             let events = batch.room().max(read).max(1);
             let bytes = batch.bytes_max();
-            let events = view.store().read_stream(
+            let events = view.store().read_applied(
                 &self.stream,
                 self.next,
                 Direction::Forward,
                 events,
                 bytes,
             )?;
-            // The store holds every applied event, so another try would find no more.
-            if events.first().is_none_or(|first| first.revision >= end.revision) {
-                let stream = self.stream.clone();
-                return Err(StoreError::Unindexed { stream, revision: self.next });
-            }
             for event in events {
                 if event.revision >= end.revision {
                     break;
@@ -166,10 +161,8 @@ impl<V: View> Walk<V> for StreamBack {
         let events = batch.room().max(1);
         let bytes = batch.bytes_max();
         let store = view.store();
-        let events = store.read_stream(&self.stream, newest, Direction::Backward, events, bytes)?;
-        if events.is_empty() {
-            return Ok(Step::End);
-        }
+        let events =
+            store.read_applied(&self.stream, newest, Direction::Backward, events, bytes)?;
         for event in events {
             let revision = event.revision;
             if pass_back(view, &self.selection, event, None, batch).is_some() {
@@ -207,6 +200,19 @@ mod tests {
     use super::super::testing::{Site, event};
     use super::super::{Filter, Target};
     use super::*;
+
+    #[test]
+    fn a_backward_walk_fails_where_the_index_lacks_an_event() {
+        let site = Site::new("eu", &["eu"], 4);
+        site.append(1, vec![vec![event("cart-1", "Added", 1)]]);
+        for stream in ["cart-1", "cart-2"] {
+            let selection =
+                Selection { target: Target::Stream(stream.into()), filter: Filter::default() };
+            let mut walk = StreamBack::new(stream.into(), 0..2, selection);
+            let stepped = walk.step(&*site, &mut Batch::new(10, 1024));
+            assert!(matches!(stepped, Err(StoreError::Unindexed { revision: 1, .. })));
+        }
+    }
 
     #[test]
     fn a_walk_fails_where_the_index_lacks_an_event() {
