@@ -21,7 +21,7 @@ pub use watch::{ConflictFeed, ConflictNews};
 
 use crate::append::Append;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
-use crate::error::ReadError;
+use crate::error::{ReadError, check_not_empty};
 use crate::event::event;
 use crate::login::Channel;
 
@@ -138,8 +138,8 @@ fn service(channel: Channel) -> ConflictsClient<Channel> {
 #[must_use = "this does nothing until you request a page or a feed"]
 pub struct Conflicts {
     client: Client,
-    category: String,
-    stream: String,
+    category: Option<String>,
+    stream: Option<String>,
     order: ReadOrder,
     after: Option<Cursor>,
     from_now: bool,
@@ -153,8 +153,8 @@ impl Client {
     pub fn conflicts(&self) -> Conflicts {
         Conflicts {
             client: self.clone(),
-            category: String::new(),
-            stream: String::new(),
+            category: None,
+            stream: None,
             order: ReadOrder::Regional,
             after: None,
             from_now: false,
@@ -194,12 +194,12 @@ impl Client {
 impl Conflicts {
     /// Selects only conflicts in streams of this category.
     pub fn category(mut self, category: impl Into<String>) -> Self {
-        self.category = category.into();
+        self.category = Some(category.into());
         self
     }
     /// Selects only conflicts in this stream.
     pub fn stream(mut self, stream: impl Into<String>) -> Self {
-        self.stream = stream.into();
+        self.stream = Some(stream.into());
         self
     }
     /// Sets the order. The global order covers only final events, and is the same in every region. The
@@ -236,10 +236,11 @@ impl Conflicts {
     /// [`ReadError::Invalid`], or [`ReadError::Unavailable`] while the node is still searching for
     /// conflicts.
     pub async fn page(&self) -> Result<ConflictPage, ReadError> {
+        self.check()?;
         let client = &self.client;
         let request = v1::ListConflictsRequest {
-            category: self.category.clone(),
-            stream: self.stream.clone(),
+            category: self.category.clone().unwrap_or_default(),
+            stream: self.stream.clone().unwrap_or_default(),
             order: v1::Order::from(self.order) as i32,
             after: self.after.as_ref().map(Cursor::encode).unwrap_or_default(),
             limit: self.limit,
@@ -256,6 +257,11 @@ impl Conflicts {
         let wire = client.ask(client.asking(portable), ask).await?;
         client.session().merge_answer(&wire.session_token)?;
         ConflictPage::from_wire(wire)
+    }
+
+    fn check(&self) -> Result<(), ReadError> {
+        check_not_empty("category", self.category.as_deref())?;
+        check_not_empty("stream", self.stream.as_deref())
     }
 
     /// Returns an endless stream of conflicts as they are found. It connects when it is first polled.

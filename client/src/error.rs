@@ -238,3 +238,12 @@ impl From<DecodeError> for ReadError {
         Self::Malformed { problem: error.into() }
     }
 }
+
+/// Refuses a name that is given but empty. On the wire, it would select everything.
+pub(crate) fn check_not_empty(field: &str, name: Option<&str>) -> Result<(), ReadError> {
+    if name == Some("") {
+        let problem = "is empty; leave it out to select all streams".to_owned();
+        return Err(ReadError::Invalid { field: field.to_owned(), problem });
+    }
+    Ok(())
+}

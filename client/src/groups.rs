@@ -19,7 +19,7 @@ pub use consume::Consume;
 pub use member::{Delivery, Member};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
-use crate::error::ReadError;
+use crate::error::{ReadError, check_not_empty};
 use crate::login::Channel;
 use crate::read::{Filter, From};
 
@@ -109,6 +109,7 @@ impl Group {
         CreateGroup {
             group: self.clone(),
             settings: Default::default(),
+            category: None,
             from: From::Start,
             home: String::new(),
         }
@@ -199,6 +200,7 @@ fn start(from: From) -> Result<v1::GroupStart, ReadError> {
 pub struct CreateGroup {
     group: Group,
     settings: v1::GroupSettings,
+    category: Option<String>,
     from: From,
     home: String,
 }
@@ -206,7 +208,7 @@ pub struct CreateGroup {
 impl CreateGroup {
     /// Takes only the streams of a category.
     pub fn category(mut self, category: impl Into<String>) -> Self {
-        self.settings.category = category.into();
+        self.category = Some(category.into());
         self
     }
     /// Takes only the events that match.
@@ -245,8 +247,10 @@ impl IntoFuture for CreateGroup {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { group: Group { client, name, .. }, settings, from, home } = self;
+        let Self { group: Group { client, name, .. }, mut settings, category, from, home } = self;
         Box::pin(async move {
+            check_not_empty("category", category.as_deref())?;
+            settings.category = category.unwrap_or_default();
             let request = &v1::CreateGroupRequest {
                 group: name,
                 settings: Some(settings),

@@ -181,3 +181,16 @@ async fn damage_is_reported_only_if_no_other_node_can_answer() {
     assert!(!events.is_empty());
     assert_eq!(events.last().unwrap().dot, dot("us", 2));
 }
+
+#[tokio::test]
+async fn an_empty_name_is_refused() {
+    let node = Node::start().await;
+    let client = client(&node);
+    for error in [
+        client.group("billing").create().category("").await.err(),
+        client.conflicts().category("").page().await.err(),
+        client.conflicts().stream("").feed().next().await.unwrap().err(),
+    ] {
+        assert!(matches!(error, Some(ReadError::Invalid { .. })), "{error:?}");
+    }
+}

@@ -90,6 +90,7 @@ struct Watch {
 
 impl Watch {
     async fn next(&mut self) -> Result<ConflictNews, ReadError> {
+        self.of.check()?;
         loop {
             if let Some(news) = self.news.pop_front() {
                 return Ok(news);
@@ -165,8 +166,8 @@ impl Watch {
 
 fn request(of: &Conflicts) -> v1::SubscribeConflictsRequest {
     v1::SubscribeConflictsRequest {
-        category: of.category.clone(),
-        stream: of.stream.clone(),
+        category: of.category.clone().unwrap_or_default(),
+        stream: of.stream.clone().unwrap_or_default(),
         order: v1::Order::from(of.order) as i32,
         after: of.after.as_ref().map(Cursor::encode).unwrap_or_default(),
         from_now: of.from_now,
