@@ -163,8 +163,8 @@ impl Session {
         let mut request = vec![0; bytes];
         within(FRAME_WITHIN, stream.read_exact(&mut request)).await?;
         if let Some(answer) = self.answer(request.into()).await? {
-            held.set(answer.len());
-            within(FRAME_WITHIN, stream.write_all(&answer)).await?;
+            drop(held);
+            within(FRAME_WITHIN, account.send(stream, &answer)).await?;
             within(FRAME_WITHIN, stream.flush()).await?;
         }
         match std::mem::replace(&mut self.sasl, Sasl::NotBegun) {
