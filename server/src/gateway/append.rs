@@ -280,7 +280,7 @@ impl Gateway {
                     again.submission.grow_older(began.elapsed());
                     let carried =
                         self.append_in_region(shard, &stream, &home, again, hops, deadline);
-                    return Box::pin(carried).await;
+                    return Box::pin(super::forward::once_shown(shard, deadline, carried)).await;
                 }
                 (
                     AppendError::Refused(Refusal::RightsShort { counter, wanted, held, .. }),

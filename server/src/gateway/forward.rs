@@ -3,6 +3,8 @@
 //! A request is passed on once. The node that gets it with [`FORWARDED`] set answers it or refuses it.
 //! Otherwise two nodes that each take the other for the leader would pass it back and forth.
 
+mod shown;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::{Append, AppendError, Appended, Call, Failed, Gateway, wire};
 use crate::env::{Net, dial_node};
 use crate::raft::{Leadership, Node};
 use crate::shard::Shard;
+pub(super) use shown::once_shown;
 
 /// Key of the request metadata that counts the regions that a request was carried to.
 pub(crate) const HOPS: &str = "anabranch-hops";
@@ -104,7 +107,7 @@ impl Leaders {
 }
 
 impl Gateway {
-    /// Appends through the leader at `address`.
+    /// Appends through the leader at `address`, and waits until this node shows the append.
     pub(super) async fn append_there(
         &self,
         shard: &Shard,
@@ -129,8 +132,12 @@ impl Gateway {
         }
         let leadership = shard.raft().leadership();
         let asked = leader.append(request);
-        let answered = self.leaders().hear(address, leadership, deadline, asked).await;
-        Ok(wire::read_appended(answered.map_err(failed)?.into_inner())?)
+        let appending = async {
+            let answered = self.leaders().hear(address, leadership, deadline, asked).await;
+            Ok(wire::read_appended(answered.map_err(failed)?.into_inner())?)
+        };
+        // The caller of a carried append reads in its own region.
+        if call.hops > 0 { appending.await } else { once_shown(shard, deadline, appending).await }
     }
 }
 

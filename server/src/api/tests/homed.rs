@@ -328,3 +328,14 @@ async fn two_homes_in_one_append_are_refused_wherever_it_is_asked_for() {
         assert!(refused.message().contains("append to them one by one"), "{refused:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_shows_what_it_has_acknowledged_for_another_home() {
+    let world = World::start().await;
+    world.declare(US).await;
+    for appended in 1..=20 {
+        world.append(EU, append_of(vec![event("bed-1")])).await.unwrap();
+        let head = world.regions[EU].shards[0].state().region(|region| region.stream("bed-1"));
+        assert_eq!(head.map(|head| head.next_revision), Some(appended));
+    }
+}

@@ -434,3 +434,14 @@ async fn a_bounded_counter_is_counted_up_and_down_like_others_but_never_below_wh
     let value: serde_json::Value = serde_json::from_slice(&shown.value).unwrap();
     assert_eq!((&value["left"]["value"], shown.events), (&3.into(), 1), "nothing refused is in");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_shows_what_it_has_acknowledged() {
+    let cluster = Cluster::start(3).await;
+    let follower = (cluster.leader() + 1) % 3;
+    let mut events = cluster.events(follower).await;
+    for appended in 1..=50 {
+        events.append(append_of(vec![event("cart-1")])).await.unwrap();
+        assert_eq!(cluster.shards[follower].state().region(|region| region.position()), appended);
+    }
+}
