@@ -6,6 +6,7 @@
 
 mod live;
 mod trust;
+mod withdrawn;
 
 pub use live::LiveTls;
 pub use trust::{Callers, Certified};

@@ -1,21 +1,20 @@
 //! Owners of certificates: regions, and users. Each kind has authorities of its own, so the authority of users cannot
 //! make a region.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_core::RegionName;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::pem::{PemObject, SectionKind};
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use webpki::EndEntityCert;
 
+use super::withdrawn::{UnlessWithdrawn, Withdrawn, read_withdrawn};
 use super::{
     TlsError, TlsIdentity, authorities, certificate_error, certificates, certified_region,
-    pem_error, provider, read,
+    provider, read,
 };
 
 /// Identifier of the common name in a subject. Source: RFC 5280, appendix A.1.
@@ -54,20 +53,16 @@ pub(super) struct Trust {
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// Authorities of both kinds.
     all: Arc<RootCertStore>,
-    /// One check for each revocation list. Within one check, only the first list of an authority would count.
-    lists: Vec<Arc<dyn ClientCertVerifier>>,
-    /// Public keys of withdrawn certificates. The holder of a certificate can alter its signature, but not its key.
-    withdrawn: BTreeSet<Vec<u8>>,
+    withdrawn: Arc<Withdrawn>,
 }
 
 impl Trust {
     pub(super) fn of_nodes(roots: &Arc<RootCertStore>) -> Result<Self, TlsError> {
         Ok(Self {
-            nodes: verifier(roots, None)?,
+            nodes: verifier(roots)?,
             clients: None,
             all: roots.clone(),
-            lists: Vec::new(),
-            withdrawn: BTreeSet::new(),
+            withdrawn: Arc::default(),
         })
     }
 
@@ -80,12 +75,6 @@ impl Trust {
         let verify = |verifier: &Arc<dyn ClientCertVerifier>| {
             verifier.verify_client_cert(own, others, now).map(drop)
         };
-        let revoked = Err(CertificateError::Revoked.into());
-        if public_key(own).is_ok_and(|key| self.withdrawn.contains(&key))
-            || self.lists.iter().any(|list| verify(list) == revoked)
-        {
-            return Err(CertificateError::Revoked.into());
-        }
         // Users come first, because their authority may have been signed by that of the nodes.
         let owner = if self.clients.as_ref().is_some_and(|clients| verify(clients).is_ok()) {
             common_name(own)
@@ -95,6 +84,7 @@ impl Trust {
             verify(&self.nodes)?;
             certified_region(chain).map(Certified::Region).map_err(|error| error.to_string())
         };
+        self.withdrawn.check(own, others, now)?;
         Ok(owner.unwrap_or_else(Certified::Nameless))
     }
 }
@@ -110,8 +100,7 @@ impl TlsIdentity {
         client_ca: Option<&Path>,
         withdrawn: Option<&Path>,
     ) -> Result<Self, TlsError> {
-        let (lists, keys) = withdrawn.map(read_withdrawn).transpose()?.unwrap_or_default();
-        let mut trust = Trust { withdrawn: keys, ..Trust::of_nodes(&self.roots)? };
+        let mut trust = Trust::of_nodes(&self.roots)?;
         if let Some(file) = client_ca {
             let name = file.display().to_string();
             let text = read(file)?;
@@ -122,13 +111,12 @@ impl TlsIdentity {
                 ));
             }
             let clients = authorities(&name, &text)?;
-            trust.clients = Some(verifier(&clients, None)?);
+            trust.clients = Some(verifier(&clients)?);
             Arc::make_mut(&mut trust.all).extend(clients.roots.iter().cloned());
         }
-        trust.lists = lists
-            .into_iter()
-            .map(|list| verifier(&trust.all, Some(list)))
-            .collect::<Result<_, _>>()?;
+        if let Some(file) = withdrawn {
+            trust.withdrawn = read_withdrawn(file, &trust.all)?.into();
+        }
         Ok(Self { trust, ..self })
     }
 
@@ -160,6 +148,8 @@ impl TlsIdentity {
             Callers::WithOrWithoutCertificate => of_all().allow_unauthenticated().build()?,
             Callers::Anonymous => WebPkiClientVerifier::no_client_auth(),
         };
+        let verifier =
+            Arc::new(UnlessWithdrawn { verifier, withdrawn: self.trust.withdrawn.clone() });
         let mut config = ServerConfig::builder_with_details(provider(), self.time.clone())
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier)
@@ -181,47 +171,8 @@ impl TlsIdentity {
     }
 }
 
-fn verifier(
-    roots: &Arc<RootCertStore>,
-    list: Option<CertificateRevocationListDer<'static>>,
-) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-    // An authority without a list has withdrawn nothing.
-    Ok(builder.with_crls(list).allow_unknown_revocation_status().build()?)
-}
-
-type Withdrawn = (Vec<CertificateRevocationListDer<'static>>, BTreeSet<Vec<u8>>);
-
-fn read_withdrawn(file: &Path) -> Result<Withdrawn, TlsError> {
-    let name = file.display().to_string();
-    let wrong = |problem: &dyn ToString| {
-        pem_error(&name, "certificate or revocation list", problem.to_string())
-    };
-    let text = read(file)?;
-    let (mut lists, mut keys) = Withdrawn::default();
-    let mut sections = 0;
-    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
-        sections += 1;
-        match section.map_err(|error| wrong(&error))? {
-            (SectionKind::Certificate, der) => {
-                keys.extend([public_key(&der.into()).map_err(|error| wrong(&error))?])
-            }
-            (SectionKind::Crl, der) => {
-                webpki::OwnedCertRevocationList::from_der(&der).map_err(|error| wrong(&error))?;
-                lists.push(der.into());
-            }
-            _ => return Err(wrong(&"it holds something else, perhaps a key")),
-        }
-    }
-    // The parser passes over what it does not know, and a certificate that is passed over would stay valid.
-    if sections != text.matches("BEGIN ").count().max((!text.trim().is_empty()).into()) {
-        return Err(wrong(&"each one must begin at the start of a line of its own"));
-    }
-    Ok((lists, keys))
-}
-
-fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, webpki::Error> {
-    Ok(EndEntityCert::try_from(certificate)?.subject_public_key_info().to_vec())
+fn verifier(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    Ok(WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build()?)
 }
 
 fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {

@@ -55,6 +55,10 @@ async fn a_withdrawn_user_loses_her_open_connections_and_gets_no_other() {
     tokio::time::timeout(SOON, async { while ann.message().await.is_ok() {} }).await.unwrap();
     assert!(follow("ann").await.is_err());
     assert!(append(&lane).await.is_err());
+    // The alert can be lost if the connection is reset.
+    let is_told =
+        async || format!("{:?}", follow("ann").await.err()).contains("CertificateRevoked");
+    tokio::time::timeout(SOON, async { while !is_told().await {} }).await.unwrap();
     node.done("append orders-1 Paid");
     while !format!("{:?}", bob.message().await.unwrap().unwrap()).contains("Paid") {}
 }

@@ -1,0 +1,72 @@
+use rcgen::KeyUsagePurpose::{CrlSign, KeyCertSign};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
+    CrlIssuingDistributionPoint, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    RevokedCertParams, date_time_ymd,
+};
+
+use crate::DevCa;
+
+fn point(uri: &str) -> CrlDistributionPoint {
+    CrlDistributionPoint { uris: vec![uri.to_owned()] }
+}
+
+fn intermediate(usages: &[KeyUsagePurpose]) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "intermediate");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = usages.to_vec();
+    params
+}
+
+/// Returns a list that revokes the serial number 1.
+fn list(key: &KeyPair, uri: &str) -> String {
+    let params = CertificateRevocationListParams {
+        this_update: date_time_ymd(2025, 1, 1),
+        next_update: date_time_ymd(2025, 1, 2),
+        crl_number: 1.into(),
+        issuing_distribution_point: Some(CrlIssuingDistributionPoint {
+            distribution_point: point(uri),
+            scope: None,
+        }),
+        revoked_certs: vec![RevokedCertParams {
+            serial_number: 1.into(),
+            revocation_time: date_time_ymd(2025, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        }],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    params.signed_by(&Issuer::new(intermediate(&[CrlSign]), key)).unwrap().pem().unwrap()
+}
+
+#[test]
+fn no_list_is_passed_over() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("withdrawn.pem");
+    let root = DevCa::generate().unwrap();
+    let [key, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
+    let both = &[KeyCertSign, CrlSign][..];
+    for (usages, list, expected) in [
+        (both, list(&key, "urn:a"), ["Revoked", "Ok("]),
+        (both, list(&key, "urn:b"), ["Revoked", "Ok("]),
+        (both, list(&other, "urn:a"), ["cannot be verified"; 2]),
+        (&[KeyCertSign][..], list(&key, "urn:a"), ["cannot be verified"; 2]),
+    ] {
+        std::fs::write(&file, list).unwrap();
+        let identity = root.identity(&"eu".parse().unwrap(), &[]).unwrap();
+        let identity = identity.trusting(None, Some(&file)).unwrap();
+        assert!(identity.recognise(&identity.chain).is_ok(), "other authorities still count");
+        let authority = intermediate(usages).signed_by(&key, &root.issuer).unwrap();
+        for (serial, words) in (1u64..).zip(expected) {
+            let mut params = CertificateParams::default();
+            params.serial_number = Some(serial.into());
+            params.crl_distribution_points = vec![point("urn:a")];
+            params.use_authority_key_identifier_extension = true;
+            let own = params.signed_by(&other, &Issuer::new(intermediate(usages), &key)).unwrap();
+            let said =
+                format!("{:?}", identity.recognise(&[own.der().clone(), authority.der().clone()]));
+            assert!(said.contains(words), "{said}");
+        }
+    }
+}
