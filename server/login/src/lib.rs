@@ -34,6 +34,8 @@ pub struct Issuer {
     pub keys: KeySource,
     /// The claim that names the user. Dots lead into objects.
     pub user_claim: String,
+    /// True to accept an e-mail address or a phone number as the user if the token does not say that it is verified.
+    pub assume_verified: bool,
     /// The claim with one role or a list of roles, such as `realm_access.roles`. A token without it has no roles.
     pub roles_claim: Option<String>,
 }

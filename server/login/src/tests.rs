@@ -22,6 +22,7 @@ fn issuer(name: &str, keys: KeySource) -> Issuer {
         audience: "anabranch".into(),
         keys,
         user_claim: "sub".into(),
+        assume_verified: false,
         roles_claim: Some("roles".into()),
     }
 }
@@ -193,6 +194,34 @@ fn every_claim_is_checked() {
     let with = |verified| bearer(&by_email, json!({"email": "a@b", "email_verified": verified}));
     assert_eq!(with(true).unwrap().user, "a@b");
     assert_eq!(with(false).err(), claim("email_verified"));
+}
+
+#[test]
+fn an_address_or_a_number_names_a_user_only_if_it_is_verified() {
+    // Each case says if the token is accepted without `assume_verified`, and with it.
+    let cases = [
+        ("email", json!({}), [false, true]),
+        ("email", json!({"email_verified": "true"}), [true, true]),
+        ("email", json!({"xms_edov": true}), [true, true]),
+        ("email", json!({"xms_edov": false}), [false, false]),
+        ("email", json!({"email_verified": true, "xms_edov": false}), [false, false]),
+        ("https://a.example/email", json!({"email_verified": false}), [false, true]),
+        (
+            "https://a.example/email",
+            json!({"https://a.example/email_verified": true}),
+            [true, true],
+        ),
+        ("phone_number", json!({"email_verified": true}), [false, true]),
+        ("phone_number", json!({"phone_number_verified": false}), [false, false]),
+    ];
+    for (name, mut claims, expected) in cases {
+        claims[name] = "ann".into();
+        let accepted = [false, true].map(|assume_verified| {
+            let issuer = Issuer { user_claim: name.into(), assume_verified, ..recorded() };
+            bearer(&issuer, claims.clone()).is_ok()
+        });
+        assert_eq!(accepted, expected, "{claims}");
+    }
 }
 
 #[test]

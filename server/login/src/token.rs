@@ -60,18 +60,34 @@ impl<'a> Token<'a> {
         if wait_secs > SKEW_SECS {
             return Err(TokenError::Early { wait_secs });
         }
-        // Many issuers let a user type in any address. Some write this claim as text.
-        if issuer.user_claim == "email" {
-            self.optional("email_verified", |value| {
-                (value == true || value == "true").then_some(())
-            })?;
-        }
+        self.check_verified(issuer)?;
         let user = self.required(&issuer.user_claim, user)?;
         let roles = match &issuer.roles_claim {
             Some(claim) => self.optional(claim, texts)?.unwrap_or_default(),
             None => Vec::new(),
         };
         Ok(Bearer { issuer: issuer.issuer.clone(), user, roles, expires_secs })
+    }
+
+    /// Requires the issuer's word that an address or a phone number is the user's own. Many issuers let a user type in any.
+    fn check_verified(&self, issuer: &Issuer) -> Result<(), TokenError> {
+        let claim = &issuer.user_claim;
+        if !claim.ends_with("email") && !claim.ends_with("phone_number") {
+            return Ok(());
+        }
+        // Some issuers write these claims as text.
+        let yes = |value: &Value| (value == true || value == "true" || value == "1").then_some(());
+        let standard = format!("{claim}_verified");
+        let mut is_verified = self.optional(&standard, yes)?.is_some();
+        if claim == "email" {
+            // Microsoft Entra ID has a claim of its own.
+            is_verified |= self.optional("xms_edov", yes)?.is_some();
+        }
+        if is_verified || issuer.assume_verified {
+            Ok(())
+        } else {
+            Err(TokenError::Claim(standard))
+        }
     }
 
     fn required<'t, T>(

@@ -40,6 +40,8 @@ pub struct Issuer {
     pub keys_file: Option<PathBuf>,
     /// Claim with the name of the user; `sub` by default.
     pub user_claim: Option<String>,
+    /// True if the issuer verifies all e-mail addresses or phone numbers, but its tokens do not say so.
+    pub assume_verified: Option<bool>,
     /// Claim with roles of the user. Without it, a token gives no roles.
     pub roles_claim: Option<String>,
 }
@@ -101,7 +103,15 @@ impl Issuer {
                 "must be a name of letters, digits, '-', '_' or '.'",
             ));
         }
-        let Self { issuer, audience, keys_url, keys_file, user_claim, roles_claim } = self;
+        let Self {
+            issuer,
+            audience,
+            keys_url,
+            keys_file,
+            user_claim,
+            assume_verified,
+            roles_claim,
+        } = self;
         let keys = match (keys_url, keys_file) {
             (None, None) => KeySource::Discover,
             (Some(url), None) => KeySource::Url(url),
@@ -119,6 +129,7 @@ impl Issuer {
             audience,
             keys,
             user_claim: user_claim.unwrap_or("sub".to_owned()),
+            assume_verified: assume_verified.unwrap_or(false),
             roles_claim,
         })
     }
