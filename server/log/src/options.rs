@@ -22,6 +22,9 @@ pub struct LogOptions {
     /// Bytes reserved for when the disk is full, see [`Room`](crate::log::Room). 0 reserves nothing.
     pub reserve_bytes: u64,
     /// True to let small batches overwrite zeroes that were written ahead, so that they sync faster.
+    ///
+    /// If false, no place in a segment ever gets a second content, as a stream cipher requires. A new segment then begins
+    /// after each cut, and after each start, because the folder may have been set back.
     pub zeroes_ahead: bool,
     /// Largest payload of a record, in bytes.
     pub max_record_bytes: usize,

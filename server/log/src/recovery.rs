@@ -104,7 +104,9 @@ pub(crate) fn open(
         disk,
     });
     let written = hard.slot.state;
-    let mut writer = Writer::new(shared, hard.file, written, found.active, reserve);
+    let active =
+        found.active.map(|active| Active { spent: !shared.options.zeroes_ahead, ..active });
+    let mut writer = Writer::new(shared, hard.file, written, active, reserve);
     writer.write_mark().map_err(|failed| OpenError::Io {
         doing: failed.doing,
         path: dir.to_owned(),
@@ -314,7 +316,8 @@ impl Folder<'_> {
         });
         let offset = scan.end;
         let marked = scan.marked;
-        found.active = Some(Active { id, file, offset, len: offset, marked, empty: false });
+        found.active =
+            Some(Active { id, file, offset, len: offset, marked, empty: false, spent: false });
         Ok(())
     }
 

@@ -29,6 +29,7 @@ impl Writer {
                     self.drop_empty_segment()?;
                 }
             }
+            Some(active) if active.spent => self.seal()?,
             Some(active) if bound < active.offset + record.stored_bytes() as u64 => self.seal()?,
             _ => {}
         }
@@ -107,6 +108,7 @@ impl Writer {
             len: HEADER_BYTES,
             marked: true,
             empty: true,
+            spent: false,
         });
         Ok(())
     }
@@ -165,7 +167,9 @@ impl Writer {
         };
         let offset = u64::from(offset);
         file.set_len(offset).map_err(failed("cut a segment"))?;
-        let active = Active { id: view.id, file, offset, len: offset, marked: false, empty: false };
+        let spent = !self.shared.options.zeroes_ahead;
+        let active =
+            Active { id: view.id, file, offset, len: offset, marked: false, empty: false, spent };
         let mut state = self.shared.state.lock();
         let view = state.segments.last_mut().expect("it was there");
         view.offsets = Offsets::Memory(Arc::new(scan.offsets[..kept].to_vec()));

@@ -63,6 +63,8 @@ pub(crate) struct Active {
     pub marked: bool,
     /// True while the segment holds no record.
     pub empty: bool,
+    /// True if nothing may be added, because the file may once have had other bytes beyond `offset`.
+    pub spent: bool,
 }
 
 /// Changes that were written and wait for their sync.
@@ -412,6 +414,11 @@ impl Writer {
         let Some(active) = self.active.as_mut().filter(|active| !active.marked) else {
             return Ok(());
         };
+        if active.spent {
+            // The hard state says the same as a mark.
+            active.marked = true;
+            return self.write_hard_state_if_it_fits();
+        }
         let mut bytes = Vec::with_capacity(record::MARK_BYTES);
         record::put_mark(&mut bytes, active.id.seed(), active.offset, self.end);
         match active.file.write_all_at(active.offset, &[&bytes]) {

@@ -76,3 +76,32 @@ fn a_folder_with_plain_events_is_refused_and_a_check_shows_no_key() {
     let checked = done(["serve", "--check", "--config", &node.config()]);
     assert!(checked.contains("echo") && !checked.contains(&key), "{checked}");
 }
+
+#[test]
+fn a_folder_that_is_set_back_does_not_use_a_key_stream_again() {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), "eu");
+    let mut node = Region::new(dir.path(), "eu", &[]);
+    node.configure(&format!("disk-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
+    node.start();
+    node.stop();
+    let snapshot = dir.path().join("snapshot");
+    std::fs::rename(node.data(), &snapshot).unwrap();
+    let [first, second] = ["a", "b"].map(|letter| {
+        let copied =
+            std::process::Command::new("cp").arg("-R").arg(&snapshot).arg(node.data()).status();
+        assert!(copied.unwrap().success());
+        node.start();
+        at(&node, &format!("append note-1 Noted --data \"{}\"", letter.repeat(20_000)));
+        node.stop();
+        let files = std::fs::read_dir(node.data().join("shard-0/log")).unwrap();
+        let segments = files
+            .map(|file| file.unwrap().path())
+            .filter(|path| path.extension() == Some("seg".as_ref()));
+        let newest = std::fs::read(segments.max().unwrap()).unwrap();
+        std::fs::remove_dir_all(node.data()).unwrap();
+        newest
+    });
+    let xor: Vec<u8> = first.iter().zip(second).map(|(one, other)| one ^ other).collect();
+    assert!(xor.len() > 20_000 && !xor.windows(16).any(|part| part == [b'a' ^ b'b'; 16]));
+}

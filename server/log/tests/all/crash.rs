@@ -209,8 +209,9 @@ fn acknowledged_data_survives_any_crash_and_no_other_data_appears() {
     let mut torn = 0;
     let mut set_aside = 0;
     let mut records = 0;
-    for seed in 0..400 {
+    for seed in 0..600 {
         let mut trial = Trial::new(seed);
+        let options = || LogOptions { zeroes_ahead: seed < 400, ..options() };
         for _ in 0..6 {
             let (log, mut writer, opened) = match try_open(&trial.disk, options()) {
                 Ok(opened) => opened,
@@ -236,10 +237,10 @@ fn a_full_disk_loses_nothing_whenever_it_fills_up_and_however_the_log_ends() {
     let mut stalls = 0;
     let mut records = 0;
     let mut closed_full = 0;
-    for seed in 0..400 {
+    for seed in 0..600 {
         let mut trial = Trial { fills: true, ..Trial::new(seed) };
         let reserve_bytes = [0, 500, 3000][seed as usize % 3];
-        let reserved = || LogOptions { reserve_bytes, ..options() };
+        let reserved = || LogOptions { reserve_bytes, zeroes_ahead: seed < 400, ..options() };
         for life in 0..6 {
             // Opening works on a full disk too.
             let (log, mut writer, _) = match try_open(&trial.disk, reserved()) {
@@ -350,4 +351,27 @@ fn opening_makes_durable_what_a_killed_process_had_not_synced() {
         let (log, _, _) = open(&disk);
         assert_eq!(log.durable_index(), Some(2), "seed {seed}");
     }
+}
+
+#[test]
+fn without_zeroes_ahead_a_segment_gets_no_byte_after_a_cut_or_a_start() {
+    let disk = MemoryDisk::new(1);
+    let open = || try_open(&disk, LogOptions { zeroes_ahead: false, ..options() }).unwrap();
+    let content =
+        |first: u64| disk.content(&crate::support::dir().join(format!("{first:020}.seg"))).unwrap();
+    let (log, mut writer, _) = open();
+    crate::support::append(&log, &mut writer, vec![record(1, 1, 40), record(2, 1, 40)]);
+    let before = content(1);
+    log.truncate_after(Some(1), Box::new(|_| {}));
+    while writer.step() {}
+    crate::support::append(&log, &mut writer, vec![record(2, 2, 40)]);
+    assert!(before.starts_with(&content(1)));
+
+    let before = content(2);
+    drop((log, writer));
+    disk.crash();
+    let (log, mut writer, _) = open();
+    crate::support::append(&log, &mut writer, vec![record(3, 2, 40)]);
+    assert!(before.starts_with(&content(2)));
+    assert_eq!(read_all(&log), [record(1, 1, 40), record(2, 2, 40), record(3, 2, 40)]);
 }
