@@ -84,7 +84,8 @@ pub(crate) fn expect(
     if value == expected { Ok(()) } else { Err(DecodeError::Invalid { what, value }) }
 }
 
-pub(crate) fn command_in(record: &Record) -> Option<Command> {
+/// Returns the command of an entry, if it has one that can be decoded.
+pub fn command_in(record: &Record) -> Option<Command> {
     (record.kind == RecordKind::Command).then(|| Command::decode(record.payload.clone()).ok())?
 }
 

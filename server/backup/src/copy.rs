@@ -3,7 +3,7 @@
 use anabranch_log::Record;
 use futures_util::future::try_join;
 
-use crate::manifest::{self, Anchor};
+use crate::manifest::Anchor;
 use crate::{Chunk, Error, Manifest, Owner, Place};
 
 /// Size of a full chunk. A single entry may be larger.
@@ -58,7 +58,7 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
             if manifest_or_new(place, source.owner()).await? != saved {
                 return Err(Error::Overtaken);
             }
-            place.put(manifest::FILE, manifest.encode()).await?;
+            place.put_manifest(&manifest, saved.chunks.len()).await?;
             saved = manifest.clone();
         }
     }

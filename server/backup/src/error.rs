@@ -31,6 +31,16 @@ pub enum Error {
         /// Path of the file within the backup.
         file: String,
     },
+    /// A file was not written, because its reader would refuse it.
+    #[error("file {file} would have {bytes} bytes, but only {bytes_max} can be read again")]
+    TooLarge {
+        /// Path of the file within the place.
+        file: String,
+        /// Size of the file.
+        bytes: u64,
+        /// Limit of its reader.
+        bytes_max: u64,
+    },
     /// A file has the right hash, but an unknown format.
     #[error("this release cannot read the format of the backup")]
     Format(#[from] DecodeError),

@@ -21,7 +21,7 @@ mod place;
 mod tests;
 
 pub use archive::RealArchive;
-pub use chunk::{Chunk, newest_stamp};
+pub use chunk::{Chunk, command_in, newest_stamp};
 pub use copy::{Copied, Source, check_continues, copy};
 pub use error::Error;
 pub use manifest::{Anchor, Manifest, Owner};

@@ -17,8 +17,8 @@ use crate::{Chunk, Error, Manifest, manifest};
 
 /// Number of chunks that are fetched at the same time.
 const READ_AHEAD: usize = 4;
-/// Largest manifest that is read. It has room for six million chunks.
-const MANIFEST_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Largest manifest that is written or read. It has room for six million chunks.
+const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
 /// Place of the backup of one region.
 #[derive(Debug)]
@@ -79,6 +79,23 @@ impl Place {
         Manifest::decode(self.get(manifest::FILE, MANIFEST_BYTES_MAX).await?)
     }
 
+    /// Replaces the manifest. Its chunks must be there, from the one at `first_new` on: a folder may have been
+    /// unmounted while they were written.
+    pub(crate) async fn put_manifest(
+        &self,
+        manifest: &Manifest,
+        first_new: usize,
+    ) -> Result<(), Error> {
+        let bytes = readable(manifest::FILE, manifest.encode(), MANIFEST_BYTES_MAX)?;
+        for chunk in &manifest.chunks[first_new..] {
+            let file = chunk.file();
+            if !self.has(&file).await? {
+                return Err(Error::Missing { file });
+            }
+        }
+        self.put(manifest::FILE, bytes).await
+    }
+
     /// Reads and checks chunks, and yields the entries of each in order.
     ///
     /// # Errors
@@ -105,6 +122,14 @@ impl Place {
         }
     }
 
+    pub(crate) async fn has(&self, file: &str) -> Result<bool, Error> {
+        match self.store.head(&self.path(file)).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Writes a file as a whole or not at all. It is durable when this returns.
     pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
         self.store.put(&self.path(file), bytes.into()).await?;
@@ -122,4 +147,13 @@ impl Place {
     fn path(&self, file: &str) -> Path {
         format!("{}/{file}", self.prefix).into()
     }
+}
+
+/// Returns the content of a file, unless it exceeds the limit of its reader.
+pub(crate) fn readable(file: &str, content: Bytes, bytes_max: u64) -> Result<Bytes, Error> {
+    let bytes = content.len() as u64;
+    if bytes > bytes_max {
+        return Err(Error::TooLarge { file: file.to_owned(), bytes, bytes_max });
+    }
+    Ok(content)
 }

@@ -156,3 +156,30 @@ async fn the_recorded_backup_is_read_and_written_alike() {
     let manifest = |folder: &Path| fs::read(folder.join(manifest::FILE)).unwrap();
     assert_eq!(manifest(folder.path()), manifest(Path::new(recorded)));
 }
+
+#[tokio::test]
+async fn a_full_manifest_is_refused_and_the_backup_stays_readable() {
+    let (_folder, place, log) = backed_up().await;
+    let log = log.grow(4 * copy::SAVE_EVERY);
+    assert!(matches!(copy(&log, &place).await, Err(Error::TooLarge { .. })));
+    assert_eq!(read(&place).await.unwrap(), log.records[..4 + 2 * copy::SAVE_EVERY]);
+}
+
+#[tokio::test]
+async fn no_manifest_names_a_new_chunk_that_is_not_there() {
+    let (folder, place, _) = backed_up().await;
+    let manifest = place.manifest().await.unwrap();
+    fs::remove_file(folder.path().join(manifest.chunks[1].file())).unwrap();
+    assert!(matches!(place.put_manifest(&manifest, 1).await, Err(Error::Missing { .. })));
+}
+
+#[test]
+fn an_archive_creates_neither_its_folder_nor_an_object_that_it_cannot_read() {
+    use anabranch_log::archive::Archive;
+
+    let folder = tempfile::tempdir().unwrap();
+    let archive = RealArchive::open(folder.path().to_str().unwrap()).unwrap();
+    assert!(archive.create("large", vec![0; 129 << 20].into()).is_err());
+    fs::remove_dir(folder.path()).unwrap();
+    assert!(archive.create("small", Bytes::new()).is_err() && !folder.path().exists());
+}

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::marker::Marker;
 use super::object::Object;
 use super::{Archive, ArchiveOptions};
 use crate::cache::ClockCache;
@@ -22,6 +23,7 @@ const MEMORY_BYTES: usize = if cfg!(test) { 1 } else { 32 * 1024 * 1024 };
 /// An archive with its cache. Within one log, the first entry of an object identifies it.
 pub(crate) struct Cached {
     pub store: Arc<dyn Archive>,
+    pub marker: Marker,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes_max: u64,
@@ -43,6 +45,7 @@ impl Cached {
         }
         Self {
             store,
+            marker: Marker::new(Arc::clone(&disk), log),
             disk,
             dir,
             bytes_max: cache_bytes,
@@ -123,6 +126,9 @@ impl Cached {
         }
         files.push_back((key, bytes.len() as u64));
         self.disk.create_dir(&self.dir)?;
-        self.disk.open(&self.path(key), OpenMode::ReadWrite)?.write_all_at(0, &[bytes])
+        let file = self.disk.open(&self.path(key), OpenMode::ReadWrite)?;
+        // An encrypted file gets a new key only if it is empty.
+        file.set_len(0)?;
+        file.write_all_at(0, &[bytes])
     }
 }

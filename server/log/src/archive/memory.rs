@@ -36,6 +36,9 @@ impl Archive for MemoryArchive {
     fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
         Ok(self.objects()?.get(name).cloned())
     }
+    fn has(&self, name: &str) -> io::Result<bool> {
+        Ok(self.objects()?.contains_key(name))
+    }
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
         self.objects()?.entry(name.to_owned()).or_insert(bytes);
         Ok(())

@@ -7,6 +7,7 @@
 //! Source: docs/adr/0027-archive.md.
 
 pub(crate) mod cache;
+pub(crate) mod marker;
 mod memory;
 pub(crate) mod object;
 pub(crate) mod pointer;
@@ -22,6 +23,8 @@ pub use memory::MemoryArchive;
 pub trait Archive: Debug + Send + Sync + 'static {
     /// Returns an object, if it exists.
     fn get(&self, name: &str) -> io::Result<Option<Bytes>>;
+    /// Returns true if an object exists.
+    fn has(&self, name: &str) -> io::Result<bool>;
     /// Writes an object, unless it exists. Of several nodes that do this at once, only one has an effect.
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<()>;
     /// Writes an object, also if it exists.

@@ -142,7 +142,7 @@ fn an_archive_that_is_down_stops_only_reads_of_what_is_not_cached() {
 
 #[test]
 fn a_failed_sync_while_a_segment_moves_loses_nothing() {
-    for failing in 1..=4 {
+    for failing in 1..=5 {
         let mut node = node(&Arc::default(), 1, 5_000);
         node.disk.fail_sync(failing);
         while let Ok(moved) = node.step(u64::MAX) {
@@ -153,4 +153,35 @@ fn a_failed_sync_while_a_segment_moves_loses_nothing() {
         node.move_all();
         node.check();
     }
+}
+
+#[test]
+fn an_empty_mount_point_gets_nothing() {
+    for steps in 0..6 {
+        let archive = Arc::default();
+        let mut node = node(&archive, 1, 5_000);
+        node.step(0).unwrap();
+        for _ in 0..steps {
+            node.step(u64::MAX).unwrap();
+        }
+        let mounted = std::mem::take(&mut *archive.objects().unwrap());
+        assert!(node.step(u64::MAX).unwrap_err().to_string().contains("is it mounted?"));
+        assert!(archive.objects().unwrap().is_empty());
+        *archive.objects().unwrap() = mounted;
+        node.move_all();
+        node.check();
+    }
+}
+
+#[test]
+fn an_object_that_vanishes_while_its_segment_moves_is_written_again() {
+    let archive = Arc::default();
+    let mut node = node(&archive, 1, 8_000);
+    assert_eq!(node.step(u64::MAX).unwrap(), Moved::Part);
+    archive.objects().unwrap().retain(|name, _| !name.contains("shard-"));
+    while let Ok(moved) = node.step(u64::MAX) {
+        assert_eq!(moved, Moved::Part);
+    }
+    node.move_all();
+    node.check();
 }

@@ -33,6 +33,15 @@ pub enum RewriteError {
     /// The disk or the archive failed.
     #[error("failed to write a segment again")]
     Write(#[from] io::Error),
+    /// The archive does not answer.
+    #[error("the archive cannot be reached")]
+    Unreachable(#[source] io::Error),
+    /// The address leads to another place than before, or an object was removed.
+    #[error("the archive lacks {object}, which it had before; is it mounted?")]
+    Vanished {
+        /// Name of the object.
+        object: String,
+    },
 }
 
 /// Compaction of one store, in rounds of small steps. A store must have only one.

@@ -3,6 +3,8 @@
 //! Objects form a chain: each is named after its first entry. The node that first comes to the end of the chain creates
 //! the next object. Every node, also that one, then reads it back and compares it with its own records. Only when that
 //! is done for a whole segment does it give up its own file.
+//!
+//! An empty mount point would pass that comparison. So the archive must also show an object that it had before.
 
 use std::io;
 use std::ops::Range;
@@ -58,9 +60,10 @@ impl Mover {
         deleted: &Deleted,
     ) -> Result<Moved, RewriteError> {
         let log = &self.store.shared.log;
-        let (Some(archive), Some(segment)) = (log.archive(), self.next_segment(before_ms)?) else {
-            return Ok(Moved::Nothing);
-        };
+        let Some(archive) = log.archive() else { return Ok(Moved::Nothing) };
+        let known = self.known_object(archive, life).map_err(RewriteError::Unreachable)?;
+        require(archive, &known)?;
+        let Some(segment) = self.next_segment(before_ms)? else { return Ok(Moved::Nothing) };
         let next = self.pointer.end.max(segment.start);
         let before = next.checked_sub(1).and_then(|index| log.pointer(index));
         let (object, records) = match before.as_ref().map(|pointer| pointer.object_of(next - 1)) {
@@ -78,8 +81,21 @@ impl Mover {
             return Ok(Moved::Part);
         }
         let pointer = std::mem::take(&mut self.pointer);
+        // The archive may have been away for a moment, while one of the objects was written.
+        pointer.objects.iter().try_for_each(|object| require(archive, &object.name))?;
+        require(archive, &known)?;
         log.rewrite(segment.start)?.finish_as(pointer)?;
         Ok(Moved::Segment(segment))
+    }
+
+    /// Returns the name of the newest object that this log relies on, or else that of its marker.
+    fn known_object(&self, archive: &Cached, life: &Origin) -> io::Result<String> {
+        let log = &self.store.shared.log;
+        let newest = log.segments().into_iter().rfind(|info| info.is_archived);
+        match newest.and_then(|info| log.pointer(info.first_index)) {
+            Some(pointer) => Ok(pointer.object_of(pointer.end - 1).name.clone()),
+            None => archive.marker.write_once(&*archive.store, &life.region),
+        }
     }
 
     /// Returns the oldest segment on the disk, if it is old enough. One applied segment always stays behind it, so that
@@ -160,5 +176,13 @@ impl Mover {
             records.extend(more);
         }
         Ok(records)
+    }
+}
+
+fn require(archive: &Cached, object: &str) -> Result<(), RewriteError> {
+    if archive.store.has(object).map_err(RewriteError::Unreachable)? {
+        Ok(())
+    } else {
+        Err(RewriteError::Vanished { object: object.to_owned() })
     }
 }

@@ -1,0 +1,42 @@
+//! The marker: an object by which a log recognises its archive before any segment has moved there.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anabranch_core::RegionName;
+use bytes::Bytes;
+
+use super::Archive;
+use crate::disk::{Disk, OpenMode};
+
+/// Empty file in the log's folder. It exists once the marker was written.
+const WRITTEN: &str = "archive-marked";
+
+/// Writer of one log's marker.
+pub(crate) struct Marker {
+    disk: Arc<dyn Disk>,
+    log: PathBuf,
+}
+
+impl Marker {
+    pub fn new(disk: Arc<dyn Disk>, log: &Path) -> Self {
+        Self { disk, log: log.to_owned() }
+    }
+
+    /// Returns the name of the marker. A log writes it only once, so an empty mount point does not get one later.
+    pub fn write_once(&self, store: &dyn Archive, region: &RegionName) -> io::Result<String> {
+        let name = format!("{region}/marker");
+        let written = self.log.join(WRITTEN);
+        match self.disk.open(&written, OpenMode::Read) {
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                store.create(&name, Bytes::from_static(b"archive of Anabranch\n"))?;
+                self.disk.open(&written, OpenMode::ReadWrite)?;
+                self.disk.sync_dir(&self.log)?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(name)
+    }
+}
