@@ -22,6 +22,8 @@ use crate::utc::utc;
 
 /// Largest number of marks of the global order in a fingerprint.
 const MARKS_MAX: usize = 64;
+/// Largest number of subjects without keys that a status names.
+const SUBJECTS_MAX: usize = 20;
 /// Time after which a silent region is shown as down while the global order waits for it. Until then
 /// another region may still relay its digests.
 const SILENT_MAX: Duration = Duration::from_secs(3);
@@ -158,10 +160,15 @@ impl Api {
             "the disk of node {node} was set back: the node does not vote until it has caught up \
              (docs/runbooks/lost-disk.md)"
         ));
+        let keyless = keyless(shard.state());
+        let archive = shard.state().archive_problem().map(|why| {
+            format!("node {node} moves no segments to the archive: {why} (docs/archive.md)")
+        });
         let trouble = shard.trouble();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
-        let problems: Vec<_> = [trouble, unreadable, lack, healing].into_iter().flatten().collect();
+        let problems: Vec<_> =
+            [trouble, unreadable, lack, healing, keyless, archive].into_iter().flatten().collect();
         (held, problems.join("; "))
     }
 
@@ -248,6 +255,20 @@ pub(super) fn link_of(
         problem += &format!("; {error}");
     }
     ("down", problem + " (docs/runbooks/region-silent.md)")
+}
+
+/// Names the subjects whose events cannot be read on this node, if there are any.
+fn keyless(state: &ShardState) -> Option<String> {
+    let subjects = state.lacking().subjects(state.keys().map(|keys| &**keys));
+    let named: Vec<&str> = subjects.iter().take(SUBJECTS_MAX).map(|subject| &**subject).collect();
+    let more = if named.len() < subjects.len() { ", …" } else { "" };
+    (!named.is_empty()).then(|| {
+        format!(
+            "this node lacks keys of {} subject(s), and reads fail at their events: {}{more} (docs/forgetting.md)",
+            subjects.len(),
+            named.join(", ")
+        )
+    })
 }
 
 fn chain_bytes(bytes: [u8; 16]) -> Bytes {

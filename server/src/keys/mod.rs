@@ -10,6 +10,7 @@
 
 pub mod at_rest;
 mod file;
+mod lacking;
 mod master;
 mod payload;
 mod record;
@@ -17,6 +18,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use lacking::Lacking;
 pub use master::{Master, MasterSource};
 pub use payload::{Plain, may_be_encrypted, names_in, plain};
 pub use record::Name;
@@ -28,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::subject::STREAM_PREFIX;
-use anabranch_core::{Command, DecodeError};
+use anabranch_core::{Bundle, Command, DecodeError};
 use anabranch_log::disk::Disk;
 use bytes::Bytes;
 use memchr::memmem;
@@ -87,6 +89,20 @@ fn random<const N: usize>(seeds: &dyn Seeds) -> [u8; N] {
     bytes
 }
 
+/// Returns the streams of a bundle, or none if it surely forgets no subject.
+fn streams_that_may_forget(bundle: &Bundle) -> Vec<&str> {
+    if memmem::find(bundle.encoded(), STREAM_PREFIX.as_bytes()).is_none() {
+        return Vec::new();
+    }
+    bundle
+        .try_look()
+        .iter()
+        .flatten()
+        .flat_map(|request| &request.events)
+        .map(|event| event.stream)
+        .collect()
+}
+
 /// The keys that a node holds. Methods that write wait for the disk.
 pub struct Keys {
     master: Master,
@@ -96,6 +112,7 @@ pub struct Keys {
     table: RwLock<Table>,
     /// Notified when keys are to be destroyed, and when a write has failed.
     changed: Notify,
+    lacking: Arc<Lacking>,
 }
 
 impl Keys {
@@ -116,6 +133,7 @@ impl Keys {
             file: Mutex::new(file),
             table: RwLock::new(table),
             changed: Notify::new(),
+            lacking: Arc::default(),
         })
     }
 
@@ -211,14 +229,14 @@ impl Keys {
 
     /// Forgets the subjects that an accepted command forgets.
     pub fn apply(&self, command: &Command) {
-        let bundles = command.bundles().iter().map(|placed| &placed.bundle);
-        for bundle in bundles
-            .filter(|bundle| memmem::find(bundle.encoded(), STREAM_PREFIX.as_bytes()).is_some())
-        {
-            self.forget(
-                bundle.look().iter().flat_map(|request| &request.events).map(|event| event.stream),
-            );
+        for placed in command.bundles() {
+            self.forget(streams_that_may_forget(&placed.bundle));
         }
+    }
+
+    /// Returns the list to which readers add the keys that they miss.
+    pub(crate) fn lacking(&self) -> Arc<Lacking> {
+        Arc::clone(&self.lacking)
     }
 
     /// Forgets the subjects that these streams of the log name. Their keys are out of use at once, and

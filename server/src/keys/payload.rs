@@ -44,7 +44,14 @@ pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, Store
     match secret.and_then(|secret| decrypt(&secret, nonce, encrypted)) {
         Some(payload) => Ok(Plain::Decrypted(payload.into())),
         None if keys.is_forgotten(&subject) => Ok(Plain::Forgotten),
-        None => Err(missing()),
+        None => {
+            keys.lacking.add([Name {
+                id,
+                subject: (*subject).into(),
+                stream: (*event.stream).into(),
+            }]);
+            Err(missing())
+        }
     }
 }
 

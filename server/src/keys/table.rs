@@ -32,6 +32,10 @@ impl Table {
     pub(super) fn is_forgotten(&self, subject: &str) -> bool {
         self.forgotten.contains(subject)
     }
+    /// Returns true if events with this key can neither be decrypted nor shown as forgotten.
+    pub(super) fn misses(&self, name: &Name) -> bool {
+        !self.has(name.id) && !self.is_forgotten(&name.subject)
+    }
     pub(super) fn graves_of(&self, stream: &str) -> Option<u64> {
         self.graves.get(stream).copied()
     }

@@ -107,6 +107,8 @@ impl Machine for RegionMachine {
 /// Writes checkpoints of the applied state, one at a time.
 pub(super) struct Checkpointer {
     name: String,
+    /// Name of the checkpoint with the keys that are lacking. A start does not apply their events again.
+    lacking_name: String,
     state: Arc<ShardState>,
     checkpoints: Arc<dyn Checkpoints>,
     /// Entry up to which the state is applied. Locked while a batch is applied, and while the state is
@@ -125,8 +127,15 @@ impl Checkpointer {
         state: Arc<ShardState>,
         checkpoints: Arc<dyn Checkpoints>,
     ) -> Self {
+        let lacking_name = format!("lacking-keys-{shard}");
+        if let Some(saved) = checkpoints.latest(&lacking_name)
+            && let Err(error) = state.lacking().load(&saved.bytes)
+        {
+            tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
+        }
         Self {
             name: name_of(shard),
+            lacking_name,
             state,
             checkpoints,
             applying: Mutex::new(None),
@@ -185,7 +194,13 @@ impl Checkpointer {
     }
 
     fn put(&self, at: u64, parts: &[Bytes]) {
-        match self.checkpoints.put(&self.name, at, parts) {
+        let lacking = self.state.lacking().encode();
+        let noted = if lacking.is_empty() {
+            Ok(())
+        } else {
+            self.checkpoints.put(&self.lacking_name, at, &[lacking])
+        };
+        match noted.and_then(|()| self.checkpoints.put(&self.name, at, parts)) {
             Ok(()) => {
                 self.entry.store(at, Ordering::Relaxed);
                 tracing::debug!(checkpoint = self.name, at, "wrote a checkpoint");

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::siblings::Siblings;
 use super::tally::Tally;
-use crate::keys::Keys;
+use crate::keys::{Keys, Lacking};
 use crate::views::read::View;
 
 /// Position up to which this node has applied the log.
@@ -39,6 +39,9 @@ pub struct ShardState {
     order_stopped: Mutex<Option<String>>,
     tally: Tally,
     keys: Option<Arc<Keys>>,
+    lacking: Arc<Lacking>,
+    /// Reason why the last try to use the archive has failed, if it has.
+    archive_problem: Mutex<Option<String>>,
     siblings: Siblings,
 }
 
@@ -60,6 +63,8 @@ impl ShardState {
             order_stopped: Mutex::default(),
             tally: Tally::default(),
             keys: None,
+            lacking: Arc::default(),
+            archive_problem: Mutex::default(),
             siblings: Siblings::default(),
         }
     }
@@ -69,7 +74,8 @@ impl ShardState {
         if let Some(keys) = &keys {
             keys.forget(self.region(Region::listing).iter().map(|(stream, _)| stream));
         }
-        Self { keys, ..self }
+        let lacking = keys.as_deref().map(Keys::lacking).unwrap_or_default();
+        Self { keys, lacking, ..self }
     }
 
     /// Adds the other shards of the node.
@@ -98,6 +104,18 @@ impl ShardState {
     /// Returns the keys of subjects, if the node has a master key.
     pub fn keys(&self) -> Option<&Arc<Keys>> {
         self.keys.as_ref()
+    }
+
+    /// Returns the keys that applied events need, and that this node was found to lack.
+    pub fn lacking(&self) -> &Lacking {
+        &self.lacking
+    }
+    /// Returns the reason why no segment can move to the archive, if there is one.
+    pub fn archive_problem(&self) -> Option<String> {
+        self.archive_problem.lock().clone()
+    }
+    pub(super) fn set_archive_problem(&self, why: Option<String>) {
+        *self.archive_problem.lock() = why;
     }
 
     /// Gives `look` the region under a read lock, so keep it short. Every event that the region shows can be
@@ -199,6 +217,7 @@ impl ShardState {
                     if let Some(keys) = &self.keys {
                         keys.apply(command);
                     }
+                    self.lacking.note(command, self.keys.as_deref());
                     if self.store.applied(*entry, command) == Sealing::Due {
                         sealing = Sealing::Due;
                     }

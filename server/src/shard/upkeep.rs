@@ -125,7 +125,12 @@ impl Rounds {
         if !self.compactor.is_done() {
             return self.compactor.step(&giving_way());
         }
-        match self.archive() {
+        let moved = self.archive();
+        let causes = |error: &RewriteError| {
+            anyhow::Chain::new(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        };
+        self.of.state.set_archive_problem(moved.as_ref().err().map(causes));
+        match moved {
             Ok(Moved::Part) => {}
             Ok(Moved::Segment(entries)) => {
                 self.compactor.moved(entries.start);

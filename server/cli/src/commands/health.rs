@@ -13,15 +13,19 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::Exit;
 use super::connect::{Connect, answered};
+use super::print::clean;
 use super::status::ask;
 
 /// Time that a node has to answer. Probes of containers often wait for 5 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Further time that a serving node has to name its problems.
+const PROBLEM_WITHIN: Duration = Duration::from_secs(1);
 
 /// Say if a node serves clients, for probes and scripts
 ///
 /// Ends with code 0 if the node serves appends and reads, and with 1 if it does not or does not answer.
 /// With several addresses in --endpoint, all of them must serve.
+/// Other problems, such as missing keys, are warnings for callers who may see the status.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -36,6 +40,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     let asking = connect.endpoints().iter().map(|at| async move {
         let silent = |_| Err(anyhow::anyhow!("{at}: no answer within {ANSWER_WITHIN:?}"));
         let answer = timeout(ANSWER_WITHIN, why_not(connect, at)).await;
+        if matches!(answer, Ok(Ok(None)))
+            && let Some(problem) = problem(connect, at).await
+        {
+            eprintln!("warning: {at}: {}", clean(&problem));
+        }
         (at, answer.unwrap_or_else(silent))
     });
     for (at, answer) in join_all(asking).await {
@@ -52,6 +61,14 @@ pub async fn run(args: Args) -> Result<Exit> {
         }
     }
     Ok(exit)
+}
+
+/// Returns what is wrong with a node although it serves, if it says so.
+async fn problem(connect: &Connect, at: &str) -> Option<String> {
+    let status =
+        whole_status(timeout(PROBLEM_WITHIN, ask(at, connect.cluster(at))).await.ok()?.ok()?);
+    let own = status.regions.into_iter().find(|region| region.region == status.region)?;
+    Some(own.problem).filter(|problem| !problem.is_empty())
 }
 
 /// Returns why a node does not serve clients; `None` if it does.

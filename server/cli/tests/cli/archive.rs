@@ -83,3 +83,30 @@ async fn old_events_leave_the_disk_and_only_their_readers_need_the_archive() {
         begins_with(&eu, "regional", &events);
     }
 }
+
+#[tokio::test]
+async fn a_folder_that_is_not_mounted_gets_no_segments_and_the_status_says_so() {
+    let (dir, mut eu) = one_region();
+    let [archive, share] = ["archive", "share"].map(|name| dir.path().join(name));
+    eu.stop();
+    eu.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+    eu.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
+    eu.start();
+    eventually("the folder is missed", || at(&eu, "status").contains("failed to open the folder"));
+    std::fs::create_dir(&archive).unwrap();
+    eventually("the folder is found", || !at(&eu, "status").contains("moves no segments"));
+
+    eu.stop();
+    std::fs::rename(&archive, &share).unwrap();
+    std::fs::create_dir(&archive).unwrap();
+    eu.start();
+    let client = client("eu", &eu);
+    for text in ["first", "second", "third", "fourth"] {
+        client.append("note-1", event("Noted").payload(text.repeat(20_000) + "!")).await.unwrap();
+    }
+    eventually("the share is missed", || at(&eu, "status").contains("is it mounted?"));
+    // This fails unless the mount point is still empty.
+    std::fs::rename(&share, &archive).unwrap();
+    eventually("the old events have moved", || !is_in_log(&eu, "first!"));
+    assert_eq!(client.read_stream("note-1").collect().await.unwrap().len(), 4);
+}
