@@ -36,6 +36,8 @@ pub struct Copied {
     pub manifest: Manifest,
     /// Size of the new chunks.
     pub bytes: u64,
+    /// Number of chunks that the backup had before.
+    pub chunks_before: usize,
 }
 
 /// Brings the backup at `place` up to date, or begins one. Does not read the chunks that are there.
@@ -46,6 +48,7 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
     let mut saved = manifest_or_new(place, source.owner()).await?;
     check_continues(source, &saved).await?;
     let bytes_before = saved.bytes();
+    let chunks_before = saved.chunks.len();
     let mut manifest = saved.clone();
     let mut next = fetch(source, manifest.end()).await?;
     while let Some(records) = next {
@@ -62,7 +65,7 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
             saved = manifest.clone();
         }
     }
-    Ok(Copied { bytes: manifest.bytes() - bytes_before, manifest })
+    Ok(Copied { bytes: manifest.bytes() - bytes_before, chunks_before, manifest })
 }
 
 /// Checks that the log begins with the entries of the backup.

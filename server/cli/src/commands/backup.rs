@@ -1,6 +1,6 @@
 //! `anabranch backup`.
 
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy};
@@ -9,8 +9,9 @@ use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_client::BackupClient;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{BeginRequest, BeginResponse, EntriesRequest, Entry};
+use anabranch_server::config::Config;
 use anabranch_server::utc::utc;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
@@ -18,6 +19,7 @@ use tonic::transport::Channel;
 
 use super::Exit;
 use super::connect::answered;
+use super::keys::{Needed, SavedKeys};
 use super::members::Region;
 use super::print::clean;
 
@@ -25,6 +27,8 @@ use super::print::clean;
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 /// Largest answer of a node. It has room for the largest entry.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Number of further tries to save the keys, a second apart. The node on this machine may be behind its leader.
+const SAVE_RETRIES: usize = 10;
 
 /// Back up a running region, or check a backup
 #[derive(Debug, clap::Subcommand)]
@@ -32,10 +36,15 @@ pub enum Command {
     /// Copy a running region. If the place has a backup of it, copy only what is new
     ///
     /// The backup then holds every append that the region had acknowledged when the command began.
-    Create {
+    Create(Create),
+    /// Read a whole backup, and check its hashes. No node has to run
+    Verify {
         /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
         place: String,
-        /// Configuration file of a node of the region; it has the addresses of the nodes and the certificate
+        /// Check that this file has the keys of all subjects in the backup
+        #[arg(long, value_name = "FILE")]
+        keys: Option<PathBuf>,
+        /// Configuration file that names the master key; only read with --keys
         #[arg(
             long,
             short,
@@ -44,44 +53,114 @@ pub enum Command {
             default_value = "node.toml"
         )]
         config: PathBuf,
-        /// Read from this node instead of the leader. It needs no quorum, but may lack the newest appends
-        #[arg(long, value_name = "ID")]
-        from_node: Option<u64>,
     },
-    /// Read a whole backup, and check its hashes. No node has to run
-    Verify {
-        /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
-        place: String,
-    },
+}
+
+/// A region, and the places of its backup.
+#[derive(Debug, clap::Args)]
+pub struct Create {
+    /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
+    place: String,
+    /// Configuration file of a node of the region; it has the addresses of the nodes and the certificate
+    #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
+    config: PathBuf,
+    /// Read from this node instead of the leader. It needs no quorum, but may lack the newest appends
+    #[arg(long, value_name = "ID")]
+    from_node: Option<u64>,
+    /// Fail unless the backup and the file of --keys exist, so that an empty mount point gets nothing
+    #[arg(long)]
+    existing: bool,
+    /// Also save the keys of subjects to this file, outside the backup; needs the node's data folder
+    #[arg(long, value_name = "FILE")]
+    keys: Option<PathBuf>,
+    /// Data folder for --keys, if it is not the one in the configuration file
+    #[arg(long, env = "ANABRANCH_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
 }
 
 /// Runs the command.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::Create { place, config, from_node } => create(&place, &config, from_node).await?,
-        Command::Verify { place } => {
+        Command::Create(args) => create(&args).await?,
+        Command::Verify { place, keys, config } => {
+            let keys = saved_keys(keys.as_deref(), &config).await?;
             let first = Place::open(&place)?;
-            let manifest = verify(&first).await?;
+            let manifest = verify(&first, keys.as_ref()).await?;
             for shard in 1..shards_in(&first, &manifest).await? {
-                verify(&Place::open(&of_shard(&place, shard))?).await?;
+                verify(&Place::open(&of_shard(&place, shard))?, keys.as_ref()).await?;
             }
         }
     }
     Ok(Exit::Done)
 }
 
-async fn create(place: &str, config: &Path, from_node: Option<u64>) -> Result<()> {
-    let region = Region::read(config)?;
+/// Returns the file that `--keys` names.
+pub(super) async fn saved_keys(file: Option<&Path>, config: &Path) -> Result<Option<SavedKeys>> {
+    let Some(file) = file else { return Ok(None) };
+    SavedKeys::at(file, &Config::read(config)?).await.map(Some)
+}
+
+async fn check_places(args: &Create) -> Result<()> {
+    if args.existing {
+        let found = async { Place::open(&args.place)?.manifest().await }.await;
+        found
+            .with_context(|| format!("{} has no backup to continue; is it mounted?", args.place))?;
+    }
+    if let Some(file) = &args.keys {
+        ensure!(!args.existing || file.exists(), "{} is missing; is it mounted?", file.display());
+        ensure!(
+            !absolute(file)?.starts_with(absolute(&args.place)?),
+            "the keys need a place outside the backup, or its copies would keep forgotten subjects readable"
+        );
+    }
+    Ok(())
+}
+
+async fn create(args: &Create) -> Result<()> {
+    let region = Region::read(&args.config)?;
+    check_places(args).await?;
+    let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
+    let needed = Needed::default();
     // All ends are taken first, so that the shards are of nearly the same moment.
-    let logs =
-        try_join_all((0..region.shards).map(|shard| RemoteLog::open(&region, shard, from_node)))
-            .await?;
+    let logs = try_join_all(
+        (0..region.shards).map(|shard| RemoteLog::open(&region, shard, args.from_node)),
+    )
+    .await?;
     for log in logs {
         ensure!(log.end > 1, "the node has applied no entry of the log yet");
-        let Copied { manifest, bytes } =
-            copy(&log, &Place::create(&of_shard(place, log.shard))?).await?;
+        let place = Place::create(&of_shard(&args.place, log.shard))?;
+        let Copied { manifest, bytes, chunks_before } = copy(&log, &place).await?;
         println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
+        if chunks_before == 0 && log.shard == 0 {
+            eprintln!(
+                "note: {} had no backup, so this is a new one; --existing refuses that",
+                args.place
+            );
+        }
+        if keys.is_some() {
+            let mut chunks = place.read(&manifest.chunks[chunks_before..]);
+            while let Some(records) = chunks.try_next().await? {
+                needed.note(&records);
+            }
+        }
     }
+    let Some(keys) = keys else { return Ok(()) };
+    let config = Config::read(&args.config)?;
+    save_keys(&keys, args.data_dir.as_ref().unwrap_or(&config.data_dir), &needed).await
+}
+
+/// Saves the node's keys, until they cover the events that were just copied.
+async fn save_keys(keys: &SavedKeys, data_dir: &Path, needed: &Needed) -> Result<()> {
+    let mut count = keys.save(data_dir)?;
+    for _ in 0..SAVE_RETRIES {
+        if keys.check(needed).is_ok() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        count = keys.save(data_dir)?;
+    }
+    keys.check(needed)?;
+    println!("keys in {}: {count}", keys.file.display());
     Ok(())
 }
 
@@ -104,14 +183,15 @@ async fn shards_in(place: &Place, manifest: &Manifest) -> Result<u16> {
     }
 }
 
-/// Names every chunk that is missing or damaged.
-async fn verify(place: &Place) -> Result<Manifest> {
+/// Names every chunk that is missing or damaged, and every subject without its keys.
+async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
     let manifest = place.manifest().await?;
     let mut chunks = place.read(&manifest.chunks);
     let mut bad = 0;
+    let needed = Needed::default();
     while let Some(read) = chunks.next().await {
         match read {
-            Ok(_) => {}
+            Ok(records) => needed.note(&records),
             Err(error @ (Error::Missing { .. } | Error::Damaged { .. })) => {
                 eprintln!("error: {error}");
                 bad += 1;
@@ -120,7 +200,16 @@ async fn verify(place: &Place) -> Result<Manifest> {
         }
     }
     ensure!(bad == 0, "{bad} of {} chunks cannot be restored", manifest.chunks.len());
-    println!("whole: the backup holds {}", describe(&manifest));
+    if let Some(keys) = keys {
+        keys.check(&needed)?;
+    }
+    let subjects = needed.subjects();
+    if subjects.is_empty() {
+        println!("whole: the backup holds {}", describe(&manifest));
+    } else {
+        println!("intact, but without keys: the backup holds {}", describe(&manifest));
+        println!("check with --keys that the keys of these subjects are saved: {subjects}");
+    }
     drop(chunks);
     Ok(manifest)
 }

@@ -3,13 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anabranch_backup::command_in;
+use anabranch_log::Record;
+use anabranch_log::disk::Disk;
 use anabranch_server::config::Config;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::identity::LOCK_FILE;
-use anabranch_server::keys::{FILE, KeyError, Keys};
-use anyhow::{Context, Result};
+use anabranch_server::keys::{FILE, KeyError, Keys, Lacking, Master};
+use anyhow::{Context, Result, ensure};
 
 use super::Exit;
+use super::print::clean;
 
 /// Save and restore the wrapped keys of subjects, which are not in the log
 ///
@@ -39,20 +43,95 @@ pub struct Args {
 pub async fn run(command: Command) -> Result<Exit> {
     let (Command::Save(args) | Command::Restore(args)) = &command;
     let config = Config::read(&args.config)?;
-    let master = config.master_key()?.ok_or(KeyError::NoMaster)?.read().await?;
+    let saved = SavedKeys::at(&args.file, &config).await?;
     let data_dir = args.data_dir.as_ref().unwrap_or(&config.data_dir);
-    let data = RealStorage.disk(data_dir);
-    let file = std::path::absolute(&args.file)?;
-    let (folder, name) = file.parent().zip(file.file_name()).context("name a file for the keys")?;
-    let folder = RealStorage.disk(folder);
-    let node = (&*data, Path::new(FILE));
-    let copy = (&*folder, Path::new(name));
-    let (from, to, lock, target) = match &command {
-        Command::Save(_) => (node, copy, copy.1, args.file.display()),
-        Command::Restore(_) => (copy, node, Path::new(LOCK_FILE), data_dir.display()),
+    let (target, count) = match &command {
+        Command::Save(_) => (&args.file, saved.save(data_dir)?),
+        Command::Restore(_) => (data_dir, saved.restore(data_dir)?),
     };
-    let _lock =
-        to.0.lock(lock).with_context(|| format!("{target} is in use, or cannot be written"))?;
-    println!("keys in {target}: {}", Keys::copy(from, to, master, Arc::new(OsSeeds))?);
+    println!("keys in {}: {count}", target.display());
     Ok(Exit::Done)
+}
+
+/// A file with a copy of keys. It need not exist yet.
+pub(super) struct SavedKeys {
+    pub(super) file: PathBuf,
+    folder: Arc<dyn Disk>,
+    name: PathBuf,
+    master: Master,
+}
+
+impl SavedKeys {
+    /// Gets the master key that the configuration names.
+    pub(super) async fn at(file: &Path, config: &Config) -> Result<Self> {
+        let master = config.master_key()?.ok_or(KeyError::NoMaster)?.read().await?;
+        let whole = std::path::absolute(file)?;
+        let (folder, name) =
+            whole.parent().zip(whole.file_name()).context("name a file for the keys")?;
+        Ok(Self {
+            file: file.to_owned(),
+            folder: RealStorage.disk(folder),
+            name: name.into(),
+            master,
+        })
+    }
+
+    /// Adds the keys of a node to the file. Returns the number of keys in the file.
+    pub(super) fn save(&self, data_dir: &Path) -> Result<usize> {
+        let _lock = self.folder.lock(&self.name).with_context(|| in_use(&self.file))?;
+        let data = RealStorage.disk(data_dir);
+        Keys::copy(
+            (&*data, Path::new(FILE)),
+            (&*self.folder, &self.name),
+            self.master.clone(),
+            Arc::new(OsSeeds),
+        )
+        .with_context(|| format!("save the keys of {}", data_dir.display()))
+    }
+
+    /// Adds the keys of the file to a stopped node. Returns the number of its keys.
+    pub(super) fn restore(&self, data_dir: &Path) -> Result<usize> {
+        let data = RealStorage.disk(data_dir);
+        let _lock = data.lock(Path::new(LOCK_FILE)).with_context(|| in_use(data_dir))?;
+        Ok(Keys::copy(
+            (&*self.folder, &self.name),
+            (&*data, Path::new(FILE)),
+            self.master.clone(),
+            Arc::new(OsSeeds),
+        )?)
+    }
+
+    /// Checks that the file has all keys that are needed. The error lists the subjects of the others.
+    pub(super) fn check(&self, needed: &Needed) -> Result<()> {
+        let file = self.file.display();
+        needed
+            .0
+            .find_in(&*self.folder, &self.name, &self.master)
+            .with_context(|| format!("read {file}"))?;
+        let subjects = needed.subjects();
+        ensure!(
+            subjects.is_empty(),
+            "{file} lacks keys, so the events of these subjects cannot be read: {subjects}"
+        );
+        Ok(())
+    }
+}
+
+fn in_use(path: &Path) -> String {
+    format!("{} is in use, or cannot be written", path.display())
+}
+
+/// Keys that the entries of a backup need, and that were not found in a file.
+#[derive(Default)]
+pub(super) struct Needed(Lacking);
+
+impl Needed {
+    pub(super) fn note(&self, records: &[Record]) {
+        records.iter().filter_map(command_in).for_each(|command| self.0.note(&command, None));
+    }
+
+    /// Lists their subjects, with commas between them.
+    pub(super) fn subjects(&self) -> String {
+        self.0.subjects(None).iter().map(|subject| clean(subject)).collect::<Vec<_>>().join(", ")
+    }
 }

@@ -10,7 +10,8 @@ use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
 
-use super::backup::{RemoteLog, content, of_shard};
+use super::backup::{RemoteLog, content, of_shard, saved_keys};
+use super::keys::Needed;
 use super::members::Region;
 use super::{Exit, WrongUsage};
 
@@ -28,6 +29,9 @@ pub struct Args {
     /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z; only for an installation
     #[arg(long = "until", value_name = "TIME", value_parser = super::times::date)]
     until_ms: Option<u64>,
+    /// Also restore the keys of subjects from this file; fail if it lacks one that the events need
+    #[arg(long, value_name = "FILE")]
+    keys: Option<PathBuf>,
     /// Configuration file of the new node
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
@@ -44,6 +48,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
     let has_keys = config.master_key_file.is_some() || !config.master_key_command.is_empty();
+    let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
+    let data_dir = config.data_dir.clone();
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
@@ -63,11 +69,12 @@ pub async fn run(args: Args) -> Result<Exit> {
     let until_ms = args.until_ms.unwrap_or(u64::MAX);
     let mut newest = Stamp::ZERO;
     let mut left_out = None;
+    let needed = Needed::default();
     for (shard, (place, manifest)) in backups.iter().enumerate() {
         if shard > 0 {
             restore.next_shard().await?;
         }
-        let next = fill(&mut restore, place, manifest, until_ms, &mut newest).await?;
+        let next = fill(&mut restore, place, manifest, until_ms, &mut newest, &needed).await?;
         left_out = left_out.into_iter().chain(next).min();
     }
     if let Some(first) = left_out {
@@ -77,9 +84,19 @@ pub async fn run(args: Args) -> Result<Exit> {
             utc(first.unix_ms())
         );
     }
+    if let Some(keys) = &keys {
+        keys.check(&needed)
+            .context("nothing was restored; name other keys, or leave out --keys")?;
+    }
     restore.finish().await?;
     println!("restored {}", content(&owner, newest));
-    if has_keys {
+    let subjects = needed.subjects();
+    if !subjects.is_empty() {
+        println!("the events of these subjects cannot be read without their keys: {subjects}");
+    }
+    if let Some(keys) = &keys {
+        println!("keys in {}: {}", data_dir.display(), keys.restore(&data_dir)?);
+    } else if has_keys || !subjects.is_empty() {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }
     println!("{}", next_step(args.scope, node, &region));
@@ -121,6 +138,7 @@ async fn fill(
     manifest: &Manifest,
     until_ms: u64,
     newest: &mut Stamp,
+    needed: &Needed,
 ) -> Result<Option<Stamp>> {
     let mut chunks = place.read(&manifest.chunks);
     while let Some(mut records) = chunks.try_next().await? {
@@ -128,11 +146,13 @@ async fn fill(
             let Some(stamp) = newest_stamp(record) else { continue };
             if stamp.unix_ms() > until_ms {
                 records.truncate(nth);
+                needed.note(&records);
                 restore.append(records).await?;
                 return Ok(Some(stamp));
             }
             *newest = stamp.max(*newest);
         }
+        needed.note(&records);
         restore.append(records).await?;
     }
     Ok(None)

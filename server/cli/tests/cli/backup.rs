@@ -1,5 +1,7 @@
 //! Drills of docs/backup.md: back up, destroy, restore, and compare.
 
+mod keys;
+
 use std::fs;
 use std::path::Path;
 
@@ -244,4 +246,16 @@ fn a_region_that_is_restored_from_before_a_deletion_does_not_undo_it() {
         let left = at(region, "read --stream cart-1");
         assert!(left.contains("$stream-deleted") && !left.contains("Added"), "{left}");
     }
+}
+
+#[test]
+fn a_backup_that_must_exist_is_not_begun_in_an_empty_mount_point() {
+    let (dir, eu) = one_region();
+    let place = place_in(dir.path());
+    let again = format!("backup create {place} --existing");
+    fs::create_dir(&place).unwrap();
+    refused(&eu, &again, "is it mounted?");
+    assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
+    at(&eu, &format!("backup create {place}"));
+    at(&eu, &again);
 }

@@ -1,0 +1,61 @@
+//! Backups whose events need the keys of subjects.
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::{run, text};
+
+/// Returns a region, a place for its backup, and a file with the key of p42. The file lacks p43, and p44 is forgotten.
+fn with_old_keys() -> (TempDir, Region, String, String) {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    eu.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
+    eu.start();
+    let keys = dir.path().join("saved").display().to_string();
+    at(&eu, "append p-1 Named --subject p42");
+    at(&eu, &format!("keys save {keys}"));
+    at(&eu, r#"append p-2 Named --subject p43 --data "Lovelace""#);
+    at(&eu, "append p-3 Named --subject p44");
+    at(&eu, "forget p44");
+    let place = place_in(dir.path());
+    (dir, eu, place, keys)
+}
+
+#[test]
+fn subjects_without_keys_are_named_before_and_after_a_restore() {
+    let (_dir, mut eu, place, keys) = with_old_keys();
+    at(&eu, &format!("backup create {place}"));
+    let said = at(&eu, &format!("backup verify {place}"));
+    assert!(!said.contains("whole") && said.trim().ends_with(": p42, p43"), "{said}");
+    refused(&eu, &format!("backup verify {place} --keys {keys}"), "cannot be read: p43");
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    let restore = format!("restore {place} --as installation");
+    refused(&eu, &format!("{restore} --keys {keys}"), "cannot be read: p43");
+    assert!(at(&eu, &restore).contains(": p42, p43\n"));
+    eu.start();
+    assert!(at(&eu, "status").contains(": p42, p43 ("));
+    eu.stop();
+    at(&eu, &format!("keys restore {keys}"));
+    eu.start();
+    assert!(at(&eu, "status").contains(": p43 ("));
+    eventually("health warns", || {
+        text(&run(["health", "--endpoint", &eu.endpoint]).stderr).contains(": p43 (")
+    });
+    at(&eu, "forget p43");
+    assert!(!at(&eu, "status").contains("lacks keys"));
+}
+
+#[test]
+fn one_command_saves_events_and_keys_and_one_restores_them() {
+    let (_dir, mut eu, place, keys) = with_old_keys();
+    refused(&eu, &format!("backup create {place} --keys {place}/keys"), "outside the backup");
+    at(&eu, &format!("backup create {place} --keys {keys}"));
+    assert!(at(&eu, &format!("backup verify {place} --keys {keys}")).starts_with("whole"));
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    at(&eu, &format!("restore {place} --as installation --keys {keys}"));
+    eu.start();
+    assert!(at(&eu, "read --all").contains("Lovelace"));
+    assert!(!at(&eu, "status").contains("lacks keys"));
+}
