@@ -1,5 +1,6 @@
 //! The leader enforces the rules of retention.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::upkeep::step;
 use super::{AppendError, Shard, rest};
-use crate::views::retention::Sweeper;
+use crate::views::retention::{ParkedEvents, Sweeper};
 
 /// Pause between two sweeps.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
@@ -23,6 +24,7 @@ impl Shard {
     /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
     pub(crate) async fn enforce_retention(self, first: Shard) {
         let mut sweeper = Sweeper::default();
+        let mut parked = BTreeMap::new();
         loop {
             sleep(SWEEP_EVERY).await;
             let has_work = self.state().region(|region| {
@@ -37,6 +39,44 @@ impl Shard {
                     Sweeper::default()
                 });
             }
+            let mut known = std::mem::take(&mut parked);
+            for name in self.groups_to_tidy() {
+                let mut events = known.remove(&name).unwrap_or_default();
+                self.drop_deleted(&name, &mut events).await;
+                parked.insert(name, events);
+            }
+        }
+    }
+
+    /// Returns the groups that may have parked a deleted event, if this node leads.
+    fn groups_to_tidy(&self) -> Vec<String> {
+        let leads = self.raft().leadership().borrow().ready;
+        self.state().region(|region| {
+            if !leads || region.retention().deleted().is_empty() {
+                return Vec::new();
+            }
+            let groups =
+                region.groups().iter().filter(|(_, group)| group.parked().next().is_some());
+            groups.map(|(name, _)| name.clone()).collect()
+        })
+    }
+
+    /// Lets a group forget its parked events that are deleted. After a failure, the next call tries again.
+    pub(crate) async fn drop_deleted(&self, group: &str, parked: &mut ParkedEvents) {
+        let state = Arc::clone(self.state());
+        let name = group.to_owned();
+        let found;
+        (*parked, found, _) =
+            step(std::mem::take(parked), move |parked| parked.drop_deleted(&*state, &name)).await;
+        match found {
+            Ok(None) => {}
+            Ok(Some(record)) => {
+                let deadline = Instant::now() + APPEND_WITHIN;
+                if let Err(error) = self.append_here(Some(deadline), record.into()).await {
+                    tracing::debug!(group, %error, "deleted events stay parked for now");
+                }
+            }
+            Err(error) => tracing::warn!(group, %error, "parked events cannot be read"),
         }
     }
 

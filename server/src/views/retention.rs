@@ -3,21 +3,26 @@
 //! The leaders of all regions do this, each with the events that it holds. That is safe because age and "newest" go by
 //! stamps: an event that is too old in one region is too old in all of them.
 
+mod parked;
 #[cfg(test)]
 mod tests;
+mod winners;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use anabranch_core::conflict::Declaration;
+use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::Region;
 use anabranch_core::retention::{Record, Rule, Scope};
 use anabranch_core::{Context, Dot, Seq, Stamp};
-use anabranch_log::index::Direction;
-use anabranch_log::store::{Store, StoreError};
+use anabranch_log::store::StoreError;
 
-use super::read::{Snapshot, Target, View, cut_at, cut_before, oldest};
+use super::read::{Snapshot, Target, View, cut_at, cut_before, first_kept_in, oldest};
+pub use parked::ParkedEvents;
+use winners::{Winners, visit};
 
 /// Number of streams that one step looks at.
 const STEP_SCOPES: usize = 64;
@@ -34,6 +39,8 @@ pub struct Sweeper {
     rules: BTreeMap<Scope, Rule>,
     /// Position before which all events were counted.
     counted: u64,
+    /// Streams with too many events, of which some have not reached all regions.
+    waiting: BTreeSet<String>,
     /// Time at which the oldest event of each scope is due.
     due_ms: BTreeMap<Scope, u64>,
     /// Limits that this sweep still has to check, sorted by category.
@@ -45,13 +52,15 @@ pub struct Sweeper {
 enum Limit {
     Age(Scope, u64),
     Events(String, u64),
+    /// Age limit of a category, for one of its streams.
+    AgeApart(String, u64),
 }
 
 impl Limit {
     fn category(&self) -> &str {
         match self {
             Self::Age(scope, _) => scope.category(),
-            Self::Events(stream, _) => category(stream),
+            Self::Events(stream, _) | Self::AgeApart(stream, _) => category(stream),
         }
     }
 }
@@ -69,6 +78,12 @@ impl Sweeper {
                 let rules =
                     rules_in_force(region).map(|(scope, rule)| (scope.clone(), rule)).collect();
                 *self = Self { rules, ..Self::default() };
+            }
+            // Another policy may spare fewer events.
+            let policies = |scope: &Scope| region.stream(&Declaration::stream_of(scope.category()));
+            if self.rules.keys().filter_map(policies).any(|head| head.last_position >= self.counted)
+            {
+                self.counted = 0;
             }
             (region.listing(), region.position())
         });
@@ -88,8 +103,10 @@ impl Sweeper {
                 (_, None) => None,
             };
         }
-        for (stream, head) in listing.iter().filter(|(_, head)| head.last_position >= self.counted)
-        {
+        let waiting = std::mem::take(&mut self.waiting);
+        for (stream, head) in listing.iter().filter(|(stream, head)| {
+            head.last_position >= self.counted || waiting.contains(*stream)
+        }) {
             let most =
                 of_streams.get(stream).into_iter().chain(of_categories.get(category(stream))).min();
             self.open.extend(
@@ -126,7 +143,10 @@ impl Sweeper {
             let found = match &limit {
                 Limit::Age(scope, age_ms) => (scope.clone(), self.too_old(view, scope, *age_ms)),
                 Limit::Events(stream, most) => {
-                    (Scope::Stream(stream.clone()), too_many(view, stream, *most))
+                    (Scope::Stream(stream.clone()), self.too_many(view, stream, *most))
+                }
+                Limit::AgeApart(stream, age_ms) => {
+                    (Scope::Stream(stream.clone()), self.too_old_apart(view, stream, *age_ms))
                 }
             };
             match found {
@@ -166,26 +186,97 @@ impl Sweeper {
             Scope::Stream(name) => Target::Stream(name),
         };
         let written_ms = oldest(view, target)?.map_or(self.now_ms, Stamp::unix_ms);
-        let due_ms = written_ms
-            .saturating_add(age_ms)
-            .saturating_add((age_ms / GRACE_PART).min(GRACE_MAX_MS));
+        let grace_ms = (age_ms / GRACE_PART).min(GRACE_MAX_MS);
+        let due_ms = written_ms.saturating_add(age_ms).saturating_add(grace_ms);
         if self.now_ms < due_ms {
             // An older event may still come from another region.
             self.due_ms.insert(scope.clone(), due_ms.min(self.now_ms + GRACE_MAX_MS));
             return Ok(None);
         }
+        let cut = self.older_than(view, age_ms)?;
+        let Some(winners) = Winners::of(view, scope.category())? else { return Ok(Some(cut)) };
+        // An event that is spared stays overdue.
+        self.due_ms.insert(scope.clone(), self.now_ms + grace_ms);
+        let name = match scope {
+            Scope::Stream(stream) => return deletable(view, Some(winners), stream, cut),
+            Scope::Category(name) => name,
+        };
+        let cut = winners.known_part(&cut);
+        let first = first_kept_in(view, name);
+        let listing = view.region(Region::listing);
+        let streams = || {
+            let kept = listing.iter().filter(|(_, head)| head.last_position >= first);
+            kept.map(|(stream, _)| stream).filter(|stream| category(stream) == name)
+        };
+        for stream in streams() {
+            if !winners.spare(view, stream, &cut)?.covers(&cut) {
+                // One conflict must not hold back the other streams.
+                self.open.extend(streams().map(|one| Limit::AgeApart(one.to_owned(), age_ms)));
+                return Ok(None);
+            }
+        }
+        let deleted = view.region(|region| region.retention().deleted().of_category(name));
+        Ok((!deleted.covers(&cut)).then_some(cut))
+    }
+
+    fn too_old_apart(
+        &self,
+        view: &impl View,
+        stream: &str,
+        age_ms: u64,
+    ) -> Result<Option<Context>, StoreError> {
+        let written = oldest(view, Target::Stream(stream.to_owned()))?;
+        if written.is_none_or(|stamp| stamp.unix_ms() > self.now_ms - age_ms) {
+            return Ok(None);
+        }
+        let cut = self.older_than(view, age_ms)?;
+        deletable(view, Winners::of(view, category(stream))?, stream, cut)
+    }
+
+    fn older_than(&self, view: &impl View, age_ms: u64) -> Result<Context, StoreError> {
         cut_before(view.store(), &Snapshot::of(view), |stamp, _| {
             stamp.unix_ms() <= self.now_ms - age_ms
         })
-        .map(Some)
     }
+
+    fn too_many(
+        &mut self,
+        view: &impl View,
+        stream: &str,
+        most: u64,
+    ) -> Result<Option<Context>, StoreError> {
+        let Some(cut) = before_newest(view, stream, most)? else { return Ok(None) };
+        let winners = Winners::of(view, category(stream))?;
+        if winners.as_ref().is_some_and(|winners| !winners.known_part(&cut).covers(&cut)) {
+            self.waiting.insert(stream.to_owned());
+        }
+        deletable(view, winners, stream, cut)
+    }
+}
+
+/// Returns the cut that a limit on the number of events deletes in a stream, unless that cut is deleted already.
+pub fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
+    Sweeper::default().too_many(view, stream, most)
+}
+
+/// Returns the part of a cut that spares the winners in a stream, unless that part is deleted already.
+fn deletable(
+    view: &impl View,
+    winners: Option<Winners>,
+    stream: &str,
+    cut: Context,
+) -> Result<Option<Context>, StoreError> {
+    let Some(winners) = winners else { return Ok(Some(cut)) };
+    let cut = winners.spare(view, stream, &cut)?;
+    let deleted = view.region(|region| region.retention().deleted().of_stream(stream));
+    Ok((!deleted.covers(&cut)).then_some(cut))
 }
 
 /// Returns the cut that leaves a stream its newest events, unless that cut is deleted already.
 ///
 /// The log has the events nearly in the order of their stamps. So only those around the oldest one that stays are read
 /// and sorted. That window grows until all events before it are older, and all after it are newer.
-pub fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
+fn before_newest(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
     let store = view.store();
     let (snapshot, events, deleted) = view.region(|region| {
         let snapshot =
@@ -203,7 +294,7 @@ pub fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Cont
     for reach in std::iter::successors(Some(1), |reach| (*reach < SORTED_MAX).then_some(reach * 4))
     {
         let revisions = excess.saturating_sub(reach)..events.min(excess + reach);
-        let mut window = keys(store, stream, revisions.clone())?;
+        let mut window = keys(view, stream, revisions.clone())?;
         let (Some(&(.., first)), Some(&(.., last))) = (window.first(), window.last()) else {
             break;
         };
@@ -223,18 +314,12 @@ pub fn too_many(view: &impl View, stream: &str, most: u64) -> Result<Option<Cont
 
 /// Returns stamp, dot and position of some events of a stream.
 fn keys(
-    store: &Store,
+    view: &impl View,
     stream: &str,
-    mut revisions: Range<u64>,
+    revisions: Range<u64>,
 ) -> Result<Vec<(Stamp, Dot, u64)>, StoreError> {
     let mut keys = Vec::new();
-    while !revisions.is_empty() {
-        let events = (revisions.end - revisions.start).min(64) as usize;
-        let page =
-            store.read_stream(stream, revisions.start, Direction::Forward, events, usize::MAX)?;
-        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
-        keys.extend(page.iter().map(|one| (one.stamp(), one.dot(), one.position)));
-    }
+    visit(view, stream, revisions, |one| keys.push((one.stamp(), one.dot(), one.position)))?;
     Ok(keys)
 }
 
@@ -244,6 +329,6 @@ pub fn before_revision(
     stream: &str,
     revision: u64,
 ) -> Result<Context, StoreError> {
-    let last = keys(view.store(), stream, revision.saturating_sub(1)..revision)?.pop();
+    let last = keys(view, stream, revision.saturating_sub(1)..revision)?.pop();
     cut_at(view.store(), &Snapshot::of(view), last.map_or(0, |(.., position)| position + 1))
 }

@@ -5,7 +5,7 @@ use anabranch_client::{Expect, Outcome, Refusal, event};
 use crate::groups::client;
 use crate::lifecycle::{agree, at, try_at};
 use crate::page::shows_what_happens;
-use crate::region::{Region, eventually, one_region, three_regions, two_regions};
+use crate::region::{Region, eventually, one_region, three_regions, two_regions, two_regions_down};
 
 /// Returns true if a segment on the disk has the text.
 pub fn is_in_log(region: &Region, text: &str) -> bool {
@@ -168,4 +168,27 @@ async fn an_import_deletes_nothing_and_keeps_streams_closed() {
         );
     }
     assert_eq!(client.retention().await.unwrap(), []);
+}
+
+#[test]
+fn a_rule_keeps_the_winner_of_a_conflict_as_long_as_the_loser() {
+    let (_dir, [mut eu, mut us]) = two_regions_down();
+    eu.start();
+    at(&eu, "conflicts policy seat first-writer-wins");
+    for event in ["seat-1 Ada", "seat-2 Old", "seat-2 New"] {
+        at(&eu, &format!("append {event}"));
+    }
+    eu.stop();
+    us.start();
+    at(&us, "append seat-1 Eve");
+    eu.start();
+    agree(&eu);
+    at(&us, "retention set --category seat --max-events 1");
+    let has = |region, kind: &str| at(region, "read --category seat").contains(kind);
+    for region in [&eu, &us] {
+        eventually("the rule applies", || !has(region, "Old"));
+        assert!(has(region, "Ada") && has(region, "Eve"));
+    }
+    at(&eu, "append seat-1 Freed");
+    eventually("both go", || !has(&us, "Ada") && !has(&us, "Eve"));
 }

@@ -1,5 +1,7 @@
 //! Deleting, rules and compaction over real logs and stores, compared with a plain list of the events.
 
+mod winners;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
