@@ -142,6 +142,10 @@ impl Pass {
         self.user.as_ref().map(|user| user.version)
     }
 
+    pub(super) fn roles(&self) -> Option<&BTreeSet<String>> {
+        self.user.as_ref().map(|user| &user.roles)
+    }
+
     pub(super) fn quotas(&self) -> &[Quota] {
         self.user.as_ref().map_or(&[], |user| &user.quotas)
     }

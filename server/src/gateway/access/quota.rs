@@ -3,14 +3,15 @@
 //! A caller takes from a gauge, and gives back when it is done. The gauge of a rate drains with time instead. The last
 //! request may exceed a quota, so that even the largest one can be made; later ones then wait longer.
 
+mod streams;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anabranch_core::atlas::access::{Access, Holder, Limit, Permissions, Setting, Verb};
+use anabranch_core::atlas::access::{Access, Holder, Limit, Setting};
 use anabranch_core::refusal::Invalid;
-use anabranch_core::region::{Listing, Region};
 use anabranch_core::{Event, Refusal};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use crate::admission::Caller;
 use crate::env::{Kept, connections_max};
 use crate::gateway::{Gateway, Shards};
 use crate::shard::Shard;
+use streams::{StreamCount, counts};
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -51,34 +53,6 @@ struct Level {
     /// Streams at the last count, or all that has passed a rate.
     total: u64,
     refused: u64,
-}
-
-/// Number of streams that `permissions` allow appends to, among the first `seen` streams of each shard.
-#[derive(Default)]
-struct StreamCount {
-    permissions: Permissions,
-    seen: Vec<usize>,
-    own: u64,
-}
-
-impl StreamCount {
-    fn update(&mut self, permissions: Permissions, listings: &[Listing]) -> u64 {
-        if self.permissions != permissions {
-            *self = Self { permissions, ..Self::default() };
-        }
-        self.seen.resize(listings.len(), 0);
-        for (listing, seen) in listings.iter().zip(&mut self.seen) {
-            for stream in listing.names_after(*seen) {
-                *seen += 1;
-                self.own += u64::from(counts(&self.permissions, stream));
-            }
-        }
-        self.own
-    }
-}
-
-fn counts(permissions: &Permissions, stream: &str) -> bool {
-    !stream.starts_with('$') && permissions.allow(Verb::Append, stream)
 }
 
 pub(super) struct Quota {
@@ -176,16 +150,14 @@ impl Quota {
         let taken = self.take(new)?;
         let gauge = Arc::clone(&self.gauge);
         let states: Vec<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
+        let holder = self.holder.clone();
         let own = pass
             .account
-            .append_work(move |_| {
-                let mut count = gauge.streams.lock();
-                count.update(
-                    permissions,
-                    &Vec::from_iter(states.iter().map(|state| state.region(Region::listing))),
-                )
-            })
-            .await;
+            .append_work(move |_| gauge.streams.lock().update(&holder, permissions, &states))
+            .await
+            .map_err(|error| {
+                Refusal::no_leader(format!("this node cannot count streams: {error}"))
+            })?;
         let fits = own + taken.ahead + new <= self.most;
         let mut level = self.gauge.level.lock();
         level.total = own;
@@ -207,7 +179,7 @@ impl Quota {
 impl Pass {
     /// Limits the caller's records in the audit log to its rates. On the same gauge, a record would use up the room
     /// that its change needs.
-    pub(super) fn charge_records(&self, records: usize) -> Result<(), Refusal> {
+    pub(crate) fn charge_records(&self, records: usize) -> Result<(), Refusal> {
         self.quotas().iter().filter(|quota| quota.limit.is_rate()).try_for_each(|quota| {
             let each = if quota.limit == Limit::BytesPerSecond { RECORD_BYTES } else { 1 };
             let gauge = Arc::clone(quota.gauge.records.get_or_init(Arc::default));
