@@ -1,9 +1,10 @@
 //! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
 
+use std::sync::Arc;
+
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Dot, SessionToken, prepared};
 use anabranch_log::index::Direction;
-use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
 use anabranch_proto::{Message, v1};
@@ -12,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::refusal::of_read;
-use crate::gateway::{Decision, Failed, Prepare, wire};
+use crate::gateway::{Decision, Failed, Pass, Prepare, wire};
 use crate::shard::Shard;
 
 /// Number of names that are looked at for one page.
@@ -74,8 +75,10 @@ impl Transactions for Api {
         let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
         self.await_session_in_all(session_token).await?;
-        let page = pass.account.long_work(move |_| in_doubt(&shards, &prefix, &after)).await;
-        page.map(Response::new).map_err(|error| of_read(error.into()))
+        let caller = Arc::clone(&pass);
+        let page =
+            pass.account.long_work(move |_| in_doubt(&caller, &shards, &prefix, &after)).await;
+        page.map(Response::new)
     }
 }
 
@@ -84,13 +87,14 @@ fn ticket_of(prepare: &Dot) -> Bytes {
 }
 
 fn in_doubt(
+    pass: &Pass,
     shards: &[Shard],
     prefix: &str,
     after: &str,
-) -> Result<v1::InDoubtResponse, StoreError> {
-    let prefix = [prepared::PREFIX, prefix].concat();
+) -> Result<v1::InDoubtResponse, Status> {
+    let streams = [prepared::PREFIX, plain(prefix)].concat();
     let page = |shard: &Shard| {
-        shard.state().region(|region| region.listing()).streams(&prefix, after, PAGE)
+        shard.state().region(|region| region.listing()).streams(&streams, after, PAGE)
     };
     let pages: Vec<_> = shards.iter().map(page).collect();
     // All pages end where the shortest one does.
@@ -115,14 +119,41 @@ fn in_doubt(
         let last = shard
             .state()
             .store()
-            .read_stream(&stream.name, stream.events - 1, Direction::Forward, 1, 1)?
+            .read_stream(&stream.name, stream.events - 1, Direction::Forward, 1, 1)
+            .map_err(|error| of_read(error.into()))?
             .pop();
-        transactions.extend(last.map(|prepare| v1::Transaction {
-            name: name.to_owned(),
-            ticket: ticket_of(&prepare.dot()),
-            region: region.to_string(),
-            unix_ms: prepare.stamp().unix_ms(),
-        }));
+        if let Some(prepare) = last
+            && pass.sees_transaction(shard, name, &prepare).map_err(refusal_status)?
+        {
+            transactions.push(v1::Transaction {
+                name: name.to_owned(),
+                ticket: ticket_of(&prepare.dot()),
+                region: region.to_string(),
+                unix_ms: prepare.stamp().unix_ms(),
+            });
+        }
     }
+    if !prefix.contains('@') {
+        shorten_names(pass, &mut transactions);
+    }
+    transactions.retain(|one| format!("{}/{}", one.name, one.region).starts_with(prefix));
     Ok(v1::InDoubtResponse { transactions, next: next.cloned().unwrap_or_default() })
+}
+
+/// Leaves the user out of the caller's own names, and of each name that no other user has in the list.
+fn shorten_names(pass: &Pass, transactions: &mut [v1::Transaction]) {
+    let stored: Vec<_> = transactions.iter().map(|one| one.name.clone()).collect();
+    for one in transactions {
+        let name = plain(&one.name);
+        if pass.transaction_name(name) == one.name
+            || stored.iter().all(|other| *other == one.name || plain(other) != name)
+        {
+            one.name = name.to_owned();
+        }
+    }
+}
+
+/// Returns a name without its user and its region.
+fn plain(name: &str) -> &str {
+    name.split_once(['@', '/']).map_or(name, |(plain, _)| plain)
 }

@@ -1,5 +1,7 @@
 //! Appends in two phases, as every protocol shares them. [`anabranch_core::prepared`] has the idea.
 
+mod names;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -64,10 +66,9 @@ impl Gateway {
         let home = shard.state().region(|region| {
             events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
         });
-        let stream = prepared::stream_of(
-            check_group("name", &name)?,
-            home.as_ref().unwrap_or(self.identity().region()),
-        );
+        let region = home.as_ref().unwrap_or(self.identity().region());
+        let stream =
+            names::stream_for(&call.pass, shard, check_group("name", &name)?, region).await?;
         let limits = &self.settings().limits;
         check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
         self.check_payloads(shard, &call.pass.account, &events).await?;
@@ -80,6 +81,7 @@ impl Gateway {
         let metadata = subjects::only_one(&events)?
             .map(|subject| (SUBJECT.to_owned(), subject))
             .into_iter()
+            .chain(call.pass.authorship())
             .collect();
         let payload = wire::pack(events);
         at_most("events", "bytes", limits.payload_bytes, payload.len())?;
@@ -111,11 +113,7 @@ impl Gateway {
         let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
             || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
         if !may_end_any {
-            let events = match packed(shard, &prepare) {
-                // The events are erased with their subject, and can never be committed.
-                Err(Refusal::NotNow(_)) => Vec::new(),
-                packed => wire::unpack(packed?)?,
-            };
+            let events = events_of(shard, &prepare)?;
             // This refusal names no stream of another user's transaction.
             if events.iter().any(|event| !call.pass.may_on(Verb::Append, &event.stream)) {
                 call.pass.check(&Verb::Append.on(Streams::ALL))?;
@@ -179,6 +177,15 @@ fn check_writer(pass: &Pass, events: &[Event]) -> Result<(), Refusal> {
 
 fn unreadable(error: StoreError) -> Refusal {
     Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
+}
+
+/// Returns the events of a prepare, to check permissions.
+fn events_of(shard: &Shard, prepare: &PlacedEvent) -> Result<Vec<Event>, Refusal> {
+    match packed(shard, prepare) {
+        // The events are erased with their subject, and can never be committed.
+        Err(Refusal::NotNow(_)) => Ok(Vec::new()),
+        packed => Ok(wire::unpack(packed?)?),
+    }
 }
 
 /// Returns the plain payload of a prepare.

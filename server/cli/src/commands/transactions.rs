@@ -36,9 +36,15 @@ impl Named {
         let name = &self.name;
         let client = self.connect.client().await?;
         let mut found = client.in_doubt(name).await.map_err(explain)?;
+        let of_user = found.iter().find(|one| one.name.starts_with(&format!("{name}@"))).cloned();
         found.retain(|one| one.name == *name || full_name(one) == *name);
         match &found[..] {
-            [] => bail!("{name} has no transaction in doubt"),
+            [] => match of_user {
+                Some(one) => {
+                    bail!("{name} is in doubt for several users; name one, such as {}", one.name)
+                }
+                None => bail!("{name} has no transaction in doubt"),
+            },
             [one] => Ok((client, one.ticket.clone())),
             [one, ..] => {
                 bail!("{name} is in doubt in several regions; name one, such as {}", full_name(one))
