@@ -2,6 +2,8 @@
 //!
 //! A group has no task. Its [`Dispatch`] works only while a member asks, so an idle group costs nothing.
 
+mod failures;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,8 @@ use super::{Append, AppendError, Call, Failed, Gateway};
 use crate::env::blocking;
 use crate::shard::Shard;
 use crate::views::read::groups::{Scanned, scan};
+use crate::views::retention::ParkedEvents;
+pub(super) use failures::refused_failures;
 
 /// Time without a request after which a dispatch is dropped.
 const IDLE: Duration = Duration::from_secs(60);
@@ -53,6 +57,7 @@ struct Running {
     dispatch: Mutex<Dispatch>,
     /// Held by the one request that reads the log for all.
     reading: tokio::sync::Mutex<()>,
+    parked: tokio::sync::Mutex<ParkedEvents>,
 }
 
 /// Dispatches of one shard, each with the time of its last request.
@@ -89,6 +94,9 @@ impl Gateway {
         until: Instant,
     ) -> Result<Vec<Receipt>, ClaimError> {
         let claim = self.hear(shard, name, request)?;
+        if claim.with(|_, _, group| group.is_full())? {
+            shard.drop_deleted(name, &mut *claim.running.parked.lock().await).await;
+        }
         let mut applied = shard.state().applied();
         let mut leadership = shard.raft().leadership();
         loop {
@@ -96,9 +104,12 @@ impl Gateway {
             claim.sweep().await?;
             let is_end = claim.read(request.credits).await?;
             let (taken, due, is_full) = claim.with(|dispatch, now, group| {
-                (dispatch.take(now, group, request), dispatch.deadline(now), group.is_full())
+                // A full group could not park the events that fail.
+                let is_full = group.is_full();
+                let taken = if is_full { Vec::new() } else { dispatch.take(now, group, request) };
+                (taken, dispatch.deadline(now), is_full)
             })?;
-            if taken.is_empty() && is_full && request.held.is_empty() {
+            if is_full && request.held.is_empty() {
                 return Err(Refusal::from(Why::Full.of(name, None)).into());
             }
             if !taken.is_empty() || Instant::now() >= until || self.is_stopping() {
@@ -189,7 +200,13 @@ impl Gateway {
                 running.remove(name).map(|(known, _)| known).filter(|known| known.era == era);
             let one = known.unwrap_or_else(|| {
                 let dispatch = Mutex::new(Dispatch::new(group, region));
-                Arc::new(Running { era, began: now, dispatch, reading: Default::default() })
+                Arc::new(Running {
+                    era,
+                    began: now,
+                    dispatch,
+                    reading: Default::default(),
+                    parked: Default::default(),
+                })
             });
             running.insert(name.to_owned(), (Arc::clone(&one), now));
             Ok(one)
@@ -216,6 +233,12 @@ impl Gateway {
             let mut batch = batch.map_err(Refusal::from)?;
             if batch.is_empty() {
                 return Ok(refused);
+            }
+            let failures = refused_failures(shard, name, &batch).await?;
+            batch.retain(|(receipt, _)| !failures.contains_key(&receipt.dot));
+            refused.extend(failures.iter().map(|(dot, why)| why.of(name, Some(dot))));
+            if batch.is_empty() {
+                continue;
             }
             let record = Submission::from(Record::Settled(batch.clone()).event(name));
             match self
@@ -289,7 +312,13 @@ impl Claim<'_> {
     }
 
     async fn sweep(&self) -> Result<(), Refusal> {
-        let due = self.with(Dispatch::sweep)?;
+        let mut due = self.with(Dispatch::sweep)?;
+        let refused = refused_failures(self.shard, self.name, &due).await?;
+        due.retain(|(receipt, _)| refused.get(&receipt.dot) != Some(&Why::Full));
+        // A member has claimed to hold these, but they are not for the group.
+        for (_, outcome) in due.iter_mut().filter(|(one, _)| refused.contains_key(&one.dot)) {
+            *outcome = Outcome::Done;
+        }
         if !due.is_empty() {
             let record = Record::Settled(due).event(self.name);
             if let Err(error) =

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Pass;
 use super::audit::Outcome;
+use crate::gateway::groups::refused_failures;
 use crate::gateway::{Append, AppendError, Call, Failed, Gateway};
 use crate::shard::Shard;
 
@@ -46,6 +47,15 @@ impl Gateway {
             let Need { rules, audit } = shard.state().region(|region| Need::of(region, event))?;
             rules.iter().try_for_each(|rule| call.pass.check(rule))?;
             actions.extend(audit);
+        }
+        for event in &request.events {
+            if let Some(name) = groups::name_in(&event.stream)
+                && let Ok(groups::Record::Settled(settled)) =
+                    groups::Record::read(&event.kind, &event.payload)
+                && let Some((dot, why)) = refused_failures(shard, name, &settled).await?.pop_first()
+            {
+                return Err(Refusal::from(why.of(name, Some(&dot))).into());
+            }
         }
         if !actions.is_empty() && !planted::is(Bug::ChangeNotAudited) {
             call.pass.charge_records(actions.len())?;
