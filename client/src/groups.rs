@@ -134,6 +134,20 @@ impl Group {
             .await
     }
 
+    /// Saves the place of the group under a name. Another group cannot begin there if it would skip events.
+    pub async fn save(&self, name: &str) -> Result<(), ReadError> {
+        let client = &self.client;
+        let cursor = self.describe(None).await?.cursor;
+        let session_token = client.session().to_send();
+        let request = &v1::SavepointRequest { name: name.to_owned(), cursor, session_token };
+        let saved = client
+            .ask(client.asking(true), |channel| async {
+                service(channel).savepoint(request.clone().of_group(&self.name)).await
+            })
+            .await?;
+        Ok(client.session().merge_answer(&saved.session_token)?)
+    }
+
     /// Lets the group begin anew: at the start, the end, a time or a cursor. Its parked events are forgotten.
     pub async fn reset(&self, from: From) -> Result<(), ReadError> {
         self.change(Change::Reset(start(from)?)).await

@@ -6,6 +6,20 @@ use super::{ConvertError, Problem};
 use crate::v1;
 use crate::v1::refusal::group::Why as WireWhy;
 
+impl v1::SavepointRequest {
+    /// Key of the call's metadata that names the group whose place is saved.
+    pub const GROUP: &str = "anabranch-group";
+
+    /// Returns the call that saves the cursor as the place of a group.
+    pub fn of_group(self, group: &str) -> tonic::Request<Self> {
+        let mut request = tonic::Request::new(self);
+        // A name that does not fit is sent as an empty one, which the node refuses.
+        let name = group.parse().unwrap_or(tonic::metadata::AsciiMetadataValue::from_static(""));
+        request.metadata_mut().insert(Self::GROUP, name);
+        request
+    }
+}
+
 impl From<GroupRefused> for v1::refusal::Group {
     fn from(GroupRefused { group, why, event }: GroupRefused) -> Self {
         let why = match why {

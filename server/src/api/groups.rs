@@ -5,10 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Rule, of_group};
+use anabranch_core::event::category;
 use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, SessionToken};
+use anabranch_core::{
+    Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, RegionName, SessionToken,
+};
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
@@ -32,6 +35,8 @@ use crate::views::read::groups::{Lag, before_time, by_dots};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const ATTEMPTS_DEFAULT: u32 = 10;
+/// Longest wait for a record that another node has written.
+const ARRIVAL_MS: u32 = 500;
 /// Most failing events in a description.
 const FAILING_SHOWN: usize = 100;
 /// Steps through the log in which a lag is counted: about 100,000 events.
@@ -49,11 +54,10 @@ impl Groups for Api {
         check_group("group", name).map_err(Failed::from)?;
         let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
         check_member(&call.pass, settings)?;
-        let home = &if home.is_empty() {
-            self.gateway.identity().region().clone()
-        } else {
-            region_name("home", home)?
-        };
+        self.await_session_in_all(session_token.clone()).await?;
+        self.check_start(&call.pass, name, settings, start.as_ref()).await?;
+        let home =
+            &if home.is_empty() { self.default_home(settings) } else { region_name("home", home)? };
         in_each(self.shards_of_rules(), |shard| async move {
             let seen = self.enter_group(shard, name, session_token.clone()).await?;
             let after = self.place(shard, start.clone().unwrap_or_default()).await?;
@@ -106,6 +110,13 @@ impl Groups for Api {
                     shard.state().region(|region| check_kept(region, name, &after))?;
                 }
             }
+        }
+        if let Some(Asked::Reset(start)) = change {
+            let settings = shards
+                .first()
+                .state()
+                .region(|region| named(region, name).map(|group| group.settings().clone()))?;
+            self.check_start(&call.pass, name, &settings, Some(start)).await?;
         }
         let asked = required("change", change.as_ref())?;
         in_each(concerned, |shard| {
@@ -174,7 +185,7 @@ impl Groups for Api {
         &self,
         request: Request<v1::SavepointRequest>,
     ) -> Result<Response<v1::SavepointResponse>, Status> {
-        self.handle_savepoint(self.call_of(&request), request.into_inner()).await.map(Response::new)
+        self.handle_savepoint(request).await.map(Response::new)
     }
 
     async fn fetch(
@@ -247,6 +258,23 @@ impl Api {
         }
     }
 
+    /// Returns the home of the group's categories, so that `done` can append there. If they have none in common, or the
+    /// group is regional, returns this region.
+    fn default_home(&self, settings: &Settings) -> RegionName {
+        let mut categories: Vec<_> =
+            settings.stream_prefixes.iter().map(|prefix| category(prefix)).collect();
+        if categories.is_empty() || !settings.category.is_empty() {
+            categories = vec![settings.category.as_str()];
+        }
+        let mut homes: BTreeSet<_> = self.gateway.shards().first().state().region(|region| {
+            let home = |name: &&str| Some(region.homes().of(name)?.region.clone());
+            categories.iter().map(home).collect()
+        });
+        let common =
+            homes.pop_first().flatten().filter(|_| homes.is_empty() && !settings.is_regional);
+        common.unwrap_or_else(|| self.gateway.identity().region().clone())
+    }
+
     fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
         let filter = self.filter(wire.filter.unwrap_or_default())?;
         if filter.times.is_some() {
@@ -310,6 +338,9 @@ impl Api {
         };
         match self.gateway.append(call.clone().to(shard), append).await {
             Ok(appended) => {
+                // The home may have written it, and the caller's next call may come without a session. The change is
+                // made even if this wait fails.
+                let _ = self.await_session(shard, appended.token.encode(), ARRIVAL_MS).await;
                 Ok(v1::GroupChanged { repeated: false, session_token: appended.token.encode() })
             }
             Err(failed) if is_repeat(&failed.error) => Ok(repeated()),

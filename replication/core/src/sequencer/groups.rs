@@ -69,13 +69,26 @@ impl Sequencer {
         submission: &Submission,
         record: &str,
     ) -> Result<(), Refusal> {
-        match self.elsewhere(region, submission) {
-            Some(Refusal::NotHome { stream, home }) => {
-                let first = (record.to_owned(), self.own.region.clone());
-                Err(Refusal::HomesDiffer { first, second: (stream, home.region) })
-            }
-            _ => Ok(()),
-        }
+        let Some(Refusal::NotHome { stream, home }) = self.elsewhere(region, submission) else {
+            return Ok(());
+        };
+        let here = &self.own.region;
+        let there = home.region;
+        let is_regional =
+            |name| region.groups().named(name).is_ok_and(|group| group.settings().is_regional);
+        let advice = match groups::name_in(record) {
+            Some(name) if is_regional(name) => format!(
+                "the regional group {name} settles this event in {here}; use a group with the home {there}"
+            ),
+            Some(name) => format!(
+                "group {name} in {here}; move the group with `anabranch groups hand-over {name} {there}`"
+            ),
+            None => format!(
+                "{here} decides the transaction; move the stream with `anabranch classes hand-over`"
+            ),
+        };
+        let problem = format!("{stream:.80} is homed in {there}, but {advice}");
+        Err(Invalid::new("events.stream", problem, 0, 0).into())
     }
 }
 

@@ -5,7 +5,7 @@ mod show;
 
 use std::time::Duration;
 
-use anabranch_client::{Client, Cursor, Dot, Filter, From, Group};
+use anabranch_client::{Client, Dot, Filter, From, Group};
 use anyhow::{Context as _, Result};
 
 use super::Exit;
@@ -110,7 +110,7 @@ pub struct Create {
     /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:NAME
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = place)]
     from: Place,
-    /// Region that hands the events out; without it, the region that you ask
+    /// Region that hands the events out; without it, the home of the category, or else the region that you ask
     #[arg(long, value_name = "REGION")]
     home: Option<String>,
     /// Let each region hand out the events that were written there
@@ -217,9 +217,7 @@ pub async fn run(command: Command) -> Result<Exit> {
             format!("{} begins anew", group.name)
         }
         Command::Savepoint { group, savepoint } => {
-            let client = group.connect.client().await?;
-            let cursor = client.group(&group.name).describe(None).await.map_err(explain)?.cursor;
-            client.save(&savepoint, &Cursor::decode(cursor)?).await.map_err(explain)?;
+            group.open().await?.save(&savepoint).await.map_err(explain)?;
             format!("the place of {} is saved as {savepoint}", group.name)
         }
         Command::HandOver { group: named, to, force } => {
@@ -239,16 +237,18 @@ pub async fn run(command: Command) -> Result<Exit> {
 
 async fn create(args: Create) -> Result<String> {
     let client = args.group.connect.client().await?;
-    let create = client
+    let mut create = client
         .group(&args.group.name)
         .create()
-        .category(args.category.unwrap_or_default())
         .filter(Filter::new().types(args.types).stream_prefixes(args.prefix))
         .from(args.from.find(&client).await?)
         .home(args.home.unwrap_or_default())
         .regional(args.regional)
         .timeout(Duration::from_secs(args.settle_within.into()))
         .attempts(args.attempts);
+    if let Some(category) = args.category {
+        create = create.category(category);
+    }
     let already = if create.await.map_err(explain)? { "" } else { "already " };
     Ok(format!("{} is {already}created", args.group.name))
 }

@@ -90,9 +90,12 @@ async fn park(data: &Data, group: String, id: &[u8], failing: Failing) -> Answer
 }
 
 async fn save(data: &Data, group: String, name: String) -> Answer {
-    let request = DescribeGroupRequest { group, parked_limit: 1, ..Default::default() };
+    let request =
+        DescribeGroupRequest { group: group.clone(), parked_limit: 1, ..Default::default() };
     let cursor = data.groups().describe(request).await?.into_inner().cursor;
-    data.groups().savepoint(SavepointRequest { name, cursor, ..Default::default() }).await?;
+    data.groups()
+        .savepoint(SavepointRequest { name, cursor, ..Default::default() }.of_group(&group))
+        .await?;
     Ok(Json(json!({})))
 }
 
