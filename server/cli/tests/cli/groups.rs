@@ -1,5 +1,8 @@
 //! Consumer groups with real processes, and the commands of docs/groups.md.
 
+mod homes;
+mod parked;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;

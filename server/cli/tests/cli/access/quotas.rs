@@ -94,3 +94,27 @@ async fn streams_subscriptions_and_connections_are_counted() {
     drop((open, first));
     until(None, async || read(&second, true).await).await;
 }
+
+#[tokio::test]
+async fn savepoints_transactions_and_settings_count_as_streams() {
+    let (_dir, node) = Node::alone();
+    for (holder, user) in [("role", "ann"), ("user", "bob")] {
+        let rules = ["append", "consume", "delete"].map(|verb| format!("{verb} {user}"));
+        let client = node.user(user, &rules.each_ref().map(String::as_str)).await;
+        node.done(&format!("access quota {holder} {user} streams 3"));
+        let cursor = anabranch_core::Cursor::start(anabranch_core::ReadOrder::Regional);
+        // A name that exists takes no more room.
+        for (nth, fits) in [(1, true), (2, false), (1, true)] {
+            let name = format!("{user}-{nth}");
+            let saved = client.save(&name, &cursor).await;
+            let prepared = client.prepare(&name, [(&name, event("Placed"))]).await;
+            let set = client.append(format!("$${name}"), event("$metadata").payload("{}")).await;
+            let said = format!("{saved:?} {prepared:?} {set:?}");
+            assert_eq!([saved.is_ok(), prepared.is_ok(), set.is_ok()], [fits; 3], "{said}");
+            assert_eq!(said.contains("its quota is 3"), !fits, "{said}");
+            if let Ok(ticket) = prepared {
+                client.abort(&ticket).await.unwrap();
+            }
+        }
+    }
+}

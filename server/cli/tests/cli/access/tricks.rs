@@ -1,5 +1,7 @@
 //! A user who times her calls, or makes up their parts.
 
+mod names;
+
 use anabranch_client::wire::events_client::EventsClient;
 use anabranch_client::wire::groups_client::GroupsClient;
 use anabranch_client::wire::{self, AppendRequest, NewEvent};
@@ -99,10 +101,11 @@ async fn a_receipt_that_is_made_up_shows_nothing_of_another_stream() {
         outcome: wire::settlement::Outcome::Park.into(),
         ..Default::default()
     }];
-    groups
+    let settled = groups
         .settle(wire::SettleRequest { group: "mine".into(), settlements, ..Default::default() })
         .await
         .unwrap();
+    assert_eq!(settled.into_inner().refused.len(), 1);
     let described = node.done("groups describe mine --user eve");
-    assert!(described.contains("1 parked") && !described.contains("wages"), "{described}");
+    assert!(described.contains("0 parked") && !described.contains("wages"), "{described}");
 }
