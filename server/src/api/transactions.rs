@@ -119,7 +119,7 @@ fn in_doubt(
         let last = shard
             .state()
             .store()
-            .read_stream(&stream.name, stream.events - 1, Direction::Forward, 1, 1)
+            .read_applied(&stream.name, stream.events - 1, Direction::Forward, 1, 1)
             .map_err(|error| of_read(error.into()))?
             .pop();
         if let Some(prepare) = last

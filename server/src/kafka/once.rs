@@ -212,7 +212,7 @@ fn search(
 ) -> Result<Searched, StoreError> {
     let absent = Searched::NotBefore(open.end);
     while let Some(revision) = open.next_back() {
-        let last = store.read_stream(stream, revision, Direction::Backward, 1, 1)?.pop();
+        let last = store.read_applied(stream, revision, Direction::Backward, 1, 1)?.pop();
         let Some(last) = last.filter(|last| last.stamp() >= floor) else { break };
         for request in last.source.bundle().look().iter().rev() {
             let Some(first) = request.events.iter().find(|event| event.stream == stream) else {

@@ -49,7 +49,10 @@ pub(super) fn pin_all(
         };
         let end = view.region(|region| revisions(region, stream));
         let id = if revision < end {
-            view.store().read_stream(stream, revision, Direction::Forward, 1, 1)?.first().map(id_of)
+            view.store()
+                .read_applied(stream, revision, Direction::Forward, 1, 1)?
+                .first()
+                .map(id_of)
         } else {
             let last = end.checked_sub(1).map(Expected::Revision);
             let follows_end = checks.iter().any(|on| {
@@ -80,7 +83,7 @@ pub(super) fn search(
             [(&mut up, Direction::Forward, 1), (&mut down, Direction::Backward, -1)]
         {
             let Some(from) = next.take().filter(|from| *from < end) else { continue };
-            let page = view.store().read_stream(stream, from, direction, events, PAGE_BYTES)?;
+            let page = view.store().read_applied(stream, from, direction, events, PAGE_BYTES)?;
             if let Some(found) = page.iter().find(|one| pin_of(id_of(one)) == pin) {
                 return Ok(Some(found.revision));
             }

@@ -477,11 +477,12 @@ fn find(
 ) -> Result<Option<PlacedEvent>, StoreError> {
     let store = view.store();
     let is_in_the_middle = revisions.start > 0;
-    while !revisions.is_empty() {
+    let end = view.region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+    while revisions.start < revisions.end.min(end) {
         let events = (revisions.end - revisions.start).min(256) as usize;
         let page =
-            store.read_stream(stream, revisions.start, Direction::Forward, events, 1024 * 1024)?;
-        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
+            store.read_applied(stream, revisions.start, Direction::Forward, events, 1024 * 1024)?;
+        revisions.start += page.len() as u64;
         for one in page {
             match ids {
                 [only] if one.event.id == Some(*only) => return Ok(Some(one)),

@@ -61,7 +61,7 @@ pub(super) async fn stream_for(
     let stream = shared.clone();
     let last = pass
         .account
-        .append_work(move |_| store.read_stream(&stream, events - 1, Direction::Forward, 1, 1));
+        .append_work(move |_| store.read_applied(&stream, events - 1, Direction::Forward, 1, 1));
     match last.await.map_err(unreadable)?.pop() {
         Some(prepare) if may_commit(pass, shard, &prepare)? => Ok(shared),
         _ => Ok(own),

@@ -63,12 +63,8 @@ impl Lane<'_> {
     ) -> Result<(), StoreError> {
         while self.queue.is_empty() && self.next < end {
             let forward = Direction::Forward;
-            let page = store.read_stream(stream, self.next, forward, READ_EVENTS, READ_BYTES)?;
-            let Some(last) = page.last() else {
-                self.next = end;
-                break;
-            };
-            self.next = last.revision + 1;
+            let page = store.read_applied(stream, self.next, forward, READ_EVENTS, READ_BYTES)?;
+            self.next += page.len() as u64;
             let page = page.iter().filter(|event| event.revision < end);
             let own = page.filter(|event| {
                 let dot = event.dot();

@@ -401,9 +401,8 @@ impl<V: View> Past<'_, V> {
             }
             let store = self.view.store();
             let forward = Direction::Forward;
-            let page = store.read_stream(self.stream, next, forward, READ_EVENTS, READ_BYTES)?;
-            let Some(last) = page.last() else { break };
-            next = last.revision + 1;
+            let page = store.read_applied(self.stream, next, forward, READ_EVENTS, READ_BYTES)?;
+            next += page.len() as u64;
             let wanted = page.into_iter().filter(|event| self.cut.covers_dot(&event.dot()));
             for seen in seen::placed(&wanted.collect::<Vec<_>>()) {
                 // The state counts bad events itself.

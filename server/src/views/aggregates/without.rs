@@ -139,16 +139,13 @@ impl<'a, V: View> Without<'a, V> {
         }
         while state.events() < events {
             let left = READ_EVENTS.min((events - state.events()) as usize);
-            let page = self.view.store().read_stream(
+            let page = self.view.store().read_applied(
                 self.stream,
                 state.events(),
                 Direction::Forward,
                 left,
                 READ_BYTES,
             )?;
-            if page.is_empty() {
-                break;
-            }
             for seen in placed(&page) {
                 self.merge(&mut state, definition, &seen, &Context::new(), origins);
             }

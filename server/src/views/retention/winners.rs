@@ -128,14 +128,14 @@ pub(super) fn visit(
 ) -> Result<(), StoreError> {
     while !revisions.is_empty() {
         let events = (revisions.end - revisions.start).min(PAGE_EVENTS) as usize;
-        let page = view.store().read_stream(
+        let page = view.store().read_applied(
             stream,
             revisions.start,
             Direction::Forward,
             events,
             PAGE_BYTES,
         )?;
-        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
+        revisions.start += page.len() as u64;
         page.iter().for_each(&mut visitor);
     }
     Ok(())
