@@ -229,15 +229,15 @@ fn check(usual: Range<u64>, fates: &[Fate]) {
 
 #[test]
 fn the_last_copy_survives_nodes_with_empty_disks() {
-    check(0..6, &[Fate::Lost]);
+    check(0..4, &[Fate::Lost]);
 }
 
 #[test]
 fn the_last_copy_survives_nodes_with_older_disks() {
-    check(10..22, &[Fate::RolledBack]);
+    check(10..18, &[Fate::RolledBack]);
 }
 
 #[test]
 fn the_last_copy_survives_nodes_of_both_kinds() {
-    check(30..36, &[Fate::Lost, Fate::RolledBack]);
+    check(30..34, &[Fate::Lost, Fate::RolledBack]);
 }

@@ -120,7 +120,11 @@ impl History {
         let ours = committed_from(self.0.log.hard_state().committed).ok().flatten();
         let must_hold = ours.is_some_and(|ours| ours.index >= committed.index)
             || leading.is_some_and(|vote| vote.leader_id >= theirs.vote.leader_id);
-        if must_hold && self.contradicts(committed, theirs.command) {
+        // A log that has stopped no longer shows the entries that it failed to sync. That can happen during the comparison.
+        if must_hold
+            && self.contradicts(committed, theirs.command)
+            && self.0.log.stopped().is_none()
+        {
             return Err(self.on_diverged(node));
         }
         if self.is_voter(node) {
