@@ -106,6 +106,12 @@ async fn expected_revisions_hold_through_changes_of_the_leader() {
         .map(|writer| tokio::spawn(race(writer, shards.clone(), Arc::clone(&over))))
         .collect();
     move_the_lead(&shards, 4).await;
+    // A busy machine needs more time for enough appends.
+    for _ in 0..40 {
+        if shards[0].state().region(|region| region.position()) < 60 {
+            move_the_lead(&shards, 1).await;
+        }
+    }
     over.store(true, Ordering::Relaxed);
     let mut acknowledged = BTreeMap::new();
     let mut unknown = BTreeSet::new();
