@@ -1,6 +1,6 @@
 //! Exact checks of `multipleOf` and of the bounds of numbers.
 //!
-//! boon computes with doubles, in which 19.99 is no multiple of 0.01. Its verdict cannot be corrected afterwards,
+//! boon computes with doubles, in which 19.99 is not a multiple of 0.01. Its verdict cannot be corrected afterwards,
 //! because it also decides `oneOf`, `not` and `if`. So each such keyword becomes a numbered rule, and boon calls us.
 //!
 //! Its only hook is `format`: a plain function that gets nothing but the value. So the keyword is replaced by a
