@@ -5,8 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 
 use anabranch_gossip::LiveTls;
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 
@@ -55,11 +53,5 @@ impl axum::serve::Listener for Bounded {
 
     fn local_addr(&self) -> io::Result<Remote> {
         Ok(self.address.into())
-    }
-}
-
-impl Connected<IncomingStream<'_, Bounded>> for Remote {
-    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Self {
-        stream.remote_addr().clone()
     }
 }

@@ -56,6 +56,8 @@ pub async fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let listener = Bounded::new(listener, parts.tls.clone())?;
+    // Only for such a listener does axum pass on an address of any type.
+    let listener = axum::serve::ListenerExt::tap_io(listener, |_| {});
     axum::serve(listener, router(parts).into_make_service_with_connect_info::<Remote>())
         .with_graceful_shutdown(stop)
         .await

@@ -194,7 +194,9 @@ fn runbooks_that_messages_name_are_there_and_the_index_lists_them() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     // The code builds the names of these two pages from parts.
     let mut named = BTreeSet::from(["region-set-back".to_owned(), "clock".to_owned()]);
-    for folder in ["server/src", "server/cli/src", "server/log/src", "replication", "client/src"] {
+    let crates = std::fs::read_dir(root.join("server")).unwrap();
+    let sources = crates.map(|entry| entry.unwrap().path().join("src")).filter(|at| at.is_dir());
+    for folder in sources.chain(["server/src", "replication", "client/src"].map(Into::into)) {
         gather_runbooks(&root.join(folder), &mut named);
     }
     let index = std::fs::read_to_string(root.join("docs/runbooks/README.md")).unwrap();

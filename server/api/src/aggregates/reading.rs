@@ -1,0 +1,91 @@
+//! Reads one aggregate, with the session token that belongs to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::admission::Account;
+use anabranch_core::json::Json;
+use anabranch_core::{Context, SessionToken};
+use anabranch_engine::shard::Shard;
+use anabranch_proto::v1;
+use anabranch_views::aggregates::Shown;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::refused;
+
+/// Number of times that an aggregate is read again because new events of its stream have arrived.
+const TOKEN_TRIES: u32 = 8;
+
+/// A read of one aggregate, once or repeatedly.
+pub(super) struct Reading {
+    pub(super) account: Arc<Account>,
+    pub(super) shard: Shard,
+    pub(super) stream: String,
+    /// All that the caller has seen, and the part of it that is in the shard.
+    pub(super) seen: Context,
+    pub(super) session: Context,
+    pub(super) within: Duration,
+    pub(super) is_final: bool,
+}
+
+impl Reading {
+    /// Reads like [`get`](Self::get), once the caller has taken enough of the earlier answers.
+    pub(super) async fn get_with_room(&self) -> Result<v1::Aggregate, Status> {
+        self.account.room().await?;
+        self.get().await
+    }
+
+    pub(super) async fn get(&self) -> Result<v1::Aggregate, Status> {
+        let deadline = Instant::now() + self.within;
+        if self.is_final { self.get_final(deadline).await } else { self.get_now(deadline).await }
+    }
+
+    async fn get_now(&self, deadline: Instant) -> Result<v1::Aggregate, Status> {
+        let aggregates = self.shard.aggregates();
+        let mut tries = TOKEN_TRIES;
+        loop {
+            let shown = aggregates.get(&self.stream, &self.session, deadline).await;
+            let mut wire = wire(shown.map_err(refused)?);
+            // A token with more of the stream than is shown would let its holder take back what it has
+            // not seen.
+            let (mut seen, events) = self.shard.state().region(|region| {
+                let events = region.stream(&self.stream).map_or(0, |head| head.next_revision);
+                (region.frontier().clone(), events)
+            });
+            tries -= 1;
+            if events == wire.events || tries == 0 {
+                seen.merge(&self.seen);
+                wire.session_token = SessionToken { context: seen }.encode();
+                return Ok(wire);
+            }
+        }
+    }
+
+    async fn get_final(&self, deadline: Instant) -> Result<v1::Aggregate, Status> {
+        let cut = self.shard.state().order().cut;
+        let aggregates = self.shard.aggregates();
+        let shown = aggregates.get_at(&self.stream, &cut, deadline, &self.account).await;
+        let mut wire = wire(shown.map_err(refused)?);
+        wire.cut = Some((&cut).into());
+        wire.session_token = SessionToken { context: cut }.encode();
+        Ok(wire)
+    }
+}
+
+pub(super) fn wire(shown: Shown) -> v1::Aggregate {
+    v1::Aggregate {
+        stream: shown.stream,
+        version: shown.version,
+        value: Json::Object(shown.value).to_string().into(),
+        events: shown.events,
+        bad_events: shown.bad,
+        ordered: shown.ordered.map(|ordered| v1::OrderedCounts {
+            settled_events: ordered.settled_events,
+            settled_bad_events: ordered.settled_bad,
+            tentative_events: ordered.tentative_events,
+            tentative_bad_events: ordered.tentative_bad,
+        }),
+        ..v1::Aggregate::default()
+    }
+}

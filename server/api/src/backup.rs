@@ -1,0 +1,71 @@
+//! The service that gives out the log for backups. The log holds everything, so only the Raft port serves it.
+
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_log::{Record, RecordKind};
+use anabranch_proto::internal::backup_server::Backup;
+use anabranch_proto::internal::entry::Kind;
+use anabranch_proto::internal::{
+    BeginRequest, BeginResponse, EntriesRequest, EntriesResponse, Entry,
+};
+use tonic::{Request, Response, Status};
+
+use super::operator::Operator;
+
+/// Time that a quorum has to confirm the leader.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(30);
+/// Largest number of bytes in one answer, unless a single entry is larger.
+const ANSWER_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+#[tonic::async_trait]
+impl Backup for Operator {
+    async fn begin(
+        &self,
+        request: Request<BeginRequest>,
+    ) -> Result<Response<BeginResponse>, Status> {
+        let BeginRequest { shard, confirmed } = request.into_inner();
+        let shard = self.api()?.shard_at(shard)?.clone();
+        let mut applied = shard.state().applied();
+        if confirmed {
+            let index = shard.raft().read_index(CONFIRM_WITHIN).await.map_err(unavailable)?;
+            let reached = applied.wait_for(|applied| applied.index >= index);
+            let reached = tokio::time::timeout(CONFIRM_WITHIN, reached).await;
+            reached.map_err(unavailable)?.map_err(unavailable)?;
+        }
+        let identity = shard.raft().identity();
+        let last = applied.borrow().index;
+        let held = if shard.raft().is_in_touch() { last } else { shard.last_index() };
+        Ok(Response::new(BeginResponse {
+            cluster: identity.cluster().to_owned(),
+            region: identity.region().to_string(),
+            end: last + 1,
+            unconfirmed: held.saturating_sub(last),
+        }))
+    }
+
+    async fn read(
+        &self,
+        request: Request<EntriesRequest>,
+    ) -> Result<Response<EntriesResponse>, Status> {
+        let EntriesRequest { shard, first, max_bytes } = request.into_inner();
+        let shard = self.api()?.shard_at(shard)?.clone();
+        let max_bytes = max_bytes.min(ANSWER_BYTES_MAX) as usize;
+        let records = blocking(move || shard.read_applied(first, max_bytes)).await;
+        let entries = records.map_err(unavailable)?.into_iter().map(entry).collect();
+        Ok(Response::new(EntriesResponse { entries }))
+    }
+}
+
+fn unavailable(error: impl std::error::Error) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+fn entry(Record { index, term, leader, kind, payload }: Record) -> Entry {
+    let kind = match kind {
+        RecordKind::Blank => Kind::Blank,
+        RecordKind::Command => Kind::Command,
+        RecordKind::Membership => Kind::Membership,
+    };
+    Entry { index, term, leader, kind: kind.into(), payload }
+}

@@ -1,0 +1,421 @@
+//! The service `anabranch.v1.Classes`.
+//!
+//! Only the leader knows what the other regions hold. So a node that is not the leader passes questions on
+//! to it, as it does with appends.
+
+use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::class::{Change, Declared, Home, Homes};
+use anabranch_core::event::category;
+use anabranch_core::sequencer::ClassRefused;
+use anabranch_core::{Context, Digest, Refusal, RegionName};
+use anabranch_engine::gateway::forward::{
+    forwarded_for, passed_on, set_on_behalf, set_shard, was_forwarded,
+};
+use anabranch_engine::gateway::seen_in;
+use anabranch_engine::shard::Shard;
+use anabranch_proto::convert::{Problem, invalid, refusal_status};
+use anabranch_proto::v1;
+use anabranch_proto::v1::classes_client::ClassesClient;
+use anabranch_proto::v1::classes_server::Classes as Service;
+use anabranch_proto::v1::hand_over_request::What;
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::append::within;
+use super::page::page_size;
+use super::read::session_token;
+use super::refusal::{not_caught_up, write_lost};
+use super::rules::in_each;
+
+#[tonic::async_trait]
+impl Service for Api {
+    async fn declare(
+        &self,
+        request: Request<v1::DeclareHomeRequest>,
+    ) -> Result<Response<v1::ChangeHomeResponse>, Status> {
+        let message = request.get_ref();
+        let category = &self.name("category", message.category.clone())?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
+        let home = &region("home", &message.home)?;
+        let session = (&message.session_token, message.deadline_ms);
+        self.change(self.shards_of_rules(), &request, session, |homes, _| {
+            match homes.of_category(category) {
+                Some(known) if known.home.region == *home => (None, Some(known.home.clone())),
+                _ => {
+                    let epoch = homes.next_epoch(category);
+                    let change =
+                        Change::Declared { category: category.clone(), home: home.clone(), epoch };
+                    (Some(change), Some(Home { region: home.clone(), epoch }))
+                }
+            }
+        })
+        .await
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<v1::HandOverRequest>,
+    ) -> Result<Response<v1::ChangeHomeResponse>, Status> {
+        let message = request.get_ref();
+        let (of, stream, shards) = match message.what.clone() {
+            Some(What::Category(name)) => {
+                (self.name("category", name)?, None, self.shards_of_rules())
+            }
+            Some(What::Stream(name)) => {
+                let stream = self.name("stream", name)?;
+                let shard = self.gateway.shards().of_stream(&stream);
+                (category(&stream).to_owned(), Some(stream), vec![shard])
+            }
+            None => return Err(Problem::Missing.of("what").into()),
+        };
+        self.check(&request, &Verb::Declare.on(Streams::Category(of.clone())))?;
+        let to = region("to", &message.to)?;
+        let session = (&message.session_token, message.deadline_ms);
+        self.change(shards, &request, session, |homes, is_first| {
+            let asked = if is_first { message.epoch } else { 0 };
+            let known = match &stream {
+                Some(stream) => homes.of(stream),
+                None => homes.of_category(&of).map(|declared| &declared.home),
+            };
+            if known.is_some_and(|known| known.region == to && (asked == 0 || asked == known.epoch))
+            {
+                return (None, known.cloned());
+            }
+            // Without a home the sequencer says so, whatever the epoch.
+            let next = known.map_or(1, |known| known.epoch.saturating_add(1));
+            let epoch = if asked == 0 { next } else { asked };
+            let change = Change::Released {
+                from: None,
+                category: of.clone(),
+                stream: stream.clone(),
+                to: to.clone(),
+                epoch,
+            };
+            (Some(change), Some(Home { region: to.clone(), epoch }))
+        })
+        .await
+    }
+
+    async fn end(
+        &self,
+        request: Request<v1::EndHomeRequest>,
+    ) -> Result<Response<v1::ChangeHomeResponse>, Status> {
+        let message = request.get_ref();
+        let category = &self.name("category", message.category.clone())?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category.clone())))?;
+        let session = (&message.session_token, message.deadline_ms);
+        // Once the first shard has ended the home, the others follow. So they have to object before.
+        for shard in self.gateway.shards().iter().skip(1) {
+            self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
+            shard.state().region(|region| check_together(region.homes(), category))?;
+        }
+        self.change(self.shards_of_rules(), &request, session, |homes, is_first| {
+            let asked = if is_first { message.epoch } else { 0 };
+            let next = homes.next_epoch(category);
+            // A category that never had a home here may have one that this region has not heard of.
+            let last = next - 1;
+            let has_ended =
+                homes.of_category(category).is_none() && last > 0 && (asked == 0 || asked == last);
+            let epoch = if asked == 0 { next } else { asked };
+            ((!has_ended).then(|| Change::Ended { category: category.clone(), epoch }), None)
+        })
+        .await
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListClassesRequest>,
+    ) -> Result<Response<v1::ListClassesResponse>, Status> {
+        let pages = try_join_all(
+            self.shards_asked(&request)?.into_iter().map(|shard| self.list_in(shard, &request)),
+        );
+        let mut pages = pages.await?.into_iter();
+        let mut all = pages.next().unwrap_or_default();
+        for (shard, page) in (1..).zip(pages) {
+            // Its page may end earlier, if it has a category that the first shard lacks.
+            let reached = |class: &&mut v1::HomedCategory| {
+                page.next.is_empty() || class.category <= page.next
+            };
+            for class in all.categories.iter_mut().filter(reached) {
+                add_copy(
+                    class,
+                    page.categories.iter().find(|copy| copy.category == class.category),
+                    shard,
+                );
+            }
+        }
+        Ok(Response::new(all))
+    }
+
+    async fn get(
+        &self,
+        request: Request<v1::GetClassRequest>,
+    ) -> Result<Response<v1::GetClassResponse>, Status> {
+        let limit = page_size(request.get_ref().limit)?;
+        let category = self.name("category", request.get_ref().category.clone())?;
+        let streams = Streams::Category(category);
+        if !self.pass(request.extensions()).sees(&streams) {
+            self.check(&request, &Verb::Read.on(streams))?;
+        }
+        let pages = try_join_all(
+            self.shards_asked(&request)?.into_iter().map(|shard| self.get_in(shard, &request)),
+        );
+        let mut pages = pages.await?.into_iter();
+        let mut all = pages.next().unwrap_or_default();
+        let mut has_more = !all.next.is_empty();
+        for (shard, page) in (1..).zip(pages) {
+            all.class.iter_mut().for_each(|class| add_copy(class, page.class.as_ref(), shard));
+            unite(&mut all.behind, &page.behind);
+            all.streams.extend(page.streams);
+            has_more |= !page.next.is_empty() || all.streams.len() > limit;
+        }
+        all.streams.sort_by(|one, other| one.stream.cmp(&other.stream));
+        all.streams.truncate(limit);
+        all.next = all
+            .streams
+            .last()
+            .filter(|_| has_more)
+            .map(|last| last.stream.clone())
+            .unwrap_or_default();
+        Ok(Response::new(all))
+    }
+}
+
+/// Refuses if a stream has another home than its category.
+fn check_together(homes: &Homes, category: &str) -> Result<(), Status> {
+    let Some((stream, home)) = homes.away_from(category).next() else { return Ok(()) };
+    let apart = ClassRefused::Apart { stream: stream.to_owned(), home: home.region.clone() };
+    Err(refusal_status(Refusal::Class(apart)))
+}
+
+/// Adds what the copy of a class in another shard waits for. A shard with another home is itself waited for.
+fn add_copy(class: &mut v1::HomedCategory, copy: Option<&v1::HomedCategory>, shard: u16) {
+    let home = |class: &v1::HomedCategory| class.home.as_ref().map(|home| home.region.clone());
+    match copy.filter(|copy| copy.category == class.category && home(copy) == home(class)) {
+        Some(copy) => unite(&mut class.waits_for, &copy.waits_for),
+        None => class.waits_for.push(format!("shard {shard}")),
+    }
+}
+
+fn unite(names: &mut Vec<String>, more: &[String]) {
+    names.extend_from_slice(more);
+    names.sort_unstable();
+    names.dedup();
+}
+
+impl Api {
+    /// Changes a home in these shards, after everything that the session holds. `plan` gets the homes of a shard, and
+    /// whether it is the first one, which checks the caller's epoch. It returns the change, unless it is made, and the next home.
+    async fn change<T>(
+        &self,
+        shards: Vec<&Shard>,
+        request: &Request<T>,
+        (session_token, deadline_ms): (&bytes::Bytes, u32),
+        plan: impl Fn(&Homes, bool) -> (Option<Change>, Option<Home>),
+    ) -> Result<Response<v1::ChangeHomeResponse>, Status> {
+        let first = shards[0].id();
+        let plan = &plan;
+        in_each(shards, |shard| async move {
+            self.await_session(shard, session_token.clone(), deadline_ms).await?;
+            let (change, home) =
+                shard.state().region(|region| plan(region.homes(), shard.id() == first));
+            let home = home.as_ref().map(wire);
+            let Some(event) = change.as_ref().map(Change::event) else {
+                return Ok(v1::ChangeHomeResponse { home, repeated: true, ..Default::default() });
+            };
+            Change::read(&event.stream, &event.kind, &event.payload)
+                .map_err(|bad| invalid("category", &bad.to_string(), 0, 0))?;
+            let append = v1::AppendRequest {
+                events: vec![event.into()],
+                session_token: session_token.clone(),
+                ..Default::default()
+            };
+            let v1::AppendResponse { first: dot, session_token, .. } =
+                self.append_rule(shard, request, append).await?;
+            Ok(v1::ChangeHomeResponse { home, repeated: false, dot, session_token })
+        })
+        .await
+    }
+
+    /// Returns all shards, or the one that another node has passed the question on for.
+    fn shards_asked<T>(&self, request: &Request<T>) -> Result<Vec<&Shard>, Status> {
+        Ok(match forwarded_for(request.metadata()) {
+            Some(shard) => vec![self.gateway.shards().get(shard)?],
+            None => self.gateway.shards().iter().collect(),
+        })
+    }
+
+    async fn list_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::ListClassesRequest>,
+    ) -> Result<v1::ListClassesResponse, Status> {
+        let message = request.get_ref();
+        let limit = page_size(message.limit)?;
+        let pass = self.pass(request.extensions());
+        if let Some(address) = self.leader_elsewhere(shard, request) {
+            let list = async |mut leader: ClassesClient<_>, request| leader.list(request).await;
+            return self.ask_leader(shard, &address, request, list).await;
+        }
+        self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
+        let heard = shard.heard();
+        let mut response = v1::ListClassesResponse::default();
+        shard.state().region(|region| {
+            let after = |(name, _): &(&str, &Declared)| {
+                *name > message.after.as_str() && pass.sees(&Streams::Category((*name).to_owned()))
+            };
+            let mut categories = region.homes().categories().filter(after);
+            let wire = |(name, declared)| homed(region, &heard, name, declared);
+            response.categories = categories.by_ref().take(limit).map(wire).collect();
+            if categories.next().is_some() {
+                let last = response.categories.last();
+                response.next = last.map(|last| last.category.clone()).unwrap_or_default();
+            }
+        });
+        Ok(response)
+    }
+
+    async fn get_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::GetClassRequest>,
+    ) -> Result<v1::GetClassResponse, Status> {
+        if let Some(address) = self.leader_elsewhere(shard, request) {
+            let get = async |mut leader: ClassesClient<_>, request| leader.get(request).await;
+            return self.ask_leader(shard, &address, request, get).await;
+        }
+        let v1::GetClassRequest { category, after, limit, session_token, deadline_ms } =
+            request.get_ref();
+        let limit = page_size(*limit)?;
+        let pass = self.pass(request.extensions());
+        let seen = self
+            .await_session(shard, session_token.clone(), *deadline_ms)
+            .await?
+            .of_shard(shard.id());
+        let heard = shard.heard();
+        Ok(shard.state().region(|region| {
+            let homes = region.homes();
+            let ruling = homes.ruling(category);
+            let mut moved = homes
+                .moved_of(category, after)
+                .filter(|(stream, _)| pass.sees(&Streams::Stream((*stream).to_owned())));
+            let wire = |(stream, home): (&str, &Home)| v1::HomedStream {
+                stream: stream.to_owned(),
+                home: Some(wire(home)),
+            };
+            let streams: Vec<_> = moved.by_ref().take(limit).map(wire).collect();
+            let last = streams.last().filter(|_| moved.next().is_some());
+            let own = region.origin().map(|origin| &origin.region);
+            let behind = region.regions().iter().filter(|member| {
+                Some(*member) != own && !has_said(&heard, member, |frontier| frontier.covers(&seen))
+            });
+            v1::GetClassResponse {
+                class: ruling.map(|(name, declared)| homed(region, &heard, name, declared)),
+                next: last.map(|last| last.stream.clone()).unwrap_or_default(),
+                behind: behind.map(ToString::to_string).collect(),
+                streams,
+            }
+        }))
+    }
+
+    /// Waits until this node holds what the caller has seen of the shard. Returns what it has seen of all shards.
+    pub(super) async fn await_session(
+        &self,
+        shard: &Shard,
+        token: bytes::Bytes,
+        deadline_ms: u32,
+    ) -> Result<Context, Status> {
+        let seen = session_token(token)?.context;
+        let wanted = seen_in(&seen, shard).map_err(write_lost)?;
+        let wait = self.session_wait(deadline_ms);
+        let caught_up = shard.await_context(&wanted, Instant::now() + wait).await;
+        caught_up.map_err(|missing| {
+            not_caught_up(format!("not caught up with the session in {wait:?}"), &missing, wait)
+        })?;
+        Ok(seen)
+    }
+
+    /// Waits until every shard holds its part of a session.
+    pub(super) async fn await_session_in_all(
+        &self,
+        token: bytes::Bytes,
+    ) -> Result<Context, Status> {
+        let mut seen = Context::new();
+        for shard in self.gateway.shards().iter() {
+            seen = self.await_session(shard, token.clone(), 0).await?;
+        }
+        Ok(seen)
+    }
+
+    /// Returns the address of the leader if the question has to be passed on to it.
+    fn leader_elsewhere<T>(&self, shard: &Shard, request: &Request<T>) -> Option<String> {
+        let leadership = shard.raft().leadership().borrow().clone();
+        let elsewhere = !leadership.mine && !was_forwarded(request.metadata());
+        leadership.leader.filter(|_| elsewhere).map(|(_, node)| node.api_address)
+    }
+
+    async fn ask_leader<T: Clone, R>(
+        &self,
+        shard: &Shard,
+        address: &str,
+        request: &Request<T>,
+        ask: impl AsyncFnOnce(
+            ClassesClient<tonic::transport::Channel>,
+            Request<T>,
+        ) -> Result<Response<R>, Status>,
+    ) -> Result<R, Status> {
+        let left = within(request.metadata()).unwrap_or(self.gateway.settings().append_within);
+        let leader = ClassesClient::new(self.gateway.leaders().channel(address)?);
+        let leadership = shard.raft().leadership();
+        let deadline = Instant::now() + left;
+        let pass = self.pass(request.extensions());
+        let mut request = passed_on(request.get_ref().clone(), left);
+        set_shard(request.metadata_mut(), shard.id());
+        set_on_behalf(request.metadata_mut(), &pass.on_behalf());
+        let asked = ask(leader, request);
+        Ok(self.gateway.leaders().hear(address, leadership, deadline, asked).await?.into_inner())
+    }
+}
+
+pub(super) fn region(field: &str, name: &str) -> Result<RegionName, Status> {
+    RegionName::new(name).map_err(|error| invalid(field, &error.to_string(), 0, 0))
+}
+
+fn wire(home: &Home) -> v1::Home {
+    v1::Home { region: home.region.to_string(), epoch: home.epoch }
+}
+
+/// Returns whether the newest digest of a region has a frontier that is `enough`.
+fn has_said(heard: &[Digest], member: &RegionName, enough: impl Fn(&Context) -> bool) -> bool {
+    let mut words = heard.iter().filter(|digest| digest.origin.region == *member);
+    words.any(|digest| enough(&digest.frontier))
+}
+
+/// Describes a category that has a home, with the regions that have not confirmed it.
+///
+/// The home reads them off its log, as its sequencer does. Other regions do not keep that, so they go by
+/// what they have heard. Only a home that all have confirmed hands over.
+fn homed(
+    region: &anabranch_core::region::Region,
+    heard: &[Digest],
+    category: &str,
+    declared: &Declared,
+) -> v1::HomedCategory {
+    let is_home = region.origin().is_some_and(|own| own.region == declared.home.region);
+    let mut waits_for = if declared.home.epoch == declared.since {
+        region.unconfirmed(declared)
+    } else {
+        Vec::new()
+    };
+    if !is_home {
+        let knows = |frontier: &Context| frontier.covers_dot(&declared.by);
+        waits_for.retain(|member| !has_said(heard, member, knows));
+    }
+    v1::HomedCategory {
+        category: category.to_owned(),
+        home: Some(wire(&declared.home)),
+        waits_for: waits_for.iter().map(ToString::to_string).collect(),
+    }
+}

@@ -1,0 +1,467 @@
+//! The service `anabranch.v1.Conflicts`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
+use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
+use anabranch_core::{Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
+use anabranch_engine::gateway::{Pass, Shards, seen_in};
+use anabranch_engine::shard::Shard;
+use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
+use anabranch_proto::v1;
+use anabranch_proto::v1::conflicts_server::Conflicts as Service;
+use anabranch_proto::v1::refusal::{Invalid, Reason};
+use anabranch_views::conflicts::{Query, Shown};
+use anabranch_views::moved::Moved;
+use anabranch_views::read::Target;
+use bytes::Bytes;
+use futures_util::stream;
+use futures_util::stream::BoxStream;
+use tokio::time::{Instant, timeout};
+use tonic::{Code, Request, Response, Status};
+
+use super::Api;
+use super::declare::declaring;
+use super::page::{PAGE_DEFAULT, page_size};
+use super::read::session_token;
+use super::refusal::{of_conflict, write_lost};
+use super::rules::in_each;
+
+#[tonic::async_trait]
+impl Service for Api {
+    type SubscribeStream = BoxStream<'static, Result<v1::ListConflictsResponse, Status>>;
+
+    async fn list(
+        &self,
+        request: Request<v1::ListConflictsRequest>,
+    ) -> Result<Response<v1::ListConflictsResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let request = request.into_inner();
+        let query = Query {
+            target: self.whose(&pass, request.category, request.stream)?,
+            order: read_order("order", request.order)?,
+            after: cursor(request.after, request.order)?,
+            from: None,
+            of_any_region: false,
+            open_only: request.open_only,
+            limit: page_size(request.limit)?,
+            session: session_token(request.session_token)?.context,
+        };
+        let mut lists = Lists::new(self.gateway.shards(), query)?;
+        let page = lists.page(&pass, self.session_wait(request.deadline_ms)).await?;
+        pass.account.check()?;
+        Ok(Response::new(page))
+    }
+
+    async fn subscribe(
+        &self,
+        request: Request<v1::SubscribeConflictsRequest>,
+    ) -> Result<Response<Self::SubscribeStream>, Status> {
+        let pass = self.pass(request.extensions());
+        let request = request.into_inner();
+        let shards = self.gateway.shards();
+        let order = read_order("order", request.order)?;
+        let mut after = cursor(request.after, request.order)?;
+        if request.from_now {
+            if after.is_some() {
+                return Err(invalid("from_now", "is not for a subscription with a cursor", 0, 0));
+            }
+            let now = after.insert(Cursor::start(order));
+            for shard in shards.iter() {
+                now.context.merge(&shard.conflicts().now(order).await.context);
+            }
+        }
+        let query = Query {
+            target: self.whose(&pass, request.category, request.stream)?,
+            order,
+            after,
+            from: None,
+            of_any_region: true,
+            open_only: request.open_only,
+            limit: PAGE_DEFAULT,
+            session: session_token(request.session_token)?.context,
+        };
+        let lists = Lists::new(shards, query)?;
+        let heartbeat = match request.heartbeat_ms {
+            0 => HEARTBEAT_DEFAULT,
+            ms => Duration::from_millis(ms.into()).max(HEARTBEAT_MIN),
+        };
+        let within = self.session_wait(request.deadline_ms);
+        let moved = lists.of.iter().map(|(shard, _)| shard.conflicts().moved(order)).collect();
+        let quotas = pass.subscription().map_err(refusal_status)?;
+        let feed = Feed { pass: Arc::clone(&pass), lists, within, heartbeat, moved, spoke: None };
+        let api = self.clone();
+        let frames = stream::unfold(Some(feed), move |open| {
+            let over = api.clone().over();
+            async move {
+                let mut feed = open?;
+                let next = tokio::select! {
+                    biased;
+                    status = over => Err(status),
+                    next = feed.next() => next,
+                };
+                match next {
+                    Ok(frame) => Some((Ok(frame), Some(feed))),
+                    Err(status) => Some((Err(status), None)),
+                }
+            }
+        });
+        Ok(Response::new(self.while_allowed(pass, quotas, frames)))
+    }
+
+    async fn set_policy(
+        &self,
+        request: Request<v1::SetPolicyRequest>,
+    ) -> Result<Response<v1::SetPolicyResponse>, Status> {
+        let message = request.get_ref();
+        let category = self.name("category", message.category.clone())?;
+        self.check(&request, &Verb::Declare.on(Streams::Category(category)))?;
+        let policy = policy(&message.policy, &message.regions)?;
+        in_each(self.shards_of_rules(), |shard| self.set_policy_in(shard, &request, policy.clone()))
+            .await
+    }
+
+    async fn policies(
+        &self,
+        request: Request<v1::PoliciesRequest>,
+    ) -> Result<Response<v1::PoliciesResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let request = request.into_inner();
+        let order = read_order("order", request.order)?;
+        let wanted = |category: &str| {
+            (request.category.is_empty() || request.category == category)
+                && pass.sees(&Streams::Category(category.to_owned()))
+        };
+        let within = self.session_wait(request.deadline_ms);
+        let deadline = Instant::now() + within;
+        let mut response = v1::PoliciesResponse::default();
+        let mut counts = BTreeMap::<_, v1::ConflictCount>::new();
+        for shard in self.gateway.shards().iter() {
+            let overview = shard.conflicts().overview_now(order, deadline).await;
+            let overview = overview.map_err(|error| of_conflict(error, within))?;
+            response.position += overview.position;
+            let is_listed = |declaration: &Declaration| {
+                response.policies.iter().any(|known| {
+                    known.category == declaration.category
+                        && known.policy == declaration.policy.name()
+                        && known.regions == regions(&declaration.policy)
+                })
+            };
+            let mut policies = overview.policies;
+            // A category is listed twice if a change has not reached all shards.
+            policies
+                .retain(|one| wanted(&one.declaration.category) && !is_listed(&one.declaration));
+            let policies = policies.into_iter();
+            response.policies.extend(policies.map(|declared| v1::DeclaredPolicy {
+                version: declared.declaration.version,
+                policy: declared.declaration.policy.name().to_owned(),
+                regions: regions(&declared.declaration.policy),
+                category: declared.declaration.category.clone(),
+                dot: Some((&declared.dot).into()),
+                unix_ms: declared.stamp.unix_ms(),
+            }));
+            for (category, count) in
+                overview.counts.into_iter().filter(|(category, _)| wanted(category))
+            {
+                let sum = counts.entry(category).or_default();
+                sum.conflicts += count.conflicts;
+                sum.pairs = sum.pairs.saturating_add(count.pairs);
+            }
+        }
+        response.counts.extend(
+            counts.into_iter().map(|(category, sum)| v1::ConflictCount { category, ..sum }),
+        );
+        Ok(Response::new(response))
+    }
+
+    async fn resolve(
+        &self,
+        request: Request<v1::ResolveRequest>,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
+        let (metadata, extensions, message) = request.into_parts();
+        let stream = self.name("stream", message.stream)?;
+        self.pass(&extensions).check_on(Verb::Append, &stream).map_err(refusal_status)?;
+        let shard = self.gateway.shards().of_stream(&stream);
+        let winner = message.winner.ok_or_else(|| Problem::Missing.of("winner"))?;
+        let winner = Dot::try_from(winner)?;
+        let session = |token| seen_in(&session_token(token)?.context, shard).map_err(write_lost);
+        let observed =
+            if message.observed.is_empty() { None } else { Some(session(message.observed)?) };
+        let mut seen = session_token(message.session_token)?.context;
+        observed.iter().for_each(|observed| seen.merge(observed));
+        let within = self.session_wait(message.deadline_ms);
+        let wanted = seen_in(&seen, shard).map_err(write_lost)?;
+        if let Err(missing) = shard.await_context(&wanted, Instant::now() + within).await {
+            let error = anabranch_views::conflicts::ConflictError::NotCaughtUp { missing };
+            return Err(of_conflict(error, within));
+        }
+        check_winner(shard, &stream, &winner).await?;
+        let payload = Resolution { winner, observed }.to_json();
+        let append = v1::AppendRequest {
+            events: vec![v1::NewEvent {
+                stream,
+                id: message.id,
+                r#type: RESOLVED.to_owned(),
+                payload: payload.into(),
+                ..v1::NewEvent::default()
+            }],
+            regions: message.regions,
+            regions_deadline_ms: message.regions_deadline_ms,
+            session_token: SessionToken { context: seen }.encode(),
+            ..v1::AppendRequest::default()
+        };
+        self.handle_append(Request::from_parts(metadata, extensions, append)).await
+    }
+}
+
+impl Api {
+    async fn set_policy_in(
+        &self,
+        shard: &Shard,
+        request: &Request<v1::SetPolicyRequest>,
+        policy: Policy,
+    ) -> Result<v1::SetPolicyResponse, Status> {
+        let v1::SetPolicyRequest { category, version, session_token, deadline_ms, .. } =
+            request.get_ref().clone();
+        self.await_session(shard, session_token.clone(), deadline_ms).await?;
+        let deadline = Instant::now() + SESSION_WAIT_DEFAULT;
+        let known = shard.conflicts().overview_now(ReadOrder::Regional, deadline).await;
+        let known = known.map_err(|error| of_conflict(error, SESSION_WAIT_DEFAULT))?;
+        let known = known.policies.into_iter().find(|known| known.declaration.category == category);
+        let known = known.map(|known| known.declaration);
+        // The first shard has checked the version. Another one may have missed a change.
+        let version = if shard.id() == ShardId(0) { version } else { 0 };
+        let (version, repeated) = next_version(known.as_deref(), &policy, version)?;
+        let mut response = v1::SetPolicyResponse {
+            category: category.clone(),
+            version,
+            repeated,
+            ..v1::SetPolicyResponse::default()
+        };
+        if !repeated {
+            let declaration = Declaration { category, version, policy };
+            let append = v1::AppendRequest { session_token, ..declaring(shard, &declaration) };
+            let appended = self.append_rule(shard, request, append).await?;
+            (response.dot, response.session_token) = (appended.first, appended.session_token);
+        }
+        Ok(response)
+    }
+
+    fn whose(&self, pass: &Pass, category: String, stream: String) -> Result<Target, Status> {
+        let target = match (category.is_empty(), stream.is_empty()) {
+            (true, true) => Target::All,
+            (false, true) => Target::Category(self.name("category", category)?),
+            (true, false) => Target::Stream(self.name("stream", stream)?),
+            (false, false) => {
+                return Err(invalid("stream", "is given beside a category: one of them", 0, 0));
+            }
+        };
+        pass.check_some(&Verb::Read.on(target.streams())).map_err(refusal_status)?;
+        Ok(target)
+    }
+}
+
+/// The conflicts of some shards as one list: those of each shard in its order, shard after shard.
+struct Lists {
+    of: Vec<(Shard, Query)>,
+    /// The query over all of them. Its cursor moves with the pages.
+    all: Query,
+}
+
+impl Lists {
+    fn new(shards: &Shards, all: Query) -> Result<Self, Status> {
+        let part = |shard: &Shard| {
+            let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
+            if let Some(after) = &mut query.after {
+                after.context = seen_in(&after.context, shard)?;
+            }
+            Ok((shard.clone(), query))
+        };
+        let of = shards.of_target(&all.target).into_iter().map(part);
+        Ok(Self { of: of.collect::<Result<_, _>>().map_err(write_lost)?, all })
+    }
+
+    /// Returns the next page, without the conflicts that the caller may not read.
+    async fn page(
+        &mut self,
+        pass: &Pass,
+        within: Duration,
+    ) -> Result<v1::ListConflictsResponse, Status> {
+        let deadline = Instant::now() + within;
+        let mut response = v1::ListConflictsResponse::default();
+        let cursor = self.all.after.get_or_insert(Cursor::start(self.all.order));
+        let seen = &mut self.all.session;
+        for (shard, query) in &mut self.of {
+            query.limit = self.all.limit - response.conflicts.len();
+            if query.limit == 0 {
+                response.more = true;
+                break;
+            }
+            let page = shard.conflicts().page(query, deadline).await;
+            let page = page.map_err(|error| of_conflict(error, within))?;
+            for mut shown in page
+                .shown
+                .into_iter()
+                .filter(|shown| pass.may_on(Verb::Read, &shown.conflict.stream))
+            {
+                // The cursor may be in the middle of a bundle.
+                seen.advance(&shown.conflict.events.origin, shown.conflict.events.last);
+                replace_part(cursor, shard, &shown.cursor);
+                shown.cursor.clone_from(cursor);
+                response.conflicts.push(conflict_wire(&shown));
+            }
+            replace_part(cursor, shard, &page.cursor);
+            seen.merge(&page.cursor.context);
+            response.more |= page.more;
+            (query.after, query.from) = (Some(page.cursor), Some(page.next));
+        }
+        response.cursor = cursor.encode();
+        response.session_token = SessionToken { context: seen.clone() }.encode();
+        Ok(response)
+    }
+}
+
+fn replace_part(cursor: &mut Cursor, shard: &Shard, part: &Cursor) {
+    let others = cursor.context.iter().filter(|(origin, _)| origin.shard != shard.id());
+    cursor.context =
+        others.chain(part.context.iter()).map(|(origin, seq)| (origin.clone(), seq)).collect();
+}
+
+/// A subscription under way.
+struct Feed {
+    pass: Arc<Pass>,
+    lists: Lists,
+    within: Duration,
+    heartbeat: Duration,
+    moved: Moved<Option<u64>>,
+    /// Time when the last answer was sent.
+    spoke: Option<Instant>,
+}
+
+impl Feed {
+    async fn next(&mut self) -> Result<v1::ListConflictsResponse, Status> {
+        loop {
+            self.pass.account.room().await?;
+            // A conflict that is found from here on wakes the wait below, also if the page does not show it.
+            self.moved.mark_seen();
+            let page = self.lists.page(&self.pass, self.within).await?;
+            let due = self.spoke.is_none_or(|spoke| spoke.elapsed() >= self.heartbeat);
+            if !page.conflicts.is_empty() || due {
+                self.spoke = Some(Instant::now());
+                return Ok(page);
+            }
+            if !page.more {
+                let left = self
+                    .spoke
+                    .map_or(Duration::ZERO, |spoke| self.heartbeat.saturating_sub(spoke.elapsed()));
+                let moved = timeout(left, self.moved.changed()).await;
+                if matches!(moved, Ok(Err(_))) {
+                    return Err(Status::unavailable("the node is shutting down"));
+                }
+            }
+        }
+    }
+}
+
+/// Returns the version that a policy gets, and whether that policy counts already. A changed policy needs
+/// the next version.
+fn next_version(
+    known: Option<&Declaration>,
+    wanted: &Policy,
+    version: u32,
+) -> Result<(u32, bool), Status> {
+    let Some(known) = known else { return Ok((version.max(1), false)) };
+    if known.policy == *wanted && (version == 0 || version == known.version) {
+        return Ok((known.version, true));
+    }
+    let next = known.version.saturating_add(1);
+    if version == 0 || version >= next {
+        return Ok((version.max(next), false));
+    }
+    let problem = format!(
+        "is {version}, and version {} of {} is there: {}. A change needs version {next}",
+        known.version, known.category, known.policy
+    );
+    Err(precondition("version", &problem, known.version.into(), version.into()))
+}
+
+fn precondition(field: &str, problem: &str, limit: u64, actual: u64) -> Status {
+    let message = format!("{field}: {problem}");
+    let field = field.to_owned();
+    let problem = problem.to_owned();
+    let reason = Reason::Invalid(Invalid { field, problem, limit, actual });
+    convert::refused(Code::FailedPrecondition, message, reason)
+}
+
+/// Refuses a winner that does not exist, or is of another stream. It would leave the conflict open for ever.
+async fn check_winner(shard: &Shard, stream: &str, winner: &Dot) -> Result<(), Status> {
+    let state = shard.state().clone();
+    let dot = winner.clone();
+    let name = stream.to_owned();
+    let held = shard.state().region(|region| region.frontier().covers_dot(winner));
+    let of_stream = move || {
+        let slices = state.store().read_origin(&dot.origin, dot.seq, 1)?;
+        let mut events = slices.iter().flat_map(|slice| slice.bundle().events());
+        Ok(events.any(|event| event.seq == dot.seq && *event.stream == *name))
+    };
+    let found = if held {
+        blocking(of_stream).await.map_err(|error| of_conflict(error, Duration::ZERO))?
+    } else {
+        false
+    };
+    if found {
+        Ok(())
+    } else {
+        Err(Status::not_found(format!(
+            "{winner} is not an event of {stream} that this region holds"
+        )))
+    }
+}
+
+fn policy(name: &str, names: &[String]) -> Result<Policy, Status> {
+    let region = |name: &String| {
+        RegionName::new(name).map_err(|error| invalid("regions", &error.to_string(), 0, 0))
+    };
+    let regions = names.iter().map(region).collect::<Result<Vec<_>, _>>()?;
+    Policy::named(name, regions).map_err(|error| invalid("policy", &error.to_string(), 0, 0))
+}
+
+fn regions(policy: &Policy) -> Vec<String> {
+    match policy {
+        Policy::RegionPriority(regions) => regions.iter().map(ToString::to_string).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn cursor(after: Bytes, order: i32) -> Result<Option<Cursor>, Status> {
+    if after.is_empty() {
+        return Ok(None);
+    }
+    let cursor =
+        Cursor::decode(after).map_err(|error| invalid("after", &error.to_string(), 0, 0))?;
+    if cursor.order != read_order("order", order)? {
+        return Err(invalid("after", "a cursor of one order does not go on in the other", 0, 0));
+    }
+    Ok(Some(cursor))
+}
+
+fn conflict_wire(shown: &Shown) -> v1::Conflict {
+    let conflict = &shown.conflict;
+    v1::Conflict {
+        id: Bytes::copy_from_slice(&conflict.id().0),
+        stream: conflict.stream.to_string(),
+        events: Some((&conflict.events).into()),
+        against: conflict.against.iter().map(Into::into).collect(),
+        pairs: conflict.pairs(),
+        position: shown.position,
+        policy: shown.policy.name().to_owned(),
+        standing: v1::ConflictStanding::from(shown.standing) as i32,
+        winner: shown.winner.as_ref().map(Into::into),
+        resolved_by: shown.resolved_by.as_ref().map(Into::into),
+        cursor: shown.cursor.encode(),
+    }
+}

@@ -1,0 +1,270 @@
+//! The calls of the members of a group. Only receipts pass between nodes and regions: the node that a member asks
+//! reads the events from its own log.
+
+mod fill;
+mod shards;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
+use anabranch_core::{Context, Dot, Refusal, SessionToken};
+use anabranch_engine::gateway::forward::passed_on;
+use anabranch_engine::gateway::validate::at_most;
+use anabranch_engine::gateway::wire::read_receipts;
+use anabranch_engine::gateway::{Call, ClaimError, Failed, Pass};
+use anabranch_engine::shard::Shard;
+use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::v1;
+use anabranch_proto::v1::groups_client::GroupsClient;
+use anabranch_proto::v1::settlement::Outcome as Asked;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::Api;
+use super::elsewhere::other_leader;
+use super::groups::named;
+use super::read::token_of;
+use super::refusal::{of_read, short_ms};
+use fill::Filling;
+
+/// Path of the call at the leader that hands the events out.
+pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
+/// Longest wait for the first event.
+const WAIT: Duration = Duration::from_secs(1);
+/// Longest wait for the answer of the leader.
+const CLAIM_WITHIN: Duration = Duration::from_secs(2);
+
+/// Answer whose deliveries have no events yet, and their receipts.
+type Claimed = (v1::FetchResponse, Vec<Receipt>);
+
+impl Api {
+    pub(super) async fn handle_fetch(
+        &self,
+        pass: Arc<Pass>,
+        request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let shards = self.gateway.shards();
+        match &request.seize {
+            _ if shards.count() == 1 => self.fetch_from(shards.first(), pass, request).await,
+            Some(dot) => {
+                let shard = shards.get(Dot::try_from(dot.clone())?.origin.shard)?;
+                self.fetch_from(shard, pass, request).await
+            }
+            None => self.fetch_from_all(pass, request).await,
+        }
+    }
+
+    async fn fetch_from(
+        &self,
+        shard: &Shard,
+        mut pass: Arc<Pass>,
+        mut request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        let seen = self
+            .enter_as_member(shard, &pass, &request.group, request.session_token.clone())
+            .await?;
+        request.shard = shard.id().0.into();
+        let upcast = request.upcast;
+        let takes_stored = request.stored && !upcast;
+        let group = request.group.clone();
+        let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
+        if receipts.is_empty() {
+            return Ok(answer);
+        }
+        self.await_session(shard, answer.session_token.clone(), 0).await?;
+        let state = Arc::clone(shard.state());
+        let settings =
+            state.region(|region| named(region, &group).map(|group| group.settings().clone()))?;
+        let turn = pass.account.step().await?;
+        // The group or the permissions may have changed during the wait.
+        self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        let filling = Filling { state, settings, pass: Arc::clone(&pass), takes_stored };
+        let (deliveries, deleted) =
+            filling.of(receipts, std::mem::take(&mut answer.deliveries)).await?;
+        if self.gateway.renew(&mut pass).map_err(refusal_status)? {
+            return Err(refusal_status(Refusal::no_leader("the permissions have just changed")));
+        }
+        answer.deliveries = deliveries;
+        if upcast {
+            let events = answer.deliveries.iter_mut().map(|one| &mut one.event);
+            let (stored, places): (_, Vec<_>) =
+                events.filter_map(|place| Some((*place.take()?, place))).unzip();
+            for (place, event) in places.into_iter().zip(self.upcast(shard, stored).await?) {
+                *place = Some(Box::new(event));
+            }
+        }
+        drop(turn);
+        if !deleted.is_empty() {
+            // They were deleted while they waited, or were parked.
+            answer
+                .deliveries
+                .retain(|delivery| delivery.event.is_some() || delivery.stored.is_some());
+            let call = Call::new(pass, Some(CLAIM_WITHIN));
+            let mut seen = shard.state().frontier();
+            if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
+            {
+                tracing::debug!(group, error = %failed.error, "deleted events are settled by a later fetch");
+            }
+        }
+        shard.state().tally().read(answer.deliveries.len());
+        // The revisions count what this region holds (ADR 0013).
+        answer.session_token = token_of(shard, seen);
+        Ok(answer)
+    }
+
+    /// Asks the leader of the region that hands the events out.
+    async fn claim_there(
+        &self,
+        pass: &Pass,
+        shard: &Shard,
+        request: v1::FetchRequest,
+    ) -> Result<Claimed, Status> {
+        let region = shard.state().region(|region| {
+            named(region, &request.group).map(|group| self.gateway.dispatcher_of(group))
+        })?;
+        if region != *self.gateway.identity().region() {
+            return with_receipts(self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await?);
+        }
+        let Some(address) = other_leader(shard) else {
+            return self.handle_claim(pass, request).await;
+        };
+        let leaders = self.gateway.leaders();
+        let mut leader = GroupsClient::new(leaders.channel(&address)?);
+        let asked = leader.claim(passed_on(request, CLAIM_WITHIN));
+        let answer = leaders
+            .hear(&address, shard.raft().leadership(), Instant::now() + CLAIM_WITHIN, asked)
+            .await;
+        with_receipts(answer?.into_inner())
+    }
+
+    pub(super) async fn handle_claim(
+        &self,
+        pass: &Pass,
+        request: v1::FetchRequest,
+    ) -> Result<Claimed, Status> {
+        check_credits(&request)?;
+        let v1::FetchRequest {
+            shard,
+            group,
+            member,
+            number,
+            held: receipts,
+            credits,
+            at_once,
+            session_token,
+            seize,
+            upcast: _,
+            stored: _,
+        } = request;
+        let until = Instant::now() + if at_once { Duration::ZERO } else { WAIT };
+        let credits = credits as usize;
+        if number == 0 {
+            return Err(invalid("number", "is 0, the first is 1", 0, 0));
+        }
+        let mut request = Request {
+            member,
+            number,
+            held: read_receipts("held", receipts).map_err(Failed::from)?,
+            credits,
+        };
+        let shard = self.shard_at(shard)?;
+        let seen = self.enter_as_member(shard, pass, &group, session_token).await?;
+        let known = shard.state().frontier();
+        request.held.retain(|receipt| known.covers_dot(&receipt.dot));
+        let timeout = shard
+            .state()
+            .region(|region| named(region, &group).map(|group| group.settings().timeout))?;
+        let taken = match seize {
+            None => self.gateway.claim(shard, &group, &request, until).await,
+            Some(dot) => self
+                .gateway
+                .seize(shard, &group, &request, &dot.try_into()?)
+                .await
+                .map(|one| vec![one]),
+        };
+        let taken = taken.map_err(|error| match error {
+            ClaimError::Refused(refusal) => refusal_status(refusal),
+            ClaimError::Store(error) => of_read(error.into()),
+        })?;
+        let delivery = |(receipt, one): (_, &Receipt)| v1::Delivery {
+            event: None,
+            stored: None,
+            receipt,
+            attempt: one.attempt,
+        };
+        let answer = v1::FetchResponse {
+            deliveries: Receipt::encode_all(&taken).zip(&taken).map(delivery).collect(),
+            timeout_ms: short_ms(timeout),
+            session_token: if taken.is_empty() {
+                SessionToken { context: seen }.encode()
+            } else {
+                token_of(shard, seen)
+            },
+        };
+        Ok((answer, taken))
+    }
+
+    pub(super) async fn handle_settle(
+        &self,
+        call: &Call,
+        request: v1::SettleRequest,
+    ) -> Result<v1::SettleResponse, Status> {
+        let v1::SettleRequest { group, mut settlements, session_token } = request;
+        let receipts = settlements.iter_mut().map(|one| std::mem::take(&mut one.receipt)).collect();
+        let receipts = read_receipts("settlements", receipts).map_err(Failed::from)?;
+        let mut settled = Vec::with_capacity(receipts.len());
+        for (receipt, one) in receipts.into_iter().zip(settlements) {
+            let outcome = match one.outcome() {
+                Asked::Unspecified => {
+                    return Err(invalid("settlements.outcome", "is missing", 0, 0));
+                }
+                Asked::Done => Outcome::Done,
+                Asked::Retry => Outcome::Retry(one.reason),
+                Asked::Park => Outcome::Park(one.reason),
+            };
+            settled.push((receipt, outcome));
+        }
+        // The first shard refuses the receipts that no shard has handed out.
+        let shards = self.gateway.shards();
+        let mut parts = Vec::new();
+        for shard in shards.iter().skip(1) {
+            let own: Vec<_> =
+                settled.extract_if(.., |(one, _)| one.dot.origin.shard == shard.id()).collect();
+            parts.extend((!own.is_empty()).then_some((shard, own)));
+        }
+        parts
+            .extend((!settled.is_empty() || parts.is_empty()).then_some((shards.first(), settled)));
+        let (group, session_token) = (&group, &session_token);
+        let settle = |(shard, settled)| async move {
+            let mut seen =
+                self.enter_as_member(shard, &call.pass, group, session_token.clone()).await?;
+            Ok::<_, Status>((
+                self.gateway.settle(shard, call, group, settled, &mut seen).await?,
+                seen,
+            ))
+        };
+        let mut refused = Vec::new();
+        let mut context = Context::new();
+        for answer in join_all(parts.into_iter().map(settle).collect::<Vec<_>>()).await {
+            let (too_late, seen) = answer?;
+            refused.extend(too_late);
+            context.merge(&seen);
+        }
+        Ok(v1::SettleResponse {
+            refused: refused.into_iter().map(Into::into).collect(),
+            session_token: SessionToken { context }.encode(),
+        })
+    }
+}
+
+fn check_credits(request: &v1::FetchRequest) -> Result<(), Failed> {
+    let wanted = request.held.len() + request.credits as usize;
+    Ok(at_most("credits", "events, with those that are held", HELD_MAX, wanted)?)
+}
+
+fn with_receipts(answer: v1::FetchResponse) -> Result<Claimed, Status> {
+    let receipts = answer.deliveries.iter().map(|one| one.receipt.clone()).collect();
+    Ok((answer, read_receipts("receipt", receipts).map_err(Failed::from)?))
+}

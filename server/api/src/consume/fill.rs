@@ -1,0 +1,97 @@
+//! Reads the events for the answer to a member, from the log of the node that it asks.
+
+use std::sync::Arc;
+
+use anabranch_base::env::blocking;
+use anabranch_base::keys::may_be_encrypted;
+use anabranch_core::Dot;
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::groups::{Outcome, Receipt, Settings};
+use anabranch_engine::gateway::Pass;
+use anabranch_engine::shard::ShardState;
+use anabranch_proto::convert::{Place, recorded_event, refusal_status};
+use anabranch_proto::v1;
+use anabranch_proto::v1::delivery::Stored;
+use anabranch_views::read::groups::{AtHand, visit};
+use anabranch_views::read::is_deleted_in;
+use bytes::BytesMut;
+use tonic::Status;
+
+use crate::refusal::of_read;
+use crate::subjects::reveal;
+
+/// Size of the buffers that the events of an answer share.
+const COPY_BYTES: usize = 8 * 1024;
+
+/// Deliveries with their events, and settlements for the events that are deleted or are not for the group.
+type Filled = (Vec<v1::Delivery>, Vec<(Receipt, Outcome)>);
+
+/// Facts that decide which events a member gets, and in which form.
+pub(super) struct Filling {
+    pub(super) state: Arc<ShardState>,
+    pub(super) settings: Settings,
+    pub(super) pass: Arc<Pass>,
+    pub(super) takes_stored: bool,
+}
+
+impl Filling {
+    /// Puts its event into each delivery. Changes the thread only for a read that may take long.
+    pub(super) async fn of(
+        self,
+        receipts: Vec<Receipt>,
+        deliveries: Vec<v1::Delivery>,
+    ) -> Result<Filled, Status> {
+        match AtHand::all(self.state.store(), &dots(&receipts)) {
+            Some(at_hand) => self.fill(&at_hand, &receipts, deliveries),
+            None => blocking(move || self.fill(&AtHand::default(), &receipts, deliveries)).await,
+        }
+    }
+
+    fn fill(
+        &self,
+        at_hand: &AtHand,
+        receipts: &[Receipt],
+        mut deliveries: Vec<v1::Delivery>,
+    ) -> Result<Filled, Status> {
+        let Self { state, settings, pass, takes_stored } = self;
+        let mut deleted = Vec::new();
+        let mut allowed = Ok(());
+        // Without a copy, each small event would keep its whole bundle in memory.
+        let mut copies = BytesMut::new();
+        let mut copy = |bytes: &[u8]| {
+            if copies.capacity() < bytes.len() {
+                copies = BytesMut::with_capacity(bytes.len().max(COPY_BYTES));
+            }
+            copies.extend_from_slice(bytes);
+            copies.split().freeze()
+        };
+        let visited = visit(state.store(), at_hand, dots(receipts), |nth, source, event| {
+            let bundle = source.bundle();
+            if !settings.has(event.stream) || is_deleted_in(&**state, bundle, event) {
+                deleted.push((receipts[nth].clone(), Outcome::Done));
+                return Ok(());
+            }
+            if allowed.is_ok() {
+                allowed = pass.check_on(Verb::Consume, event.stream);
+            }
+            let (position, revision) = source.numbers(event);
+            if *takes_stored && !may_be_encrypted(event.payload) {
+                let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
+                deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
+                return Ok(());
+            }
+            let (view, place) = (bundle.view(event), Place::Regional(position));
+            let mut recorded =
+                recorded_event(bundle.origin(), bundle.stamp(), &view, revision, place);
+            recorded.payload = copy(event.payload);
+            reveal(state, &view, deliveries[nth].event.insert(Box::new(recorded)))
+        });
+        allowed.map_err(refusal_status)?;
+        visited.map_err(|error| of_read(error.into()))?;
+        Ok((deliveries, deleted))
+    }
+}
+
+fn dots(receipts: &[Receipt]) -> Vec<&Dot> {
+    receipts.iter().map(|receipt| &receipt.dot).collect()
+}

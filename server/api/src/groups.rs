@@ -1,0 +1,513 @@
+//! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::atlas::access::{Rule, of_group};
+use anabranch_core::event::category;
+use anabranch_core::groups::{self, Change, Group, HELD_MAX, PARKED_MAX, Record, Settings, Why};
+use anabranch_core::region::Region;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{
+    Context, Cursor, Dot, Event, EventId, ReadOrder, Refusal, RegionName, SessionToken,
+};
+use anabranch_engine::gateway::validate::{at_most, check_group};
+use anabranch_engine::gateway::{Append, AppendError, Call, Failed, Pass, wire};
+use anabranch_engine::shard::Shard;
+use anabranch_proto::convert::{invalid, refusal_status, required};
+use anabranch_proto::v1;
+use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
+use anabranch_proto::v1::group_start::From;
+use anabranch_proto::v1::groups_server::Groups;
+use anabranch_views::read::groups::{Lag, before_time, by_dots};
+use bytes::Bytes;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::append::within;
+use super::classes::region as region_name;
+use super::page::page_size;
+use super::read::token_of;
+use super::refusal::of_read;
+use super::rules::in_each;
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const ATTEMPTS_DEFAULT: u32 = 10;
+/// Longest wait for a record that another node has written.
+const ARRIVAL_MS: u32 = 500;
+/// Most failing events in a description.
+const FAILING_SHOWN: usize = 100;
+/// Steps through the log in which a lag is counted: about 100,000 events.
+pub(super) const LAG_STEPS: usize = 50;
+
+#[tonic::async_trait]
+impl Groups for Api {
+    async fn create(
+        &self,
+        request: Request<v1::CreateGroupRequest>,
+    ) -> Result<Response<v1::GroupChanged>, Status> {
+        let call = &self.call_of(&request);
+        let v1::CreateGroupRequest { group: name, settings, start, home, session_token } =
+            request.get_ref();
+        check_group("group", name).map_err(Failed::from)?;
+        let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
+        check_member(&call.pass, settings)?;
+        self.await_session_in_all(session_token.clone()).await?;
+        self.check_start(&call.pass, name, settings, start.as_ref()).await?;
+        let home =
+            &if home.is_empty() { self.default_home(settings) } else { region_name("home", home)? };
+        in_each(self.shards_of_rules(), |shard| async move {
+            let seen = self.enter_group(shard, name, session_token.clone()).await?;
+            let after = self.place(shard, start.clone().unwrap_or_default()).await?;
+            self.write_record(shard, call, name, None, seen, |region| {
+                match region.groups().named(name) {
+                    Ok(known) if known.settings() == settings => Ok(None),
+                    Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
+                    Err(_) => Ok(Some(Record::Started {
+                        number: region.groups().next_number(name),
+                        settings: settings.clone(),
+                        home: home.clone(),
+                        after,
+                    })),
+                }
+            })
+            .await
+        })
+        .await
+    }
+
+    async fn change(
+        &self,
+        request: Request<v1::ChangeGroupRequest>,
+    ) -> Result<Response<v1::GroupChanged>, Status> {
+        let call = &self.call_of(&request);
+        let v1::ChangeGroupRequest { group: name, change, session_token, id } = request.get_ref();
+        let id = wire::read_id(id).map_err(Failed::from)?;
+        check_group("group", name).map_err(Failed::from)?;
+        let seen = self.await_session_in_all(session_token.clone()).await?;
+        let shards = self.gateway.shards();
+        let is_concerned = |shard: &&Shard| {
+            let concerns =
+                |asked| shard.state().region(|region| concerns(shard, region, name, asked));
+            change.as_ref().is_some_and(concerns)
+        };
+        let mut concerned: Vec<_> = shards.of_rules().filter(is_concerned).collect();
+        if concerned.is_empty() {
+            // It has the words for what is wrong.
+            concerned.push(shards.first());
+        }
+        // A reset that one shard refuses must not begin in another.
+        let mut after = Context::new();
+        for shard in &concerned {
+            shard
+                .state()
+                .region(|region| check_member(&call.pass, named(region, name)?.settings()))?;
+            if let Some(Asked::Reset(start)) = change {
+                after.merge(&self.place(shard, start.clone()).await?);
+                if start.from.is_some() {
+                    shard.state().region(|region| check_kept(region, name, &after))?;
+                }
+            }
+        }
+        if let Some(Asked::Reset(start)) = change {
+            let settings = shards
+                .first()
+                .state()
+                .region(|region| named(region, name).map(|group| group.settings().clone()))?;
+            self.check_start(&call.pass, name, &settings, Some(start)).await?;
+        }
+        let asked = required("change", change.as_ref())?;
+        in_each(concerned, |shard| {
+            let mut asked = asked.clone();
+            if let Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) = &mut asked
+                && events.iter().any(|dot| is_in(shard, dot))
+            {
+                events.retain(|dot| is_in(shard, dot));
+            }
+            let after = after.of_shard(shard.id());
+            self.write_record(shard, call, name, id, seen.clone(), move |region| {
+                record_for(region, name, asked, after)
+            })
+        })
+        .await
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::ListGroupsRequest>,
+    ) -> Result<Response<v1::ListGroupsResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let v1::ListGroupsRequest { after, limit, session_token } = request.into_inner();
+        let limit = page_size(limit)?;
+        let shards = self.gateway.shards();
+        self.await_session_in_all(session_token).await?;
+        let mut groups: Vec<_> = shards.first().state().region(|region| {
+            let page = region
+                .groups()
+                .iter()
+                .filter(|(name, group)| **name > after && sees(&pass, group))
+                .take(limit);
+            page.map(|(name, group)| summary(name, group)).collect()
+        });
+        for shard in shards.iter().skip(1) {
+            shard.state().region(|region| {
+                for listed in &mut groups {
+                    listed.parked += region
+                        .groups()
+                        .named(&listed.group)
+                        .map_or(0, |group| group.parked().count() as u64);
+                }
+            });
+        }
+        Ok(Response::new(v1::ListGroupsResponse { groups }))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<v1::DescribeGroupRequest>,
+    ) -> Result<Response<v1::DescribeGroupResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let message = request.into_inner();
+        let unix_ms = self.gateway.clock().unix_ms();
+        let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        for shard in &shards {
+            self.enter_to_look(shard, &pass, &message.group, message.session_token.clone()).await?;
+        }
+        pass.account
+            .long_work(move |_| describe(&shards, &message, unix_ms))
+            .await
+            .map(Response::new)
+    }
+
+    async fn savepoint(
+        &self,
+        request: Request<v1::SavepointRequest>,
+    ) -> Result<Response<v1::SavepointResponse>, Status> {
+        self.handle_savepoint(request).await.map(Response::new)
+    }
+
+    async fn fetch(
+        &self,
+        request: Request<v1::FetchRequest>,
+    ) -> Result<Response<v1::FetchResponse>, Status> {
+        self.handle_fetch(self.pass(request.extensions()), request.into_inner())
+            .await
+            .map(Response::new)
+    }
+
+    async fn claim(
+        &self,
+        request: Request<v1::FetchRequest>,
+    ) -> Result<Response<v1::FetchResponse>, Status> {
+        self.handle_claim(&self.pass(request.extensions()), request.into_inner())
+            .await
+            .map(|(answer, _)| Response::new(answer))
+    }
+
+    async fn settle(
+        &self,
+        request: Request<v1::SettleRequest>,
+    ) -> Result<Response<v1::SettleResponse>, Status> {
+        self.handle_settle(&self.call_of(&request), request.into_inner()).await.map(Response::new)
+    }
+}
+
+impl Api {
+    pub fn call_of<T>(&self, request: &Request<T>) -> Call {
+        Call::new(self.pass(request.extensions()), within(request.metadata()))
+    }
+
+    /// Checks the name of a group, and waits until this node holds what the caller has seen.
+    pub(super) async fn enter_group(
+        &self,
+        shard: &Shard,
+        name: &str,
+        token: Bytes,
+    ) -> Result<Context, Status> {
+        check_group("group", name).map_err(Failed::from)?;
+        self.await_session(shard, token, 0).await
+    }
+
+    /// Does the same, and refuses a caller that may not consume all events of the group.
+    pub(super) async fn enter_as_member(
+        &self,
+        shard: &Shard,
+        pass: &Pass,
+        name: &str,
+        token: Bytes,
+    ) -> Result<Context, Status> {
+        let seen = self.enter_group(shard, name, token).await?;
+        shard.state().region(|region| check_member(pass, named(region, name)?.settings()))?;
+        Ok(seen)
+    }
+
+    /// Does the same, but also lets operators in.
+    pub(super) async fn enter_to_look(
+        &self,
+        shard: &Shard,
+        pass: &Pass,
+        name: &str,
+        token: Bytes,
+    ) -> Result<Context, Status> {
+        if pass.may(&Rule::OPERATE) {
+            self.enter_group(shard, name, token).await
+        } else {
+            self.enter_as_member(shard, pass, name, token).await
+        }
+    }
+
+    /// Returns the home of the group's categories, so that `done` can append there. If they have none in common, or the
+    /// group is regional, returns this region.
+    fn default_home(&self, settings: &Settings) -> RegionName {
+        let mut categories: Vec<_> =
+            settings.stream_prefixes.iter().map(|prefix| category(prefix)).collect();
+        if categories.is_empty() || !settings.category.is_empty() {
+            categories = vec![settings.category.as_str()];
+        }
+        let mut homes: BTreeSet<_> = self.gateway.shards().first().state().region(|region| {
+            let home = |name: &&str| Some(region.homes().of(name)?.region.clone());
+            categories.iter().map(home).collect()
+        });
+        let common =
+            homes.pop_first().flatten().filter(|_| homes.is_empty() && !settings.is_regional);
+        common.unwrap_or_else(|| self.gateway.identity().region().clone())
+    }
+
+    fn group_settings(&self, wire: v1::GroupSettings) -> Result<Settings, Status> {
+        let filter = self.filter(wire.filter.unwrap_or_default())?;
+        if filter.times.is_some() {
+            return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
+        }
+        if wire.category.contains('-') {
+            return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
+        }
+        let settings = Settings {
+            category: wire.category,
+            types: filter.types,
+            stream_prefixes: filter.stream_prefixes,
+            is_regional: wire.regional,
+            timeout: wire::duration(wire.timeout_ms.into()).unwrap_or(TIMEOUT_DEFAULT),
+            attempts: if wire.attempts == 0 { ATTEMPTS_DEFAULT } else { wire.attempts },
+            foreign: String::new(),
+        };
+        at_most("filter", "bytes", groups::FILTER_BYTES, settings.filter_bytes())
+            .map_err(Failed::from)?;
+        Ok(settings)
+    }
+
+    /// Returns the events that a group leaves out if it begins at `start`.
+    async fn place(&self, shard: &Shard, start: v1::GroupStart) -> Result<Context, Status> {
+        let state = Arc::clone(shard.state());
+        match start.from {
+            None => Ok(Context::new()),
+            Some(From::End(_)) => Ok(state.frontier()),
+            Some(From::UnixMs(unix_ms)) => blocking(move || before_time(&*state, unix_ms))
+                .await
+                .map_err(|error| of_read(error.into())),
+            Some(From::Cursor(bytes)) => {
+                let cursor = Cursor::decode(bytes)
+                    .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+                let token = SessionToken { context: cursor.context }.encode();
+                Ok(self.await_session(shard, token, 0).await?.of_shard(shard.id()))
+            }
+        }
+    }
+
+    /// Appends the record that `make` returns. There is none if the group is as wanted already.
+    async fn write_record(
+        &self,
+        shard: &Shard,
+        call: &Call,
+        name: &str,
+        id: Option<EventId>,
+        mut seen: Context,
+        make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
+    ) -> Result<v1::GroupChanged, Status> {
+        let record = shard.state().region(|region| {
+            seen.merge(region.frontier());
+            make(region)
+        });
+        let repeated =
+            || v1::GroupChanged { repeated: true, session_token: token_of(shard, seen.clone()) };
+        let Some(record) = record? else { return Ok(repeated()) };
+        let append = Append {
+            seen: seen.clone(),
+            ..Submission::from(Event { id, ..record.event(name) }).into()
+        };
+        match self.gateway.append(call.clone().to(shard), append).await {
+            Ok(appended) => {
+                // The home may have written it, and the caller's next call may come without a session. The change is
+                // made even if this wait fails.
+                let _ = self.await_session(shard, appended.token.encode(), ARRIVAL_MS).await;
+                Ok(v1::GroupChanged { repeated: false, session_token: appended.token.encode() })
+            }
+            Err(failed) if is_repeat(&failed.error) => Ok(repeated()),
+            Err(failed) => Err(match &*failed.error {
+                // It is this node that is out of date, so the caller may simply ask again.
+                AppendError::Refused(Refusal::Group(refused)) if refused.why == Why::Outdated => {
+                    refusal_status(Refusal::too_many(
+                        format!("changes of group {name}"),
+                        Duration::from_millis(50),
+                    ))
+                }
+                _ => failed.into(),
+            }),
+        }
+    }
+}
+
+fn is_in(shard: &Shard, dot: &v1::Dot) -> bool {
+    dot.origin.as_ref().is_some_and(|origin| origin.shard == u32::from(shard.id().0))
+}
+
+/// Returns false if a change of a group has nothing to do in a shard. An earlier attempt may have deleted the group there.
+fn concerns(shard: &Shard, region: &Region, name: &str, asked: &Asked) -> bool {
+    match asked {
+        Asked::Delete(_) => region.groups().named(name).is_ok(),
+        Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) => {
+            events.is_empty() || events.iter().any(|dot| is_in(shard, dot))
+        }
+        Asked::Reset(_) | Asked::HandOver(_) | Asked::TakeOver(_) => true,
+    }
+}
+
+fn check_member(pass: &Pass, settings: &Settings) -> Result<(), Status> {
+    of_group(settings).iter().try_for_each(|rule| pass.check(rule)).map_err(refusal_status)
+}
+
+fn sees(pass: &Pass, group: &Group) -> bool {
+    pass.may(&Rule::OPERATE) || of_group(group.settings()).iter().all(|rule| pass.may(rule))
+}
+
+/// Returns true if a record with this id is written already. The second one differs, because it was made later.
+pub fn is_repeat(error: &AppendError) -> bool {
+    match error {
+        // The refusal has this form after it has come from another node.
+        AppendError::Refused(Refusal::Invalid(wrong)) => wrong.field == "events.id",
+        other => matches!(other, AppendError::Refused(Refusal::IdReused { .. })),
+    }
+}
+
+/// Refuses to reset a group to a place after which its category's retention has deleted events.
+fn check_kept(region: &Region, name: &str, after: &Context) -> Result<(), Status> {
+    let category = &named(region, name)?.settings().category;
+    if after.covers(&region.retention().deleted().of_category(category)) {
+        return Ok(());
+    }
+    let problem = format!(
+        "is older than what category {category} keeps; reset group {name} to the start, or to a later place"
+    );
+    Err(anabranch_proto::convert::invalid_as(
+        tonic::Code::FailedPrecondition,
+        "reset",
+        &problem,
+        0,
+        0,
+    ))
+}
+
+/// Returns a group, or the refusal for one that does not exist.
+pub(super) fn named<'a>(region: &'a Region, name: &str) -> Result<&'a Group, Status> {
+    region.groups().named(name).map_err(|unknown| refusal_status(unknown.into()))
+}
+
+fn record_for(
+    region: &Region,
+    name: &str,
+    asked: Asked,
+    after: Context,
+) -> Result<Option<Record>, Status> {
+    let group = named(region, name)?;
+    let number = region.groups().next_number(name);
+    let home = group.home().region.clone();
+    let start = group.start();
+    let dots = |Parked { events }| -> Result<BTreeSet<Dot>, Status> {
+        // The record names each event. Another region may be parking further ones.
+        if events.is_empty() {
+            return Ok(group.parked().map(|(dot, _)| dot.clone()).take(PARKED_MAX).collect());
+        }
+        at_most("events", "events", HELD_MAX, events.len()).map_err(Failed::from)?;
+        events.into_iter().map(|dot| Ok(dot.try_into()?)).collect()
+    };
+    Ok(Some(match asked {
+        Asked::Reset(_) => {
+            Record::Started { number, settings: group.settings().clone(), home, after }
+        }
+        Asked::HandOver(to) | Asked::TakeOver(to) if to == home.as_str() => return Ok(None),
+        Asked::HandOver(to) => group.hand_over(&region_name("hand_over", &to)?, false),
+        Asked::TakeOver(to) => group.hand_over(&region_name("take_over", &to)?, true),
+        Asked::Replay(which) => Record::Changed { start, change: Change::Replay(dots(which)?) },
+        Asked::Drop(which) => Record::Changed { start, change: Change::Drop(dots(which)?) },
+        Asked::Delete(_) => Record::Deleted { number },
+    }))
+}
+
+fn summary(name: &str, group: &Group) -> v1::GroupSummary {
+    v1::GroupSummary {
+        group: name.to_owned(),
+        settings: Some(group.settings().clone().into()),
+        home: group.home().region.to_string(),
+        parked: group.parked().count() as u64,
+    }
+}
+
+fn describe(
+    shards: &[Shard],
+    asked: &v1::DescribeGroupRequest,
+    unix_ms: u64,
+) -> Result<v1::DescribeGroupResponse, Status> {
+    let copy = |shard: &Shard| shard.state().region(|region| named(region, &asked.group).cloned());
+    let copies = shards.iter().map(copy).collect::<Result<Vec<_>, _>>()?;
+    let mut answer = v1::DescribeGroupResponse::default();
+    let mut cursor = Cursor::start(ReadOrder::Regional);
+    for (shard, group) in shards.iter().zip(&copies) {
+        let lag =
+            Lag::of(&**shard.state(), group, LAG_STEPS).map_err(|error| of_read(error.into()))?;
+        answer.lag_events += lag.events;
+        answer.lag_bytes += lag.bytes;
+        answer.lag_ms = answer
+            .lag_ms
+            .max(lag.oldest.map_or(0, |oldest| unix_ms.saturating_sub(oldest.unix_ms())));
+        answer.lag_is_partial |= lag.is_partial;
+        cursor.context.merge(&group.skip(&Context::new()));
+    }
+    let after = asked.parked_after.clone().map(Dot::try_from).transpose()?;
+    let mut parked: Vec<_> = copies.iter().flat_map(Group::parked).collect();
+    answer.summary =
+        Some(v1::GroupSummary { parked: parked.len() as u64, ..summary(&asked.group, &copies[0]) });
+    parked.retain(|(dot, _)| Some(*dot) > after.as_ref());
+    parked.sort_unstable_by_key(|(dot, _)| *dot);
+    parked.truncate(page_size(asked.parked_limit)?);
+    let failing: Vec<_> = copies.iter().flat_map(Group::failing).take(FAILING_SHOWN).collect();
+    let mut names = BTreeMap::new();
+    for shard in shards {
+        let dots = parked.iter().chain(&failing).map(|(dot, _)| (*dot).clone());
+        let dots = dots.filter(|dot| dot.origin.shard == shard.id()).collect();
+        let found = by_dots(shard.state().store(), dots, |one| {
+            (one.event.stream.to_string(), one.event.kind.to_string())
+        });
+        names.extend(found.map_err(|error| of_read(error.into()))?);
+    }
+    let mut shown = |(dot, failed): (&Dot, &groups::Failed)| {
+        let (stream, r#type) = names
+            .remove(dot)
+            .filter(|(stream, _)| copies[0].settings().has(stream))
+            .unwrap_or_default();
+        v1::ParkedEvent {
+            dot: Some(dot.into()),
+            stream,
+            r#type,
+            reason: failed.reason.clone(),
+            attempts: failed.attempts,
+            unix_ms: failed.stamp.unix_ms(),
+        }
+    };
+    Ok(v1::DescribeGroupResponse {
+        cursor: cursor.encode(),
+        parked: parked.into_iter().map(&mut shown).collect(),
+        failing: failing.into_iter().map(shown).collect(),
+        ..answer
+    })
+}

@@ -1,0 +1,140 @@
+//! Logs the caller of every call in, and gives its pass to the service.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use anabranch_base::admission::Caller;
+use anabranch_base::env::Remote;
+use anabranch_core::Refusal;
+use anabranch_engine::gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
+use anabranch_engine::gateway::{Credentials, Gateway, Pass, Taken};
+use anabranch_proto::convert::refusal_status;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request, Response};
+use http_body_util::{BodyStream, StreamBody};
+use tonic::Status;
+use tonic::body::Body;
+use tower::Service;
+
+use super::Api;
+use super::elsewhere::METHODS;
+
+/// Beginnings of the paths that need no log-in. They tell nothing about the data.
+const PUBLIC: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
+const APPEND_MANY: &str = "/anabranch.v1.Events/AppendMany";
+
+/// Serves what `inner` serves, to callers that are let in.
+#[derive(Clone)]
+pub struct Guarded<S> {
+    pub(super) inner: S,
+    pub(super) gateway: Gateway,
+}
+
+impl<S> Service<Request<Body>> for Guarded<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<S::Response, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if PUBLIC.iter().any(|path| request.uri().path().starts_with(path)) {
+            return self.inner.call(request).boxed();
+        }
+        // The service that is ready goes with the call.
+        let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
+        async move {
+            if let Err(status) = super::withheld::check(&gateway, request.uri().path()).await {
+                return Ok(status.into_http());
+            }
+            let mut pass = match log_in(&gateway, &mut request).await {
+                Ok(pass) => pass,
+                Err(refusal) => return Ok(refusal_status(refusal).into_http()),
+            };
+            request.extensions_mut().insert(Arc::clone(&pass));
+            // That call renews its pass for each message.
+            if pass.permissions().is_none() || request.uri().path() == APPEND_MANY {
+                return inner.call(request).await;
+            }
+            let only_reads = METHODS.contains(&request.uri().path());
+            let request = request.map(|body| in_time(body, gateway.clone(), Arc::clone(&pass)));
+            let answer = inner.call(request).await?;
+            // A read may have waited for events from after a revocation.
+            let still_allowed =
+                if only_reads { check_unchanged(&gateway, &mut pass) } else { Ok(()) };
+            Ok(still_allowed.map_or_else(Status::into_http, |()| answer))
+        }
+        .boxed()
+    }
+}
+
+/// Lets a request fail if the pass has changed by its end. Otherwise a caller could log in now, and send the request days later.
+fn in_time(body: Body, gateway: Gateway, mut pass: Arc<Pass>) -> Body {
+    let end = stream::once(async move { check_unchanged(&gateway, &mut pass).err().map(Err) });
+    Body::new(StreamBody::new(
+        BodyStream::new(body)
+            .take_while(|frame| ready(!frame.as_ref().is_ok_and(|frame| frame.is_trailers())))
+            .chain(end.filter_map(ready)),
+    ))
+}
+
+fn check_unchanged(gateway: &Gateway, pass: &mut Arc<Pass>) -> Result<(), Status> {
+    if gateway.renew(pass).map_err(refusal_status)? {
+        return Err(refusal_status(Refusal::no_leader(
+            "the permissions of the user have changed; call again",
+        )));
+    }
+    Ok(())
+}
+
+async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pass>, Refusal> {
+    let header = request.headers_mut().remove(AUTHORIZATION);
+    let remote = Remote::of(request.extensions());
+    let from = remote.address;
+    let pass = gateway.log_in(Credentials::of_request(header.as_ref(), remote), from).await?;
+    let headers = request.headers_mut();
+    if !pass.is_of_node {
+        for of_nodes in [FORWARDED, HOPS, ON_BEHALF] {
+            headers.remove(of_nodes);
+        }
+    }
+    let for_user = |user: &HeaderValue| {
+        gateway.pass_of_node(Caller::Address(from.ip()), &String::from_utf8_lossy(user.as_bytes()))
+    };
+    Ok(headers.get(ON_BEHALF).map_or(pass, for_user))
+}
+
+impl Api {
+    /// Sends answers until the caller's permissions change. The client then calls again from its cursor, and is checked anew.
+    ///
+    /// The pass is renewed after an answer is made. So no answer has an event from after a change that it was not checked for.
+    pub fn while_allowed<T>(
+        &self,
+        mut pass: Arc<Pass>,
+        quotas: Vec<Taken>,
+        answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let gateway = self.gateway.clone();
+        let mut has_changed = false;
+        let checked = answers.map(move |answer| {
+            let _as_long_as_it_answers = &quotas;
+            has_changed |= gateway.renew(&mut pass).map_err(refusal_status)?;
+            if has_changed {
+                Err(Status::unavailable("the permissions of the user have changed; call again"))
+            } else {
+                answer
+            }
+        });
+        super::metered::one_by_one(checked).boxed()
+    }
+}

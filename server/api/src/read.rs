@@ -1,0 +1,336 @@
+//! Read: from the wire to the reader, and its frames back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::keys::names_in;
+use anabranch_base::traces::{Span, TraceParent};
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::limits::{
+    FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
+};
+use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
+use anabranch_engine::gateway::validate::check_name;
+use anabranch_engine::gateway::{Failed, Shards, wire};
+use anabranch_engine::gateway::{Pass, seen_in};
+use anabranch_engine::shard::{Shard, ShardState};
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_proto::convert::{
+    Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
+};
+use anabranch_proto::v1;
+use anabranch_proto::v1::read_request::{From as WireFrom, Target as WireTarget};
+use anabranch_proto::v1::read_response::{
+    Batch, CaughtUp, FellBehind, Frame as WireFrame, Heartbeat,
+};
+use anabranch_views::read::{
+    self, Content, Delivered, Direction, Filter, Frame, From, Reader, Run, Spec, Target,
+};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tonic::{Response, Status};
+
+use super::Api;
+use super::concurrency::Annotating;
+use super::refusal::{of_read, write_lost};
+use super::sources::sources;
+use super::subjects::reveal;
+
+/// Frames on their way to a caller.
+pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
+
+/// Facts that a reader wants with each event.
+#[derive(Clone, Copy)]
+struct Extras {
+    annotating: Option<Annotating>,
+    with_sources: bool,
+}
+
+impl Api {
+    pub(super) async fn handle_read(
+        &self,
+        pass: Arc<Pass>,
+        trace: Option<TraceParent>,
+        request: v1::ReadRequest,
+    ) -> Result<Response<Frames>, Status> {
+        let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
+        let mut spec = self.spec(request)?;
+        pass.check_some(&Verb::Read.on(spec.target.streams())).map_err(refusal_status)?;
+        spec.filter.reader = pass.permissions().cloned();
+        let quotas =
+            if spec.follow { pass.subscription().map_err(refusal_status)? } else { Vec::new() };
+        spec.runs &= !with_conflicts && !with_sources && !upcast;
+        let annotating = with_conflicts.then_some(Annotating {
+            order: spec.order,
+            within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
+        });
+        // Positions of the global order count the events of all shards.
+        let shards = self.gateway.shards().of_target(match spec.order {
+            ReadOrder::Regional => &spec.target,
+            ReadOrder::Global => &Target::All,
+        });
+        // Runs are stored bytes, which may be encrypted.
+        spec.runs &= shards[0].state().keys().is_none();
+        let session = spec.session;
+        spec.session = seen_in_all(&session, &shards)?;
+        if let From::Cursor(cursor) = &mut spec.from {
+            cursor.context = seen_in_all(&cursor.context, &shards)?;
+        }
+        let states: read::Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
+        let tuning = self.gateway.settings().reading.clone();
+        let reader = Reader::open(states, spec, tuning).await.map_err(of_read)?;
+        let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
+        let frames = self.frames(reader, Extras { annotating, with_sources }, trace);
+        let frames = self.while_allowed(pass, quotas, frames);
+        if !upcast {
+            return Ok(Response::new(frames));
+        }
+        let api = self.clone();
+        Ok(Response::new(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed()))
+    }
+
+    async fn upcast_frame(
+        self,
+        mut response: v1::ReadResponse,
+    ) -> Result<v1::ReadResponse, Status> {
+        if let Some(WireFrame::Batch(batch)) = &mut response.frame {
+            batch.events = self
+                .upcast(self.gateway.shards().first(), std::mem::take(&mut batch.events))
+                .await?;
+        }
+        Ok(response)
+    }
+
+    /// Sends frames as fast as the caller takes them. The reader ends when the stream is dropped.
+    fn frames(
+        &self,
+        reader: Reader<ShardState>,
+        extras: Extras,
+        trace: Option<TraceParent>,
+    ) -> Frames {
+        let api = self.clone();
+        stream::unfold(Some(reader), move |open| {
+            let api = api.clone();
+            async move {
+                let mut reader = open?;
+                let next = tokio::select! {
+                    biased;
+                    status = api.clone().over() => return Some((Err(status), None)),
+                    next = reader.next() => next,
+                };
+                let _span = match &next {
+                    Ok(Some(frame)) => api.trace_frame(trace, &frame.content),
+                    _ => None,
+                };
+                match next {
+                    Ok(Some(frame)) => match answer(frame, api.gateway.shards(), extras).await {
+                        Ok(answer) => Some((Ok(answer), Some(reader))),
+                        Err(status) => Some((Err(status), None)),
+                    },
+                    Ok(None) => None,
+                    Err(error) => Some((Err(of_read(error)), None)),
+                }
+            }
+        })
+        .boxed()
+    }
+
+    /// Begins the span of a frame with events. It links to the traces in which they were appended.
+    fn trace_frame(&self, reader: Option<TraceParent>, content: &Content) -> Option<Span> {
+        let span = self.gateway.traces().begin("read", reader.filter(|_| content.events() > 0))?;
+        span.set("anabranch.events", content.events() as i64);
+        let writer = |placed: &PlacedEvent| {
+            let (_, text) =
+                placed.event.metadata().into_iter().find(|(key, _)| &**key == TRACEPARENT)?;
+            TraceParent::parse(&text)
+        };
+        match content {
+            Content::Batch(events) => span.link(events.iter().filter_map(|one| writer(&one.event))),
+            Content::Runs(runs) => {
+                let events = runs.iter().flat_map(|run| run.slice.events());
+                span.link(events.filter_map(|event| writer(&event)));
+            }
+            Content::CaughtUp | Content::FellBehind | Content::Heartbeat { .. } => {}
+        }
+        Some(span)
+    }
+
+    fn spec(&self, request: v1::ReadRequest) -> Result<Spec, Status> {
+        let target = match request.target {
+            None => return Err(Problem::Missing.of("target").into()),
+            Some(WireTarget::Stream(stream)) => Target::Stream(self.name("stream", stream)?),
+            Some(WireTarget::Category(name)) => Target::Category(self.name("category", name)?),
+            Some(WireTarget::All(_)) => Target::All,
+        };
+        let direction = match v1::Direction::try_from(request.direction) {
+            Ok(v1::Direction::Backwards) => Direction::Backwards,
+            Ok(_) => Direction::Forwards,
+            Err(_) => {
+                let value = request.direction;
+                return Err(Problem::UnknownValue { value }.of("direction").into());
+            }
+        };
+        let session = session_token(request.session_token)?;
+        let heartbeat = match request.heartbeat_ms {
+            0 => HEARTBEAT_DEFAULT,
+            ms => Duration::from_millis(ms.into()).max(HEARTBEAT_MIN),
+        };
+        let spec = Spec {
+            target,
+            order: read_order("order", request.order)?,
+            direction,
+            from: from(request.from, direction)?,
+            max_events: Some(request.max_events).filter(|events| *events > 0),
+            follow: request.follow,
+            filter: self.filter(request.filter.unwrap_or_default())?,
+            session: session.context,
+            session_wait: self.session_wait(request.session_deadline_ms),
+            runs: request.runs,
+            heartbeat,
+        };
+        spec.check().map_err(of_read)?;
+        Ok(spec)
+    }
+
+    /// Returns how long to wait for a session, if the caller asks for so much.
+    pub(super) fn session_wait(&self, ms: u32) -> Duration {
+        self.gateway.session_wait(wire::duration(ms.into()))
+    }
+
+    pub(super) fn name(&self, field: &str, name: String) -> Result<String, Status> {
+        Ok(check_name(field, name, &self.gateway.settings().limits).map_err(Failed::from)?)
+    }
+
+    pub(super) fn filter(&self, filter: v1::Filter) -> Result<Filter, Status> {
+        let check = |field: &str, list: Vec<String>| {
+            if list.len() > FILTER_ENTRIES {
+                let limit = FILTER_ENTRIES as u64;
+                let actual = list.len() as u64;
+                let problem = format!("has {actual} entries, at most {limit} are allowed");
+                return Err(invalid(field, &problem, limit, actual));
+            }
+            list.into_iter().map(|name| self.name(field, name)).collect()
+        };
+        let times = match (filter.start_unix_ms, filter.end_unix_ms) {
+            (None, None) => None,
+            (Some(start), Some(end)) if end <= start => {
+                let problem = "is not after the start; the end is not included";
+                return Err(invalid("filter.end_unix_ms", problem, start, end));
+            }
+            (start, end) => Some(start.unwrap_or(0)..end.unwrap_or(u64::MAX)),
+        };
+        Ok(Filter {
+            times,
+            reader: None,
+            types: check("filter.types", filter.types)?,
+            stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
+        })
+    }
+}
+
+/// Reads what a caller has seen. No bytes mean nothing.
+pub(super) fn session_token(token: bytes::Bytes) -> Result<SessionToken, Status> {
+    Ok(wire::read_token(token).map_err(Failed::from)?)
+}
+
+/// Returns a token of what a caller has seen, and of all that a shard holds now.
+pub(super) fn token_of(shard: &Shard, mut context: Context) -> bytes::Bytes {
+    shard.state().region(|region| context.merge(region.frontier()));
+    SessionToken { context }.encode()
+}
+
+fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
+    Ok(match (wire, direction) {
+        (None, Direction::Forwards) | (Some(WireFrom::Start(_)), _) => From::Start,
+        (None, Direction::Backwards) | (Some(WireFrom::End(_)), _) => From::End,
+        (Some(WireFrom::Revision(revision)), _) => From::Revision(revision),
+        (Some(WireFrom::Position(position)), _) => From::Position(position),
+        (Some(WireFrom::UnixMs(unix_ms)), _) => From::UnixMs(unix_ms),
+        (Some(WireFrom::Cursor(bytes)), _) => {
+            let cursor = Cursor::decode(bytes);
+            From::Cursor(cursor.map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?)
+        }
+    })
+}
+
+/// Returns the part of a session or a cursor that is in these shards.
+fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Status> {
+    let mut all = Context::new();
+    for shard in shards {
+        all.merge(&seen_in(seen, shard).map_err(write_lost)?);
+    }
+    Ok(all)
+}
+
+async fn answer(frame: Frame, shards: &Shards, extras: Extras) -> Result<v1::ReadResponse, Status> {
+    let concurrency = match (&frame.content, extras.annotating) {
+        (Content::Batch(events), Some(annotating)) => {
+            annotating.concurrency(shards, events).await?
+        }
+        _ => Vec::new(),
+    };
+    let sources = match &frame.content {
+        Content::Batch(events) if extras.with_sources => {
+            let places =
+                |shard: &Shard| shard.state().region(|region| region.membership().places().clone());
+            sources(events, &Vec::from_iter(shards.iter().map(places)))
+        }
+        _ => Vec::new(),
+    };
+    // All shards share the keys, and the count is shown for the node.
+    let shard = shards.first();
+    shard.state().tally().read(frame.content.events());
+    let mut response = response(frame, shard.state()).map_err(|error| of_read(error.into()))?;
+    if let Some(WireFrame::Batch(batch)) = &mut response.frame {
+        for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
+            event.concurrency = concurrency;
+        }
+        for (event, source) in batch.events.iter_mut().zip(sources) {
+            event.source = Some(source);
+        }
+    }
+    Ok(response)
+}
+
+fn response(frame: Frame, state: &ShardState) -> Result<v1::ReadResponse, StoreError> {
+    let content = match frame.content {
+        Content::Batch(stored) => {
+            let mut events: Vec<_> = stored.iter().map(recorded).collect();
+            for (one, event) in stored.iter().zip(&mut events) {
+                reveal(state, &one.event.event, event)?;
+            }
+            WireFrame::Batch(Batch { events, ..Batch::default() })
+        }
+        Content::Runs(runs) => {
+            // Only a node without a master key sends runs. It may have been restored without its keys.
+            if let Some(name) = runs.iter().flat_map(|run| names_in(run.slice.bundle())).next() {
+                return Err(StoreError::KeyMissing { subject: name.subject.to_string() });
+            }
+            let runs = runs.iter().map(run).collect();
+            WireFrame::Batch(Batch { runs, ..Batch::default() })
+        }
+        Content::CaughtUp => WireFrame::CaughtUp(CaughtUp {}),
+        Content::FellBehind => WireFrame::FellBehind(FellBehind {}),
+        Content::Heartbeat { blocked_by } => WireFrame::Heartbeat(Heartbeat { blocked_by }),
+    };
+    Ok(v1::ReadResponse {
+        frame: Some(content),
+        cursor: frame.cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
+        session_token: frame.token.encode(),
+    })
+}
+
+fn run(run: &Run) -> v1::read_response::Run {
+    v1::read_response::Run {
+        bundle: run.slice.bundle().encoded().clone(),
+        skipped: run.slice.range.start as u32,
+        position: run.position,
+        revisions: run.slice.revisions().to_vec(),
+    }
+}
+
+fn recorded(delivered: &Delivered) -> v1::RecordedEvent {
+    let event = &delivered.event;
+    let place = delivered.global_position.map_or(Place::Regional(event.position), Place::Global);
+    recorded_event(event.origin(), event.stamp(), &event.event, event.revision, place)
+}

@@ -1,0 +1,189 @@
+//! Savepoints: cursors with a name. Each is the newest event of a stream, whose metadata says who saved it, and for
+//! which events.
+
+mod saved;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::atlas::access::{Streams, Verb, of_group};
+use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::{Context, Cursor, Event, Refusal, SessionToken};
+use anabranch_engine::gateway::validate::check_group;
+use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Failed, Pass};
+use anabranch_engine::shard::Shard;
+use anabranch_log::store::StoreError;
+use anabranch_proto::convert::{invalid, refusal_status};
+use anabranch_proto::v1::group_start::From;
+use anabranch_proto::v1::{GroupStart, SavepointRequest, SavepointResponse};
+use anabranch_views::read::newest;
+use tonic::{Request, Status};
+
+use super::Api;
+use super::groups::named;
+use super::read::token_of;
+use super::refusal::of_read;
+use saved::{SELECTION, Saved, Selection};
+
+/// Time after which this node is likely to hold a savepoint that was just saved.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+impl Api {
+    pub(super) async fn handle_savepoint(
+        &self,
+        request: Request<SavepointRequest>,
+    ) -> Result<SavepointResponse, Status> {
+        let call = self.call_of(&request);
+        let group = request.metadata().get(SavepointRequest::GROUP);
+        let group = group.map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
+        let SavepointRequest { name, cursor, session_token } = request.into_inner();
+        call.pass.check_some(&Verb::Consume.on(Streams::ALL)).map_err(refusal_status)?;
+        let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
+        let shard = self.gateway.shards().first();
+        let seen = self.await_session(shard, session_token, 0).await?;
+        if cursor.is_empty() {
+            let store = shard.state().store().clone();
+            let saved = call
+                .pass
+                .account
+                .long_work(move |_| newest(&store, &stream))
+                .await
+                .map_err(|error| of_read(error.into()))?;
+            let cursor = saved
+                .ok_or_else(|| invalid("name", &format!("there is no savepoint {name}"), 0, 0))?;
+            return Ok(SavepointResponse { cursor, session_token: token_of(shard, seen) });
+        }
+        Cursor::decode(cursor.clone())
+            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        let pass = Arc::clone(&call.pass);
+        let mut metadata = pass.authorship();
+        if self.gateway.settings().access.is_some() {
+            // The certificate of the region is not a user, but its savepoints are protected too.
+            metadata.insert(Pass::AUTHOR.to_owned(), pass.name().to_owned());
+        }
+        let mut action = format!("save savepoint {name}");
+        if let Some(group) = group {
+            self.enter_to_look(shard, &pass, &group, Default::default()).await?;
+            let selection = shard.state().region(|region| {
+                named(region, &group).map(|known| Selection::of(&group, known.settings()))
+            })?;
+            metadata.insert(SELECTION.to_owned(), serde_json::json!(selection).to_string());
+            action += &format!(" of group {group}");
+        }
+        let event = Event { metadata, ..Event::bare(stream, "CursorSaved", cursor.clone()) };
+        let expectations = self.check_replace(&pass, &name, &event.stream).await?;
+        pass.charge_records(1).map_err(refusal_status)?;
+        let saving = self.save(call, seen, Submission { expectations, ..event.into() });
+        let appended = self.gateway.audited(&pass, &action, saving).await?;
+        Ok(SavepointResponse { cursor, session_token: appended.token.encode() })
+    }
+
+    async fn save(
+        &self,
+        call: Call,
+        seen: Context,
+        submission: Submission,
+    ) -> Result<Appended, Status> {
+        let appended =
+            self.gateway.append(call.checked(), Append { seen, ..submission.into() }).await;
+        appended.map_err(|failed| match *failed.error {
+            AppendError::Refused(Refusal::WrongRevision { .. }) => {
+                refusal_status(Refusal::too_many("savepoints of this name at once", RETRY_AFTER))
+            }
+            _ => failed.into(),
+        })
+    }
+
+    /// Refuses to replace the savepoint of streams that the caller may not consume. Returns the condition for the append.
+    async fn check_replace(
+        &self,
+        pass: &Pass,
+        name: &str,
+        stream: &str,
+    ) -> Result<Vec<Expectation>, Status> {
+        let everything = Verb::Consume.on(Streams::ALL);
+        if pass.may(&everything) {
+            return Ok(Vec::new());
+        }
+        let state = Arc::clone(self.gateway.shards().first().state());
+        let of = stream.to_owned();
+        let earlier = pass.account.long_work(move |_| Saved::read(&state, &of)).await;
+        let Some(earlier) = earlier.map_err(|error| of_read(error.into()))? else {
+            return Ok(vec![Expectation {
+                stream: stream.to_owned(),
+                expected: Expected::NoStream,
+            }]);
+        };
+        let may_replace = match (earlier.selection, earlier.author) {
+            (Some(selection), _) => {
+                of_group(&selection.settings()).iter().all(|rule| pass.may(rule))
+            }
+            (None, Some(author)) => {
+                author == pass.name()
+                    || self.gateway.pass_of_user(&author).permissions() == pass.permissions()
+            }
+            (None, None) => true,
+        };
+        if !may_replace {
+            // This refusal names no stream of another user.
+            pass.check(&everything).map_err(|denied| {
+                refusal_status(Refusal::Denied(format!(
+                    "savepoint {name} belongs to another user, so choose another name: {denied}"
+                )))
+            })?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Refuses to let a group begin at a savepoint that has passed over events which the group has yet to handle.
+    ///
+    /// Clients send only the cursor of a savepoint, so the savepoint is found by its cursor.
+    pub(super) async fn check_start(
+        &self,
+        pass: &Pass,
+        group: &str,
+        settings: &Settings,
+        start: Option<&GroupStart>,
+    ) -> Result<(), Status> {
+        let Some(From::Cursor(cursor)) = start.and_then(|start| start.from.clone()) else {
+            return Ok(());
+        };
+        let Cursor { context, .. } = Cursor::decode(cursor.clone())
+            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        self.await_session_in_all(SessionToken { context: context.clone() }.encode()).await?;
+        let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        let wanted = Selection::of(group, settings);
+        let fits = pass.account.long_work(move |_| {
+            any_fits(&Saved::with_cursor(shards[0].state(), &cursor)?, &shards, &context, &wanted)
+        });
+        if fits.await.map_err(|error| of_read(error.into()))? {
+            return Ok(());
+        }
+        let problem = format!(
+            "was taken for other events, and group {group} would skip some that it has not handled; use a savepoint of this group, or a time"
+        );
+        Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
+    }
+}
+
+/// Returns false if there are savepoints at `cut`, and each has passed over a wanted event.
+fn any_fits(
+    savepoints: &[Saved],
+    shards: &[Shard],
+    cut: &Context,
+    wanted: &Selection,
+) -> Result<bool, StoreError> {
+    'savepoints: for saved in savepoints {
+        for shard in shards {
+            if let Some(selection) = &saved.selection
+                && selection.passes_over(shard.state(), &cut.of_shard(shard.id()), wanted)?
+            {
+                continue 'savepoints;
+            }
+        }
+        return Ok(true);
+    }
+    Ok(savepoints.is_empty())
+}

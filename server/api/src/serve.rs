@@ -1,0 +1,220 @@
+//! Serves the interface on a listener.
+
+use std::future::{Future, ready};
+use std::io;
+use std::time::Duration;
+
+use anabranch_base::env::{Connection, Listener};
+use anabranch_engine::shard::Shard;
+use anabranch_proto::keda::external_scaler_server::ExternalScalerServer;
+use anabranch_proto::lane::GREETING;
+use anabranch_proto::v1::access_server::AccessServer;
+use anabranch_proto::v1::aggregates_server::AggregatesServer;
+use anabranch_proto::v1::classes_server::ClassesServer;
+use anabranch_proto::v1::cluster_server::ClusterServer;
+use anabranch_proto::v1::conflicts_server::ConflictsServer;
+use anabranch_proto::v1::events_server::EventsServer;
+use anabranch_proto::v1::groups_server::GroupsServer;
+use anabranch_proto::v1::retention_server::RetentionServer;
+use anabranch_proto::v1::transactions_server::TransactionsServer;
+use futures_util::future::select_all;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
+use tokio_util::task::TaskTracker;
+use tonic::service::InterceptorLayer;
+use tonic::transport::Server;
+use tonic_health::ServingStatus;
+use tonic_health::server::{HealthReporter, health_reporter};
+use tower::Layer;
+use tower::layer::layer_fn;
+
+use super::beside::{Beside, Reworded};
+use super::malformed::in_our_words;
+use super::measured::Measured;
+use super::metered::Metered;
+use super::{Api, Elsewhere, Guarded, reflection};
+
+/// Largest number of bytes of a request's headers.
+const HEADER_BYTES_MAX: u32 = 32 * 1024;
+/// Largest number of streams that a connection may reset before they are looked at. More is an attack.
+const RESETS_PENDING_MAX: usize = 64;
+const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(20);
+const KEEP_ALIVE_WITHIN: Duration = Duration::from_secs(10);
+const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Time between two looks at the health, which can also change because nothing is heard.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Names that callers ask about health: the empty one for the server, and its services.
+const NAMES: [&str; 10] = [
+    "",
+    "anabranch.v1.Events",
+    "anabranch.v1.Aggregates",
+    "anabranch.v1.Conflicts",
+    "anabranch.v1.Classes",
+    "anabranch.v1.Groups",
+    "anabranch.v1.Retention",
+    "anabranch.v1.Transactions",
+    "anabranch.v1.Access",
+    "anabranch.v1.Cluster",
+];
+
+/// Serves `api` and the services `beside` it on `listener` until `stop` is done. Then it ends reads, and lets appends finish.
+///
+/// # Errors
+/// The listener failed. A connection that breaks does not end the others.
+pub async fn serve(
+    listener: Box<dyn Listener>,
+    api: Api,
+    beside: Beside,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(), tonic::transport::Error> {
+    let settings = api.gateway.settings();
+    let bytes_max = settings.limits.message_bytes();
+    let events = EventsServer::new(api.clone())
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(usize::MAX);
+    let aggregates = AggregatesServer::new(api.clone())
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(usize::MAX);
+    let conflicts = ConflictsServer::new(api.clone())
+        .max_decoding_message_size(bytes_max)
+        .max_encoding_message_size(usize::MAX);
+    let classes = ClassesServer::new(api.clone());
+    let asked = api.clone();
+    let of_members = InterceptorLayer::new(move |request| asked.check_member().map(|()| request));
+    let cluster = ClusterServer::new(api.clone());
+    let (health, health_service) = health_reporter();
+    let admission = api.gateway.admission().clone();
+    let metered = layer_fn(move |inner| Metered {
+        inner,
+        admission: admission.clone(),
+        message_bytes_max: bytes_max,
+    });
+    let admission = api.gateway.admission().clone();
+    let measured = layer_fn(move |inner| Measured { inner, admission: admission.clone() });
+    let of_regions = api.clone();
+    let elsewhere = layer_fn(move |inner| Elsewhere { inner, api: of_regions.clone() });
+    let door = api.gateway.clone();
+    let guarded = layer_fn(move |inner| Guarded { inner, gateway: door.clone() });
+    let Beside { routes, reword } = beside;
+    let router = http2(settings.streams_per_connection)
+        .layer(layer_fn(move |inner| Reworded { inner, reword }))
+        .layer(measured)
+        .layer(guarded)
+        .layer(metered)
+        .layer(in_our_words(bytes_max))
+        .layer(elsewhere)
+        .add_routes(reflection::add_to(routes))
+        .add_service(of_members.layer(events))
+        .add_service(of_members.layer(aggregates))
+        .add_service(of_members.layer(conflicts))
+        .add_service(of_members.layer(classes))
+        .add_service(of_members.layer(GroupsServer::new(api.clone())))
+        .add_service(of_members.layer(RetentionServer::new(api.clone())))
+        .add_service(of_members.layer(TransactionsServer::new(api.clone())))
+        .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))
+        .add_service(of_members.layer(AccessServer::new(api.clone())))
+        .add_service(cluster)
+        .add_service(health_service);
+    let gateway = api.gateway.clone();
+    let stop = async move {
+        stop.await;
+        // A followed read has no end of its own to wait for.
+        gateway.stop();
+    };
+    let lanes = TaskTracker::new();
+    let connections = api.gateway.connections(listener, "api");
+    let connections = without_lanes(connections, api.clone(), lanes.clone());
+    let serving = async {
+        router.serve_with_incoming_shutdown(connections, stop).await?;
+        lanes.close();
+        lanes.wait().await;
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        served = serving => served,
+        () = report_health(&api, &health) => unreachable!("health is reported for ever"),
+    }
+}
+
+fn http2(streams_per_connection: u32) -> Server {
+    Server::builder()
+        .max_concurrent_streams(streams_per_connection)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .http2_max_header_list_size(HEADER_BYTES_MAX)
+        .http2_max_pending_accept_reset_streams(Some(RESETS_PENDING_MAX))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_WITHIN))
+}
+
+/// Serves the connections that begin as lanes in `tasks`, and returns the others.
+fn without_lanes(
+    connections: BoxStream<'static, io::Result<Connection>>,
+    api: Api,
+    tasks: TaskTracker,
+) -> BoxStream<'static, io::Result<Connection>> {
+    let sort = move |connection: io::Result<Connection>| {
+        let (api, tasks) = (api.clone(), tasks.clone());
+        async move {
+            let mut connection = connection.ok()?;
+            if connection.peek().await.ok()? != GREETING[0] {
+                return Some(Ok(connection));
+            }
+            tasks.spawn(api.serve_lane(connection));
+            None
+        }
+    };
+    // The listener limits the number of connections, and the time until their first bytes.
+    connections.map(sort).buffer_unordered(usize::MAX).filter_map(ready).boxed()
+}
+
+/// Tells those who ask about health whether appends have a chance here, and reads show the present, for
+/// ever.
+async fn report_health(api: &Api, health: &HealthReporter) {
+    let shards: Vec<_> = api.gateway.shards().iter().cloned().collect();
+    let mut leaderships: Vec<_> = shards.iter().map(|s| s.raft().leadership()).collect();
+    let mut born: Vec<_> = shards.iter().map(|s| s.state().applied()).collect();
+    let mut said = None;
+    loop {
+        leaderships.iter_mut().for_each(|leadership| drop(leadership.borrow_and_update()));
+        born.iter_mut().for_each(|applied| drop(applied.borrow_and_update()));
+        let why_not = shards.iter().find_map(Shard::why_not_healthy);
+        let all_born = shards.iter().all(Shard::is_born);
+        let has_left = shards.iter().any(|shard| shard.raft().has_left());
+        api.gateway.set_left(has_left || shards.iter().any(|shard| shard.why_withheld().is_some()));
+        if said != Some(why_not) {
+            match why_not {
+                None => tracing::info!("healthy"),
+                Some(why) => tracing::warn!(why, "not healthy"),
+            }
+            said = Some(why_not);
+        }
+        let status = match why_not {
+            None => ServingStatus::Serving,
+            Some(_) => ServingStatus::NotServing,
+        };
+        for name in NAMES {
+            health.set_service_status(name, status).await;
+        }
+        // Batches are applied all the time; once every log has its genesis only leadership matters.
+        let mut changes: Vec<_> =
+            leaderships.iter_mut().map(|leadership| leadership.changed().boxed()).collect();
+        if !all_born {
+            changes.extend(born.iter_mut().map(|applied| applied.changed().boxed()));
+        }
+        let changed = tokio::select! {
+            biased;
+            (changed, _, _) = select_all(changes) => changed,
+            () = tokio::time::sleep(LOOK_EVERY) => Ok(()),
+        };
+        if changed.is_err() {
+            // The shard is gone: nothing changes any more, and the node is about to stop.
+            for name in NAMES {
+                health.set_service_status(name, ServingStatus::NotServing).await;
+            }
+            std::future::pending::<()>().await;
+        }
+    }
+}

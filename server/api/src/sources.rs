@@ -1,0 +1,35 @@
+//! Sources of events: the facts that an export needs to compute aggregates again.
+
+use anabranch_core::Dot;
+use anabranch_core::aggregate::identity;
+use anabranch_core::atlas::members::Places;
+use anabranch_proto::v1;
+use anabranch_views::read::Delivered;
+
+/// Returns the source of each event. Decodes a bundle once for all neighbours that are in it. `places` has
+/// those of each shard.
+pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source> {
+    let bundle_of = |one: &Delivered| {
+        (one.event.origin().shard, one.event.source.entry, one.event.source.ordinal)
+    };
+    let mut sources = Vec::with_capacity(events.len());
+    for neighbours in events.chunk_by(|one, next| bundle_of(one) == bundle_of(next)) {
+        let bundle = neighbours[0].event.source.bundle();
+        let requests = bundle.look();
+        for Delivered { event: placed, .. } in neighbours {
+            let dot = Dot { origin: bundle.origin().clone(), seq: placed.event.seq };
+            let begun = requests.partition_point(|request| request.events[0].seq <= dot.seq);
+            let request = &requests[begun - 1];
+            let nth = dot.seq.0 - request.events[0].seq.0;
+            let identity = identity(placed.event.id, request.producer.as_ref(), nth, &dot);
+            sources.push(v1::Source {
+                context: Some((&bundle.header().context).into()),
+                identity: identity.to_be_bytes().to_vec().into(),
+                place: places[usize::from(dot.origin.shard.0)]
+                    .of(&dot.origin, dot.seq, bundle.stamp())
+                    .0,
+            });
+        }
+    }
+    sources
+}

@@ -1,0 +1,174 @@
+//! Subjects: their payloads for readers, and the proof that their keys are destroyed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::admission::Account;
+use anabranch_base::keys::{Plain, plain};
+use anabranch_core::atlas::members::Status as Standing;
+use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX, SUBJECT};
+use anabranch_core::{EventView, RegionName};
+use anabranch_engine::gateway::Failed;
+use anabranch_engine::gateway::validate::check_group;
+use anabranch_engine::shard::{Shard, ShardState};
+use anabranch_log::store::StoreError;
+use anabranch_proto::v1::erasure_request::Reach;
+use anabranch_proto::v1::erasure_response::Node;
+use anabranch_proto::v1::retention_client::RetentionClient;
+use anabranch_proto::v1::{ErasureRequest, ErasureResponse, RecordedEvent};
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::Api;
+
+/// Path of the call that other regions pass on.
+pub(super) const ERASURE: &str = "/anabranch.v1.Retention/Erasure";
+/// Most streams in an answer.
+const STREAMS_MAX: usize = 1_000;
+/// Longest wait for a node, and for the leader of another region, which waits for its nodes.
+const NODE_WITHIN: Duration = Duration::from_secs(1);
+const REGION_WITHIN: Duration = Duration::from_millis(1_500);
+
+/// Puts the plain payload into the message that was made of `stored`, or marks it as forgotten.
+pub(super) fn reveal(
+    state: &ShardState,
+    stored: &EventView,
+    event: &mut RecordedEvent,
+) -> Result<(), StoreError> {
+    match plain(state.keys(), stored)? {
+        Plain::AsStored => {}
+        Plain::Decrypted(payload) => event.payload = payload,
+        Plain::Forgotten => {
+            event.payload = Bytes::new();
+            let subject = event.metadata.remove(SUBJECT).unwrap_or_default();
+            event.metadata.insert(FORGOTTEN.to_owned(), subject);
+        }
+    }
+    Ok(())
+}
+
+impl Api {
+    pub(super) async fn handle_erasure(
+        &self,
+        account: &Account,
+        request: ErasureRequest,
+    ) -> Result<ErasureResponse, Status> {
+        let subject = check_group("subject", &request.subject).map_err(Failed::from)?;
+        let shard = self.gateway.shards().first();
+        let asking = Asking { api: self, shard, account, subject };
+        Ok(match request.reach() {
+            Reach::Unspecified => asking.everywhere().await,
+            Reach::Region => asking.region().await,
+            Reach::Node => asking.node().await,
+        })
+    }
+}
+
+/// The question if the keys of a subject are destroyed.
+struct Asking<'a> {
+    api: &'a Api,
+    shard: &'a Shard,
+    account: &'a Account,
+    subject: &'a str,
+}
+
+impl Asking<'_> {
+    fn own(&self) -> &RegionName {
+        self.api.gateway.identity().region()
+    }
+
+    fn request(&self, reach: Reach) -> ErasureRequest {
+        ErasureRequest { subject: self.subject.to_owned(), reach: reach.into() }
+    }
+
+    async fn everywhere(&self) -> ErasureResponse {
+        let (sealed, others): (Vec<_>, Vec<_>) = self.shard.state().region(|region| {
+            let others = region.membership().statuses().filter(|(name, _)| *name != self.own());
+            others
+                .map(|(name, standing)| (name.clone(), standing))
+                .partition(|(_, standing)| *standing == Standing::Sealed)
+        });
+        let ask = |(region, _): (RegionName, Standing)| async move {
+            let answer = self
+                .api
+                .call_in(&region, ERASURE, &self.request(Reach::Region), REGION_WITHIN)
+                .await;
+            answer.unwrap_or_else(|status| of_node(&region, 0, Err(status.message().to_owned())))
+        };
+        let (here, mut answers) = join(self.region(), join_all(others.into_iter().map(ask))).await;
+        answers.push(here);
+        let sealed_regions = sealed.iter().map(|(name, _)| name.to_string()).collect();
+        ErasureResponse { sealed_regions, ..merged(answers) }
+    }
+
+    async fn region(&self) -> ErasureResponse {
+        let status = self.shard.raft().status();
+        let mut others = status.voters;
+        others.extend(status.learners);
+        others.remove(&self.api.gateway.identity().node().0);
+        let ask = |(id, node): (u64, anabranch_raft::Node)| async move {
+            let answer = self.other_node(&node.api_address).await;
+            answer
+                .unwrap_or_else(|status| of_node(self.own(), id, Err(status.message().to_owned())))
+        };
+        let (here, mut answers) = join(self.node(), join_all(others.into_iter().map(ask))).await;
+        answers.push(here);
+        merged(answers)
+    }
+
+    async fn other_node(&self, address: &str) -> Result<ErasureResponse, Status> {
+        let mut node = RetentionClient::new(self.api.gateway.leaders().channel(address)?);
+        let answer = timeout(NODE_WITHIN, node.erasure(self.request(Reach::Node))).await;
+        Ok(answer.map_err(|_| Status::unavailable("it does not answer"))??.into_inner())
+    }
+
+    async fn node(&self) -> ErasureResponse {
+        let state = self.shard.state();
+        let stream = [STREAM_PREFIX, self.subject].concat();
+        let outcome = if state.region(|region| region.stream(&stream).is_none()) {
+            Err("it has not heard that the subject is forgotten".to_owned())
+        } else if let Some(keys) = state.keys().map(Arc::clone) {
+            self.account
+                .append_work(move |_| keys.destroy())
+                .await
+                .map_err(|error| error.to_string())
+        } else {
+            Ok(())
+        };
+        let streams = state
+            .keys()
+            .map(|keys| keys.streams_of(self.subject, STREAMS_MAX + 1))
+            .unwrap_or_default();
+        merged(vec![ErasureResponse {
+            streams,
+            ..of_node(self.own(), self.api.gateway.identity().node().0, outcome)
+        }])
+    }
+}
+
+fn of_node(region: &RegionName, node: u64, outcome: Result<(), String>) -> ErasureResponse {
+    let node = Node {
+        region: region.to_string(),
+        node,
+        confirmed: outcome.is_ok(),
+        why_not: outcome.err().unwrap_or_default(),
+    };
+    ErasureResponse { nodes: vec![node], ..ErasureResponse::default() }
+}
+
+fn merged(answers: Vec<ErasureResponse>) -> ErasureResponse {
+    let mut all = ErasureResponse::default();
+    for answer in answers {
+        all.streams.extend(answer.streams);
+        all.more_streams |= answer.more_streams;
+        all.nodes.extend(answer.nodes);
+    }
+    all.nodes.sort_by_key(|one| (one.region.clone(), one.node));
+    all.streams.sort();
+    all.streams.dedup();
+    all.more_streams |= all.streams.len() > STREAMS_MAX;
+    all.streams.truncate(STREAMS_MAX);
+    all
+}

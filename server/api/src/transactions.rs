@@ -1,0 +1,159 @@
+//! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
+
+use std::sync::Arc;
+
+use anabranch_core::atlas::access::{Rule, Streams, Verb};
+use anabranch_core::{Dot, SessionToken, prepared};
+use anabranch_engine::gateway::{Decision, Failed, Pass, Prepare, wire};
+use anabranch_engine::shard::Shard;
+use anabranch_log::index::Direction;
+use anabranch_proto::convert::{invalid, refusal_status, required};
+use anabranch_proto::v1::transactions_server::Transactions;
+use anabranch_proto::{Message, v1};
+use bytes::Bytes;
+use tonic::{Request, Response, Status};
+
+use super::Api;
+use super::refusal::of_read;
+
+/// Number of names that are looked at for one page.
+const PAGE: usize = 1_000;
+
+#[tonic::async_trait]
+impl Transactions for Api {
+    async fn prepare(
+        &self,
+        request: Request<v1::PrepareTransactionRequest>,
+    ) -> Result<Response<v1::PrepareTransactionResponse>, Status> {
+        let call = self.call_of(&request);
+        let v1::PrepareTransactionRequest { name, events, id, session_token } =
+            request.into_inner();
+        let events = wire::read_events(events).map_err(Failed::from)?;
+        let id = wire::read_id(&id).map_err(Failed::from)?;
+        let shard =
+            self.gateway.shards().of_stream(events.first().map_or("", |event| &event.stream));
+        let seen = self.await_session(shard, session_token, 0).await?;
+        let appended =
+            self.gateway.prepare(shard, call, Prepare { name, events, id, seen }).await?;
+        Ok(Response::new(v1::PrepareTransactionResponse {
+            ticket: ticket_of(&appended.first),
+            session_token: appended.token.encode(),
+        }))
+    }
+
+    async fn decide(
+        &self,
+        request: Request<v1::DecideTransactionRequest>,
+    ) -> Result<Response<v1::DecideTransactionResponse>, Status> {
+        let call = self.call_of(&request);
+        let v1::DecideTransactionRequest { ticket, commit, session_token } = request.into_inner();
+        let decision = if required("commit", commit)? { Decision::Commit } else { Decision::Abort };
+        let ticket = v1::Dot::decode(ticket)
+            .ok()
+            .and_then(|dot| Dot::try_from(dot).ok())
+            .filter(|dot| dot.seq.0 > 0);
+        let ticket =
+            ticket.ok_or_else(|| invalid("ticket", "is not the ticket of a transaction", 0, 0))?;
+        let mut seen = wire::read_token(session_token).map_err(Failed::from)?;
+        seen.context.advance(&ticket.origin, ticket.seq);
+        let shard = self.gateway.shards().get(ticket.origin.shard)?;
+        let seen = self.await_session(shard, seen.encode(), 0).await?;
+        let context = self.gateway.decide(shard, call, ticket, decision, seen).await?;
+        Ok(Response::new(v1::DecideTransactionResponse {
+            session_token: SessionToken { context }.encode(),
+        }))
+    }
+
+    async fn in_doubt(
+        &self,
+        request: Request<v1::InDoubtRequest>,
+    ) -> Result<Response<v1::InDoubtResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        if !pass.may(&Rule::OPERATE) {
+            pass.check_some(&Verb::Append.on(Streams::ALL)).map_err(refusal_status)?;
+        }
+        let v1::InDoubtRequest { prefix, after, session_token } = request.into_inner();
+        let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
+        self.await_session_in_all(session_token).await?;
+        let caller = Arc::clone(&pass);
+        let page =
+            pass.account.long_work(move |_| in_doubt(&caller, &shards, &prefix, &after)).await;
+        page.map(Response::new)
+    }
+}
+
+fn ticket_of(prepare: &Dot) -> Bytes {
+    v1::Dot::from(prepare).encode_to_vec().into()
+}
+
+fn in_doubt(
+    pass: &Pass,
+    shards: &[Shard],
+    prefix: &str,
+    after: &str,
+) -> Result<v1::InDoubtResponse, Status> {
+    let streams = [prepared::PREFIX, plain(prefix)].concat();
+    let page = |shard: &Shard| {
+        shard.state().region(|region| region.listing()).streams(&streams, after, PAGE)
+    };
+    let pages: Vec<_> = shards.iter().map(page).collect();
+    // All pages end where the shortest one does.
+    let next = pages
+        .iter()
+        .filter(|page| page.more)
+        .filter_map(|page| Some(&page.listed.last()?.name))
+        .min();
+    let listed = shards
+        .iter()
+        .zip(&pages)
+        .flat_map(|(shard, page)| page.listed.iter().map(move |stream| (stream, shard)));
+    let mut open: Vec<_> = listed
+        .filter(|(stream, _)| {
+            prepared::is_in_doubt(stream.events) && next.is_none_or(|next| stream.name <= *next)
+        })
+        .collect();
+    open.sort_by_key(|(stream, _)| &stream.name);
+    let mut transactions = Vec::new();
+    for (stream, shard) in open {
+        let Some((name, region)) = prepared::parts(&stream.name) else { continue };
+        let last = shard
+            .state()
+            .store()
+            .read_applied(&stream.name, stream.events - 1, Direction::Forward, 1, 1)
+            .map_err(|error| of_read(error.into()))?
+            .pop();
+        if let Some(prepare) = last
+            && pass.sees_transaction(shard, name, &prepare).map_err(refusal_status)?
+        {
+            transactions.push(v1::Transaction {
+                name: name.to_owned(),
+                ticket: ticket_of(&prepare.dot()),
+                region: region.to_string(),
+                unix_ms: prepare.stamp().unix_ms(),
+            });
+        }
+    }
+    if !prefix.contains('@') {
+        shorten_names(pass, &mut transactions);
+    }
+    transactions.retain(|one| format!("{}/{}", one.name, one.region).starts_with(prefix));
+    Ok(v1::InDoubtResponse { transactions, next: next.cloned().unwrap_or_default() })
+}
+
+/// Leaves the user out of the caller's own names, and of each name that no other user has in the list.
+fn shorten_names(pass: &Pass, transactions: &mut [v1::Transaction]) {
+    let stored: Vec<_> = transactions.iter().map(|one| one.name.clone()).collect();
+    for one in transactions {
+        let name = plain(&one.name);
+        if pass.transaction_name(name) == one.name
+            || stored.iter().all(|other| *other == one.name || plain(other) != name)
+        {
+            one.name = name.to_owned();
+        }
+    }
+}
+
+/// Returns a name without its user and its region.
+fn plain(name: &str) -> &str {
+    name.split_once(['@', '/']).map_or(name, |(plain, _)| plain)
+}

@@ -1,0 +1,107 @@
+use anabranch_log::derived::StateError;
+use anabranch_log::derived::states::MemoryStates;
+use anabranch_log::disk::{MemoryDisk, conformance};
+use bytes::Bytes;
+
+use super::*;
+use crate::env::OsSeeds;
+use crate::hex::{from_hex, to_hex};
+
+const TEXT: &[u8] = b"the same text in every file";
+
+fn open(plain: &MemoryDisk, keys: &[u8]) -> Result<Arc<AtRest>, AtRestError> {
+    let keys: Vec<Master> = keys.iter().map(|key| [*key; 32].into()).collect();
+    AtRest::open(Arc::new(plain.clone()), &keys, Arc::new(OsSeeds)).map(Arc::new)
+}
+
+fn write(disk: &dyn Disk, name: &str, bytes: &[u8]) {
+    let file = disk.open(Path::new(name), OpenMode::ReadWrite).unwrap();
+    file.set_len(0).unwrap();
+    file.write_all_at(0, &[bytes]).unwrap();
+    file.sync().unwrap();
+    disk.sync_dir(Path::new("")).unwrap();
+}
+
+fn content(disk: &dyn Disk, name: &str) -> Vec<u8> {
+    super::super::file::content(&*disk.open(Path::new(name), OpenMode::Read).unwrap()).unwrap()
+}
+
+#[test]
+fn an_encrypted_disk_is_a_disk() {
+    conformance::check(|| {
+        let plain = MemoryDisk::new(1);
+        let disk = open(&plain, &[1]).unwrap().disk();
+        plain.remove(Path::new(FILE)).unwrap();
+        disk
+    });
+}
+
+#[test]
+fn equal_texts_never_look_equal_on_the_disk() {
+    let plain = MemoryDisk::new(1);
+    let disk = open(&plain, &[1]).unwrap().disk();
+    let stored = ["a", "b", "a"].map(|name| {
+        write(&*disk, name, TEXT);
+        content(&plain, name).split_off(20)
+    });
+    let different: std::collections::BTreeSet<_> =
+        stored.iter().map(Vec::as_slice).chain([TEXT]).collect();
+    assert_eq!(different.len(), 4);
+}
+
+#[test]
+fn after_a_rotation_the_old_key_opens_nothing_and_its_data_keys_no_new_file() {
+    let plain = MemoryDisk::new(1);
+    let keys = open(&plain, &[1]).unwrap();
+    write(&*keys.disk(), "old", TEXT);
+    let stolen = content(&plain, FILE);
+    keys.rotate(&[2; 32].into()).unwrap();
+    write(&*keys.disk(), "new", TEXT);
+    plain.crash();
+
+    assert!(matches!(open(&plain, &[1]), Err(AtRestError::WrongKey)));
+    let disk = open(&plain, &[3, 2]).unwrap().disk();
+    assert_eq!(["old", "new"].map(|name| content(&*disk, name)), [TEXT; 2]);
+    write(&plain, FILE, &stolen);
+    assert_ne!(content(&*open(&plain, &[1]).unwrap().disk(), "new"), TEXT);
+}
+
+#[test]
+fn a_state_opens_only_under_its_own_key() {
+    let plain = Arc::new(MemoryStates::new());
+    let states = open(&MemoryDisk::new(1), &[1]).unwrap().states(plain.clone());
+    states.write(&[(b"a".to_vec(), Some(TEXT.into()))]).unwrap();
+    assert_eq!(states.scan(b"", None, 9).unwrap(), [(b"a".to_vec(), Bytes::from(TEXT))]);
+    let stored = plain.get(b"a").unwrap();
+    assert!(!stored.as_ref().unwrap().windows(TEXT.len()).any(|part| part == TEXT));
+    plain.write(&[(b"b".to_vec(), stored)]).unwrap();
+    assert!(matches!(states.get(b"b"), Err(StateError::Damaged { .. })));
+}
+
+/// The recording has three lines: the data keys, a file, and a state.
+#[test]
+fn recorded_files_stay_readable() {
+    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("../recorded/at-rest-1.hex");
+    let plain = MemoryDisk::new(1);
+    let states = Arc::new(MemoryStates::new());
+    if std::env::var_os("ANABRANCH_RECORD").is_some() && !recording.exists() {
+        let keys = open(&plain, &[1]).unwrap();
+        keys.rotate(&[2; 32].into()).unwrap();
+        write(&*keys.disk(), "file", TEXT);
+        keys.states(states.clone()).write(&[(b"state".to_vec(), Some(TEXT.into()))]).unwrap();
+        let lines = [
+            content(&plain, FILE),
+            content(&plain, "file"),
+            states.get(b"state").unwrap().unwrap().into(),
+        ];
+        std::fs::write(&recording, lines.map(|line| to_hex(&line) + "\n").concat()).unwrap();
+    }
+    let lines: Vec<_> =
+        std::fs::read_to_string(recording).unwrap().lines().flat_map(from_hex).collect();
+    write(&plain, FILE, &lines[0]);
+    write(&plain, "file", &lines[1]);
+    states.write(&[(b"state".to_vec(), Some(lines[2].clone()))]).unwrap();
+    let keys = open(&plain, &[2]).unwrap();
+    assert_eq!(content(&*keys.disk(), "file"), TEXT);
+    assert_eq!(keys.states(states).get(b"state").unwrap().unwrap(), TEXT);
+}

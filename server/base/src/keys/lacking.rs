@@ -1,0 +1,76 @@
+//! Keys that events need, and that are not at hand. That happens if a log is restored with older keys, or with none.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anabranch_core::subject::STREAM_PREFIX;
+use anabranch_core::{Command, DecodeError};
+use anabranch_log::disk::Disk;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::table::Table;
+use super::{KeyError, Keys, Master, Name, file, names_in, streams_that_may_forget};
+
+/// Names of such keys.
+#[derive(Default)]
+pub struct Lacking {
+    names: Mutex<BTreeSet<Name>>,
+    /// Subjects that the log forgets, if there are no keys that know of them.
+    forgotten: Mutex<BTreeSet<Arc<str>>>,
+}
+
+impl Lacking {
+    /// Notes the keys that a command needs, unless `keys` has them.
+    pub fn note(&self, command: &Command, keys: Option<&Keys>) {
+        for placed in command.bundles() {
+            let mut names = names_in(&placed.bundle);
+            if let Some(keys) = keys {
+                names.retain(|name| keys.table.read().misses(name));
+            } else {
+                let streams = streams_that_may_forget(&placed.bundle).into_iter();
+                let subjects = streams.filter_map(|stream| stream.strip_prefix(STREAM_PREFIX));
+                self.forgotten.lock().extend(subjects.map(Arc::from));
+            }
+            self.add(names);
+        }
+    }
+
+    /// Returns the subjects whose events cannot be read with `keys`.
+    pub fn subjects(&self, keys: Option<&Keys>) -> BTreeSet<Arc<str>> {
+        self.prune(keys.map(|keys| keys.table.read()).as_deref());
+        self.names.lock().iter().map(|name| Arc::clone(&name.subject)).collect()
+    }
+
+    /// Removes the keys that a file has. The file is not changed.
+    ///
+    /// # Errors
+    /// As [`Keys::open`].
+    pub fn find_in(&self, disk: &dyn Disk, path: &Path, master: &Master) -> Result<(), KeyError> {
+        file::read(disk, path, master).map(|table| self.prune(Some(&table)))
+    }
+
+    pub(super) fn add(&self, names: impl IntoIterator<Item = Name>) {
+        self.names.lock().extend(names);
+    }
+
+    /// Removes the keys that `table` has, and those of forgotten subjects.
+    fn prune(&self, table: Option<&Table>) {
+        let forgotten = self.forgotten.lock();
+        self.names.lock().retain(|name| {
+            !forgotten.contains(&name.subject) && table.is_none_or(|table| table.misses(name))
+        });
+    }
+
+    /// Returns the names as bytes; none if there is no name.
+    pub fn encode(&self) -> Bytes {
+        self.prune(None);
+        Name::encode_all(&self.names.lock().iter().cloned().collect::<Vec<_>>())
+    }
+
+    /// Adds the result of [`encode`](Self::encode).
+    pub fn load(&self, bytes: &[u8]) -> Result<(), DecodeError> {
+        Name::decode_all(bytes, usize::MAX).map(|names| self.add(names))
+    }
+}

@@ -1,0 +1,246 @@
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anabranch_core::bundle::BundleHeader;
+use anabranch_core::subject::SUBJECT;
+use anabranch_core::{
+    Bundle, Chain, Context, Event, Incarnation, Origin, Request, Seq, ShardId, Stamp,
+};
+use anabranch_log::disk::MemoryDisk;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::record::WRAPPED_BYTES;
+use super::*;
+use crate::hex::{from_hex, to_hex};
+
+const MASTER: [u8; 32] = [7; 32];
+const TEXT: Bytes = Bytes::from_static(b"Ada Lovelace");
+const READABLE: Option<Plain> = Some(Plain::Decrypted(TEXT));
+
+#[derive(Default)]
+struct Counting(AtomicU64);
+
+impl Seeds for Counting {
+    fn next_u64(&self) -> u64 {
+        self.0.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+fn path() -> &'static Path {
+    Path::new(FILE)
+}
+
+fn open(disk: &MemoryDisk, master: [u8; 32]) -> Result<Arc<Keys>, KeyError> {
+    Keys::open(disk, path(), master.into(), Arc::new(Counting::default())).map(Arc::new)
+}
+
+fn request(subject: &str, stream: &str, payload: Bytes) -> Request {
+    let metadata = BTreeMap::from([(SUBJECT.to_owned(), subject.to_owned())]);
+    let event = Event { stream: stream.into(), id: None, kind: "Named".into(), metadata, payload };
+    Request { producer: None, events: vec![event] }
+}
+
+fn append(keys: &Keys, subject: &str, stream: &str) -> Result<Bundle, KeyError> {
+    let mut request = request(subject, stream, TEXT);
+    keys.encrypt(&mut request.events)?;
+    let origin =
+        Origin { region: "eu".parse().unwrap(), incarnation: Incarnation(1), shard: ShardId(0) };
+    let header = BundleHeader {
+        origin,
+        first: Seq(1),
+        events: 1,
+        stamp: Stamp::ZERO,
+        context: Context::new(),
+        prev: Chain([0; 16]),
+    };
+    Ok(Bundle::build(header, &[request]))
+}
+
+/// Returns `None` if the key is missing.
+fn read(keys: &Arc<Keys>, bundle: &Bundle) -> Option<Plain> {
+    plain(Some(keys), &bundle.events()[0]).ok()
+}
+
+fn forget(keys: &Keys, subject: &str) -> Result<(), KeyError> {
+    keys.forget([&*format!("{STREAM_PREFIX}{subject}")]);
+    keys.destroy()
+}
+
+/// Returns true if the secret of a wrapped key is on the disk.
+fn holds(disk: &MemoryDisk, wrapped: &[u8]) -> bool {
+    memmem::find(&disk.content(path()).unwrap(), &wrapped[wrapped.len() - WRAPPED_BYTES..])
+        .is_some()
+}
+
+#[test]
+fn through_crashes_and_full_disks_stored_keys_stay_and_destroyed_ones_never_return() {
+    for seed in 0..60 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let seeds = Arc::new(Counting::default());
+        let open = |disk: &MemoryDisk| {
+            Arc::new(Keys::open(disk, path(), MASTER.into(), seeds.clone()).unwrap())
+        };
+        let disk = MemoryDisk::new(seed);
+        let mut keys = open(&disk);
+        let mut written: Vec<(String, Bundle, Bytes)> = Vec::new();
+        let mut asked = BTreeSet::new();
+        let mut destroyed = BTreeSet::new();
+        for step in 0..60 {
+            let subject = format!("p{}", step / 10 + rng.random_range(0..3));
+            match rng.random_range(0..12) {
+                0 => disk.set_capacity(Some(disk.used() + rng.random_range(0..150))),
+                1 | 2 => {
+                    if rng.random() {
+                        disk.crash()
+                    } else {
+                        disk.kill()
+                    }
+                    disk.set_capacity(None);
+                    keys = open(&disk);
+                }
+                3 => {
+                    asked.insert(subject.clone());
+                    destroyed.extend(forget(&keys, &subject).ok().map(|()| subject));
+                }
+                // A node that was away sends old keys.
+                4 => written.iter().for_each(|(_, _, wrapped)| drop(keys.take(wrapped))),
+                nth if !asked.contains(&subject) => {
+                    if let Ok(bundle) = append(&keys, &subject, &format!("s-{nth}")) {
+                        let wrapped = keys.wrapped(&names_in(&bundle), 0);
+                        written.push((subject, bundle, wrapped));
+                    }
+                }
+                _ => {}
+            }
+            for (subject, bundle, wrapped) in &written {
+                let found = read(&keys, bundle);
+                if destroyed.contains(subject) {
+                    assert!(
+                        found == Some(Plain::Forgotten) && !holds(&disk, wrapped),
+                        "seed {seed}"
+                    );
+                } else {
+                    assert!(
+                        found == READABLE || (asked.contains(subject) && found.is_some()),
+                        "seed {seed}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_write_that_is_torn_at_any_byte_loses_no_other_key() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    let kept = append(&keys, "bob", "s-1").unwrap();
+    let one = disk.content(path()).unwrap();
+    let gone = append(&keys, "ada", "s-1").unwrap();
+    let two = disk.content(path()).unwrap();
+    forget(&keys, "ada").unwrap();
+    let erased = disk.content(path()).unwrap();
+    let secret = two.len() - WRAPPED_BYTES..two.len();
+    let check = |parts: &[&[u8]], expected| {
+        disk.set_content(path(), &parts.concat());
+        let keys = open(&disk, MASTER).unwrap();
+        assert_eq!((read(&keys, &kept), read(&keys, &gone)), (READABLE, expected));
+        keys.destroy().unwrap();
+    };
+    (one.len()..two.len()).for_each(|at| check(&[&one, &two[one.len()..at]], None));
+    (two.len()..erased.len()).for_each(|at| check(&[&two, &erased[two.len()..at]], READABLE));
+    for at in secret.start..=secret.end {
+        check(&[&two[..at], &erased[at..]], Some(Plain::Forgotten));
+        assert_eq!(disk.content(path()).unwrap()[secret.clone()], [0; WRAPPED_BYTES]);
+    }
+}
+
+#[test]
+fn a_failed_sync_ends_all_writing_and_the_next_start_makes_up_for_it() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    disk.fail_sync(1);
+    assert!(matches!(append(&keys, "ada", "s-1"), Err(KeyError::SyncFailed(_))));
+    assert!(matches!(keys.destroy(), Err(KeyError::SyncFailed(_))));
+    disk.kill();
+    let bundle = append(&open(&disk, MASTER).unwrap(), "ada", "s-1").unwrap();
+    disk.crash();
+    assert_eq!(read(&open(&disk, MASTER).unwrap(), &bundle), READABLE);
+}
+
+#[test]
+fn a_flipped_bit_or_a_wrong_master_key_is_refused_and_changes_nothing() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    let bundle = append(&keys, "ada", "s-1").unwrap();
+    let whole = disk.content(path()).unwrap();
+    assert!(matches!(open(&disk, [8; 32]), Err(KeyError::WrongMaster)));
+    assert_eq!(disk.content(path()).unwrap(), whole);
+    let stranger = open(&MemoryDisk::new(0), [8; 32]).unwrap();
+    assert!(matches!(
+        stranger.take(&keys.wrapped(&names_in(&bundle), 0)),
+        Err(KeyError::WrongMaster)
+    ));
+    assert_eq!(read(&stranger, &bundle), None, "missing is not forgotten");
+    for bit in 0..whole.len() as u64 * 8 {
+        disk.set_content(path(), &whole);
+        disk.flip_bit(path(), bit);
+        let flipped = disk.content(path());
+        match open(&disk, MASTER) {
+            Ok(keys) => assert_eq!(read(&keys, &bundle), READABLE, "only the mark is lower"),
+            Err(_) => assert_eq!(disk.content(path()), flipped),
+        }
+    }
+}
+
+#[test]
+fn a_grave_destroys_the_key_in_a_copy_and_an_old_copy_brings_nothing_back() {
+    let [disk, saved] = [0, 1].map(MemoryDisk::new);
+    let copy = |from: &MemoryDisk, to: &MemoryDisk| {
+        Keys::copy((from, path()), (to, path()), MASTER.into(), Arc::new(Counting::default()))
+            .unwrap()
+    };
+    let keys = open(&disk, MASTER).unwrap();
+    let wrapped = keys.wrapped(&names_in(&append(&keys, "ada", "s-1").unwrap()), 0);
+    append(&keys, "bob", "s-1").unwrap();
+    assert_eq!(copy(&disk, &saved), 2);
+    forget(&keys, "ada").unwrap();
+    assert_eq!(copy(&saved, &disk), 1);
+    assert!(holds(&saved, &wrapped) && !holds(&disk, &wrapped));
+    assert_eq!(copy(&disk, &saved), 1);
+    assert!(!holds(&saved, &wrapped));
+}
+
+#[test]
+fn nothing_that_is_stored_confirms_a_guessed_payload() {
+    let keys = open(&MemoryDisk::new(0), MASTER).unwrap();
+    let [first, again] = [(); 2].map(|()| append(&keys, "ada", "s-1").unwrap());
+    assert_ne!(first.events()[0].payload, again.events()[0].payload);
+    assert_eq!(
+        first.look()[0].content_hash(),
+        request("ada", "s-1", "a wrong guess".into()).content_hash()
+    );
+}
+
+/// ADR 0015 says what to do if this fails.
+#[test]
+fn keys_graves_questions_and_payloads_are_as_recorded() {
+    let disk = MemoryDisk::new(0);
+    let keys = open(&disk, MASTER).unwrap();
+    let [kept, gone] = ["bob", "ada"].map(|subject| append(&keys, subject, "s-1").unwrap());
+    forget(&keys, "ada").unwrap();
+    let question = Name::encode_all(&Vec::from_iter(names_in(&kept)));
+    let written =
+        [&disk.content(path()).unwrap()[..], &question, &kept.events()[0].payload].map(to_hex);
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../recorded/keys-1.hex");
+    if std::env::var_os("ANABRANCH_RECORD").is_some() && !file.exists() {
+        std::fs::write(&file, written.join("\n") + "\n").unwrap();
+    }
+    let recorded = std::fs::read_to_string(file).unwrap();
+    assert_eq!(recorded.lines().collect::<Vec<_>>(), written);
+    disk.set_content(path(), &from_hex(&written[0]).unwrap());
+    let keys = open(&disk, MASTER).unwrap();
+    assert_eq!((read(&keys, &kept), read(&keys, &gone)), (READABLE, Some(Plain::Forgotten)));
+    assert_eq!(Name::decode_all(&question, 1), Ok(names_in(&kept)));
+}

@@ -1,0 +1,567 @@
+//! Appending: check, admit, then sequence here or pass on.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::admission::Held;
+use anabranch_base::traces::{Span, TraceParent};
+use anabranch_core::class::is_of_classes;
+use anabranch_core::event::Event;
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::shard::{Destination, destination};
+use anabranch_core::{
+    Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, groups, prepared,
+};
+use anabranch_proto::convert::TRACEPARENT;
+use anabranch_raft::Passage;
+use tokio::time::Instant;
+
+use super::carry::HOPS_MAX;
+use super::rights::may_ask;
+use super::validate::check;
+use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
+use crate::shard::{self, Shard};
+
+/// Bytes that an append counts as while it waits for other regions.
+const WAITING_BYTES: usize = 4 * 1024;
+
+/// Time to wait before the next attempt while the leader is busy.
+const BUSY_RETRY: Duration = Duration::from_millis(100);
+
+/// An append, as every protocol asks for it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Append {
+    /// Events, expectations and the producer, with the time since they were first sent.
+    pub submission: Submission,
+    /// Everything that the caller has written and seen. The region first waits until it holds all of that.
+    pub seen: Context,
+    /// Longest time to wait for it; `None` for the default.
+    pub seen_within: Option<Duration>,
+    /// Number of regions that must hold the append durably before it is acknowledged. 0 and 1: this one.
+    pub regions: u32,
+    /// Longest time to wait for other regions; `None` for as long as the call may take.
+    pub regions_within: Option<Duration>,
+    /// True to take from bounded counters only what this region may, without asking others for rights.
+    pub own_rights_only: bool,
+    /// Trace context of the caller. Events keep it if they have room.
+    pub trace: Option<TraceParent>,
+}
+
+impl From<Submission> for Append {
+    /// Appends in this region, by a caller who has seen nothing.
+    fn from(submission: Submission) -> Self {
+        Self {
+            submission,
+            seen: Context::new(),
+            seen_within: None,
+            regions: 1,
+            regions_within: None,
+            own_rights_only: false,
+            trace: None,
+        }
+    }
+}
+
+/// The call by which an append comes.
+#[derive(Clone)]
+pub struct Call {
+    /// The caller.
+    pub pass: Arc<Pass>,
+    /// True if the permission for this very append was checked before, here or by another node.
+    pub is_checked: bool,
+    /// Version of the access settings by which another node of the region has checked it.
+    pub checked_by_version: Option<u64>,
+    /// Time that the caller waits for an answer; `None` for the default.
+    pub within: Option<Duration>,
+    /// True if another node of the region has passed the append on. It is passed on once.
+    pub is_forwarded: bool,
+    /// Number of regions that the append was carried to before.
+    pub hops: u32,
+    /// Shard that the store has chosen for the append, here or on another node.
+    pub shard: Option<ShardId>,
+}
+
+impl Call {
+    /// Describes a call that comes from outside of the cluster.
+    pub fn new(pass: Arc<Pass>, within: Option<Duration>) -> Self {
+        Self {
+            pass,
+            is_checked: false,
+            checked_by_version: None,
+            within,
+            is_forwarded: false,
+            hops: 0,
+            shard: None,
+        }
+    }
+
+    /// Marks the permission as checked.
+    pub fn checked(self) -> Self {
+        Self { is_checked: true, ..self }
+    }
+
+    /// Chooses the shard. Only the store's own streams need that.
+    pub fn to(self, shard: &Shard) -> Self {
+        Self { shard: Some(shard.id()), ..self }
+    }
+}
+
+/// An append that was acknowledged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Appended {
+    /// Identity of the first event. The others follow densely.
+    pub first: Dot,
+    /// Number of events.
+    pub events: u32,
+    /// Position of the first event, in the order of the region that `first` names.
+    pub position: u64,
+    /// Stamp of all of them.
+    pub stamp: Stamp,
+    /// Last revision of each stream written, in the order in which the append first names them.
+    pub revisions: Vec<(String, u64)>,
+    /// Token that holds the append, and everything that the caller had seen.
+    pub token: SessionToken,
+    /// True if it was a retry. This is the first result then.
+    pub repeated: bool,
+    /// Number of regions known to hold it.
+    pub regions: u32,
+    /// Address of the leader to ask next time; empty if it is not known.
+    pub leader: String,
+}
+
+/// State of an append that this node works on as the leader.
+struct Admitted<'a> {
+    began: Instant,
+    deadline: Instant,
+    call: &'a Call,
+    held: Held,
+    span: Option<&'a Span>,
+}
+
+impl Gateway {
+    /// Appends events: through this node if it leads their shard, else through the leader, or in the region
+    /// that is the streams' home.
+    ///
+    /// Dropped half-way, the outcome is unknown to the caller and certain in the log.
+    /// # Errors
+    /// [`Failed`]; [`AppendError`] tells whether something was written.
+    pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
+        let span = self.traces().begin("append", append.trace);
+        let result = match destination(&append.submission, call.shard, self.shards().count()) {
+            Ok(Destination::One(shard)) => self.admit(shard, call, append, span.as_ref()).await,
+            Ok(Destination::Every) => Box::pin(self.append_rule(call, append, span.as_ref())).await,
+            Err(invalid) => Err(invalid.into()),
+        };
+        if let Some(span) = &span {
+            trace_outcome(span, &result);
+        }
+        result
+    }
+
+    /// Appends a change of a rule to each shard. The first shard checks the expectations, and gives the answer.
+    async fn append_rule(
+        &self,
+        call: Call,
+        mut append: Append,
+        span: Option<&Span>,
+    ) -> Result<Appended, Failed> {
+        let began = Instant::now();
+        let within = call.within.unwrap_or(self.settings().append_within);
+        let mut first = self.admit(ShardId(0), call.clone(), append.clone(), span).await?;
+        append.submission.expectations.clear();
+        // So each copy is stamped after the original.
+        append.seen.merge(&first.token.context);
+        for shard in self.shards().of_rules().skip(1).map(Shard::id) {
+            let call =
+                Call { within: Some(within.saturating_sub(began.elapsed())), ..call.clone() };
+            let copy = self.admit(shard, call, append.clone(), span).await.map_err(|failed| {
+                AppendError::lost(in_some_shards(shard, &failed.error.to_string()), began.elapsed())
+            })?;
+            first.token.context.merge(&copy.token.context);
+        }
+        Ok(first)
+    }
+
+    async fn admit(
+        &self,
+        shard: ShardId,
+        call: Call,
+        mut append: Append,
+        span: Option<&Span>,
+    ) -> Result<Appended, Failed> {
+        let began = Instant::now();
+        let settings = self.settings();
+        let limits = &settings.limits;
+        let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
+        let checked = check(&append, limits)?;
+        let held = call.pass.account.take(checked.weight)?;
+        keep_trace(&mut append, limits);
+        append.trace = span.map(Span::as_parent).or(append.trace);
+        let shard = self.shards().get(shard)?;
+        check_regions(shard, append.regions)?;
+        let audited = if call.is_checked {
+            Vec::new()
+        } else {
+            self.permit(shard, &call, &append, deadline).await?
+        };
+        let (is_leader, leader) = {
+            let watch = shard.raft().leadership();
+            let leadership = watch.borrow();
+            let other = leadership.leader.as_ref().filter(|_| !leadership.mine);
+            (leadership.mine, other.map(|(_, node)| node.api_address.clone()))
+        };
+        let result = match leader {
+            _ if is_leader => {
+                let as_leader = async {
+                    let _in_flight = call
+                        .pass
+                        .charge(
+                            self.shards(),
+                            shard,
+                            &append.submission.request.events,
+                            checked.bytes,
+                        )
+                        .await?;
+                    let admitted = Admitted { began, deadline, call: &call, held, span };
+                    self.append_here(shard, append, admitted).await
+                };
+                as_leader.await
+            }
+            Some(leader) if !call.is_forwarded => {
+                Box::pin(self.append_there(shard, &leader, append, &call, deadline)).await
+            }
+            Some(leader) => Err(Refusal::NotLeader { leader }.into()),
+            None => {
+                Err(Refusal::no_leader("this node is not the leader, and knows of none").into())
+            }
+        };
+        if let Err(failed) = &result {
+            audited.iter().for_each(|action| {
+                self.note_failure(&call.pass, action, &failed.error.to_string())
+            });
+        }
+        result.map_err(|failed| Failed {
+            // The leader that was asked may have been replaced since.
+            leader: failed.leader.or_else(|| leader_of(shard)),
+            error: failed.error,
+        })
+    }
+
+    async fn append_here(
+        &self,
+        shard: &Shard,
+        mut append: Append,
+        mut admitted: Admitted<'_>,
+    ) -> Result<Appended, Failed> {
+        let Admitted { began, deadline, call, .. } = admitted;
+        let account = &call.pass.account;
+        let hops = call.hops;
+        self.await_seen(&append, deadline).await?;
+        self.check_schemas(shard, account, &mut append.submission).await?;
+        self.decide_topics(shard, &mut append, deadline).await?;
+        let mut asked = Vec::new();
+        loop {
+            // The sequencer decides whether the stream is at home here, after it has looked for a retry of
+            // what this region wrote itself.
+            let has_more_to_try = (hops < HOPS_MAX && has_home(shard, &append)) || may_ask(&append);
+            let again = has_more_to_try.then(|| append.clone());
+            let sequenced = self.sequence_here(shard, append, &mut admitted).await;
+            let error = match sequenced {
+                Ok(appended) => return Ok(appended),
+                Err(error) => error,
+            };
+            match (error, again) {
+                (AppendError::Refused(Refusal::NotHome { stream, home }), Some(mut again))
+                    if hops < HOPS_MAX =>
+                {
+                    again.submission.grow_older(began.elapsed());
+                    let carried =
+                        self.append_in_region(shard, &stream, &home, again, hops, deadline);
+                    return Box::pin(super::forward::once_shown(shard, deadline, carried)).await;
+                }
+                (
+                    AppendError::Refused(Refusal::RightsShort { counter, wanted, held, .. }),
+                    Some(again),
+                ) if !again.own_rights_only => {
+                    let missing = u128::from(wanted).saturating_sub(held);
+                    let asking =
+                        self.ask_for_rights(shard, &again, &counter, missing, &mut asked, deadline);
+                    if !Box::pin(asking).await {
+                        return Err(Refusal::RightsShort { counter, wanted, held, asked }.into());
+                    }
+                    append = again;
+                }
+                (error, _) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Waits until this region holds what the caller has seen.
+    ///
+    /// Else others would see the append before its cause. And where a revision is expected, the region
+    /// would count other events than the caller has read (ADR 0013).
+    pub(super) async fn await_seen(
+        &self,
+        append: &Append,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        if self.shards().hold(&append.seen) || planted::is(Bug::AppendSessionIgnored) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        // The other half is for the append.
+        let left = deadline.saturating_duration_since(began) / 2;
+        let until = began + self.session_wait(append.seen_within).min(left);
+        for shard in self.shards().iter() {
+            let held = shard.await_context(&seen_in(&append.seen, shard)?, until).await;
+            held.map_err(|missing| Refusal::NotCaughtUp { missing, waited: began.elapsed() })?;
+        }
+        Ok(())
+    }
+
+    async fn sequence_here(
+        &self,
+        shard: &Shard,
+        append: Append,
+        admitted: &mut Admitted<'_>,
+    ) -> Result<Appended, AppendError> {
+        let Admitted { began, deadline, call, span, .. } = *admitted;
+        let account = &call.pass.account;
+        let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
+        let place = account.try_queue(admitted.held.bytes());
+        let place =
+            place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
+        // Operators and consumers must still get their records written.
+        if submission.request.events.iter().any(|event| !event.stream.starts_with('$')) {
+            shard.throttle().check()?;
+        }
+        let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
+        self.await_users(shard, call, deadline).await?;
+        // After all waits: the caller chooses how long some of them take.
+        self.check_current(shard, call)?;
+        let streams = streams_of(&submission.request.events);
+        let queued = Instant::now();
+        let left = deadline.saturating_duration_since(queued);
+        // Before the caller gives up: then it learns what was written.
+        let for_regions = left.saturating_sub(left / 10);
+        let for_regions = regions_within.map_or(for_regions, |asked| asked.min(for_regions));
+        submission.grow_older(began.elapsed());
+        let leader = leader_of(shard).unwrap_or_default();
+        let describe = |mut appended: shard::Appended| {
+            let token = &mut appended.token.context;
+            token.merge(&seen);
+            if appended.repeated {
+                // It may have come from another region, and its revisions count what was here by then.
+                shard.state().region(|region| token.merge(region.frontier()));
+            }
+            described(appended, streams, leader)
+        };
+        let appending = async {
+            let appended = shard.append_here(Some(deadline), submission).await?;
+            if let Some(plain) = plain.filter(|_| appended.repeated) {
+                Box::pin(subjects::check_retry(shard, account, plain, &appended)).await?;
+            }
+            // The log has it: an append that waits for other regions takes no room from new ones.
+            drop(place);
+            shard.throttle().count(if appended.repeated { 0 } else { appended.receipt.events });
+            admitted.held.set(WAITING_BYTES);
+            if let Some(span) = span {
+                span.step("admission", began..queued);
+                trace_entry(span, queued, appended.entry.and_then(|at| shard.raft().passage(at)));
+            }
+            let durable = Instant::now();
+            let left = deadline.saturating_duration_since(durable);
+            let spread = shard.await_regions(appended, regions, for_regions.min(left)).await;
+            if let Some(span) = span.filter(|_| regions > 1) {
+                span.step("regions", durable..Instant::now());
+            }
+            spread
+        };
+        let error = match appending.await {
+            Ok(appended) => return Ok(describe(appended)),
+            Err(error) => error,
+        };
+        log(&error, trace);
+        Err(match error {
+            shard::AppendError::Refused(refusal) => refusal.into(),
+            shard::AppendError::Forgotten { until } => {
+                AppendError::Forgotten { until_unix_ms: until.unix_ms() }
+            }
+            shard::AppendError::RegionsShort { wanted, reached, appended } => {
+                let appended = Box::new(describe(*appended));
+                AppendError::RegionsShort { wanted, reached, appended }
+            }
+            shard::AppendError::Unknown { reason } => {
+                AppendError::late(format!("the outcome is unknown: {reason}"), began.elapsed())
+            }
+        })
+    }
+}
+
+/// Says that a change of a rule has stopped at a shard.
+pub fn in_some_shards(shard: ShardId, why: &str) -> String {
+    format!(
+        "the change is made in the shards before shard {shard}, but not yet in all. Rules follow by themselves; repeat a change of a group. Shard {shard}: {why}"
+    )
+}
+
+/// Returns the address of the shard's leader, as the shard's members know it.
+pub(super) fn leader_of(shard: &Shard) -> Option<String> {
+    shard.raft().leadership().borrow().leader.as_ref().map(|(_, node)| node.api_address.clone())
+}
+
+fn trace_outcome(span: &Span, result: &Result<Appended, Failed>) {
+    match result {
+        Ok(appended) => {
+            if let Some((stream, _)) = appended.revisions.first() {
+                span.set("anabranch.stream", stream.clone());
+            }
+            span.set("anabranch.events", i64::from(appended.events));
+            span.set("anabranch.first", appended.first.to_string());
+        }
+        Err(failed) => span.fail(&failed.error),
+    }
+}
+
+fn trace_entry(span: &Span, queued: Instant, passage: Option<Passage>) {
+    let Some(Passage { written, synced, applied }) = passage else { return };
+    span.step("sequencing", queued..written.max(queued));
+    if let Some(synced) = synced {
+        span.step("sync", written..synced);
+    }
+    span.step("quorum", written..applied.start);
+    span.step("apply", applied);
+}
+
+fn log(error: &shard::AppendError, trace: Option<TraceParent>) {
+    use shard::AppendError::{Refused, Unknown};
+    let trace_id = trace.map(TraceParent::trace_id);
+    match error {
+        Unknown { .. } | Refused(Refusal::ClockWrong { .. } | Refusal::Forgetful { .. }) => {
+            tracing::warn!(%error, trace_id, "an append failed");
+        }
+        _ => tracing::debug!(%error, trace_id, "an append was refused"),
+    }
+}
+
+/// Returns a little less time than the caller waits, so that the caller hears from us what is known.
+pub fn with_margin(within: Duration) -> Duration {
+    within - (within / 10).min(Duration::from_millis(50))
+}
+
+/// Keeps the caller's trace context with its events.
+fn keep_trace(append: &mut Append, limits: &Limits) {
+    let Some(trace) = append.trace.map(|trace| trace.to_string()) else { return };
+    for event in &mut append.submission.request.events {
+        let held: usize = event.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let fits = held + TRACEPARENT.len() + trace.len() <= limits.metadata_bytes
+            && event.metadata.len() < limits.metadata_entries;
+        if fits && !event.metadata.contains_key(TRACEPARENT) {
+            event.metadata.insert(TRACEPARENT.to_owned(), trace.clone());
+        }
+    }
+}
+
+/// Returns true if the append is about a group or a transaction, about a category that has a home, or about its home itself.
+fn has_home(shard: &Shard, append: &Append) -> bool {
+    let Submission { request, expectations, .. } = &append.submission;
+    // Their record is the last event.
+    if request.events.last().is_some_and(|event| {
+        groups::name_in(&event.stream).is_some() || event.stream.starts_with(prepared::PREFIX)
+    }) {
+        return true;
+    }
+    shard.state().region(|region| {
+        let homes = region.homes();
+        let has_home = |stream: &str| is_of_classes(stream) || homes.of(stream).is_some();
+        !homes.is_empty()
+            && (request.events.iter().any(|event| has_home(&event.stream))
+                || expectations.iter().any(|on| has_home(&on.stream)))
+    })
+}
+
+fn check_regions(shard: &Shard, regions: u32) -> Result<(), Invalid> {
+    shard.state().region(|region| {
+        let own = region.origin().map(|own| &own.region);
+        let members = region.members().len() as u64;
+        // Other regions take no events from a parked one, until it returns.
+        let is_parked = own.is_some_and(|own| !region.membership().has(own));
+        let holders = if is_parked { 1 } else { members };
+        // The sequencer tells callers of a region that accepts no appends at all.
+        if members == 0 || region.inactive().is_some() || u64::from(regions) <= holders {
+            return Ok(());
+        }
+        let problem = match own {
+            Some(own) if is_parked => {
+                format!("is {regions}, but {own} is parked: other regions hold its events after its return")
+            }
+            _ => format!("is {regions}, there are {members} regions"),
+        };
+        Err(Invalid::new("regions", problem, holders, regions.into()))
+    })
+}
+
+/// Returns the names of the streams written to, in the order in which the events first name them.
+fn streams_of(events: &[Event]) -> Vec<String> {
+    let mut streams: Vec<_> = events.iter().map(|event| &event.stream).collect();
+    streams.dedup();
+    if streams.len() > 1 {
+        let mut known = HashSet::with_capacity(streams.len());
+        streams.retain(|stream| known.insert(*stream));
+    }
+    streams.into_iter().cloned().collect()
+}
+
+fn described(appended: shard::Appended, streams: Vec<String>, leader: String) -> Appended {
+    let shard::Appended { receipt, repeated, regions, token, entry: _ } = appended;
+    Appended {
+        first: Dot { origin: receipt.origin.clone(), seq: receipt.first },
+        events: receipt.events,
+        position: receipt.position,
+        stamp: receipt.stamp,
+        revisions: streams.into_iter().zip(receipt.last_revisions.iter().copied()).collect(),
+        token,
+        repeated,
+        regions,
+        leader,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_core::Request;
+
+    use super::*;
+
+    #[test]
+    fn callers_are_answered_a_little_before_they_give_up() {
+        assert_eq!(with_margin(Duration::from_millis(100)), Duration::from_millis(90));
+        assert_eq!(with_margin(Duration::from_secs(10)), Duration::from_millis(9_950));
+    }
+
+    #[test]
+    fn a_callers_trace_is_kept_with_its_events_where_there_is_room() {
+        let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        let full = Limits { metadata_entries: 1, ..Limits::DEFAULT };
+        let cases = [(0, &Limits::DEFAULT, true), (0, &full, true), (1, &full, false)];
+        for (held, limits, kept) in cases {
+            let event = Event {
+                stream: "a-1".into(),
+                id: None,
+                kind: "Happened".into(),
+                metadata: (0..held).map(|nth| (format!("{nth}"), String::new())).collect(),
+                payload: bytes::Bytes::new(),
+            };
+            let request = Request { producer: None, events: vec![event] };
+            let submission = Submission { request, expectations: Vec::new(), first_sent: None };
+            let mut append = Append { trace: TraceParent::parse(trace), ..submission.into() };
+            keep_trace(&mut append, limits);
+            let metadata = &append.submission.request.events[0].metadata;
+            let told = metadata.get(TRACEPARENT).map(String::as_str);
+            assert_eq!(told, kept.then_some(trace), "{held}");
+        }
+    }
+}

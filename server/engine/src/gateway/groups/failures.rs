@@ -1,0 +1,67 @@
+//! Checks failures before they are recorded. Every node keeps them in memory, and a member can make receipts up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::groups::{Group, Outcome, PARKED_MAX, Receipt, Why};
+use anabranch_core::{Context, Dot, Refusal};
+use anabranch_views::read::groups::by_dots;
+
+use crate::shard::Shard;
+
+/// Largest number of events that have failed and will come again. A dispatch holds fewer events than this.
+const FAILING_MAX: usize = 100_000;
+
+/// Returns the failures that must not be recorded: [`Why::NotOwner`] for an event that is not for the group, and
+/// [`Why::Full`] for one that the group has no room for.
+pub(in crate::gateway) async fn refused_failures(
+    shard: &Shard,
+    name: &str,
+    settled: &[(Receipt, Outcome)],
+) -> Result<BTreeMap<Dot, Why>, Refusal> {
+    let mut failures: Vec<_> =
+        settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done).collect();
+    if failures.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let state = shard.state();
+    let dots: Vec<_> = failures.iter().map(|(receipt, _)| receipt.dot.clone()).collect();
+    let named: Context = dots.iter().map(|dot| (dot.origin.clone(), dot.seq)).collect();
+    let missing = named.of_shard(shard.id()).beyond(&state.frontier());
+    if !missing.is_empty() {
+        state.region(|region| region.check_not_lost(&missing))?;
+        return Err(Refusal::NotCaughtUp { missing, waited: Duration::ZERO });
+    }
+    let settings =
+        state.region(|region| region.groups().named(name).map(|group| group.settings().clone()))?;
+    let store = state.store().clone();
+    let is_for_group = blocking(move || {
+        by_dots(&store, dots, |one| {
+            let types = &settings.types;
+            let has_type = types.is_empty() || types.iter().any(|kind| **kind == *one.event.kind);
+            settings.has(&one.event.stream) && (has_type || one.event.is_stub())
+        })
+    })
+    .await
+    .map_err(|error| Refusal::no_leader(format!("this node cannot read the events: {error}")))?;
+    let mut refused: BTreeMap<_, _> = failures
+        .extract_if(.., |(receipt, _)| is_for_group.get(&receipt.dot) != Some(&true))
+        .map(|(receipt, _)| (receipt.dot.clone(), Why::NotOwner))
+        .collect();
+    let beyond = state
+        .region(|region| region.groups().named(name).map(|group| beyond_room(group, &failures)))?;
+    refused.extend(beyond.into_iter().map(|dot| (dot, Why::Full)));
+    Ok(refused)
+}
+
+fn beyond_room(group: &Group, failures: &[&(Receipt, Outcome)]) -> BTreeSet<Dot> {
+    let (parks, retries): (Vec<_>, Vec<_>) =
+        failures.iter().copied().partition(|(receipt, outcome)| {
+            matches!(outcome, Outcome::Park(_)) || receipt.attempt >= group.settings().attempts
+        });
+    let parks = parks.into_iter().skip(PARKED_MAX.saturating_sub(group.parked().count()));
+    let first_retries = retries.into_iter().filter(|(receipt, _)| receipt.attempt == 1);
+    let retries = first_retries.skip(FAILING_MAX.saturating_sub(group.failing().count()));
+    parks.chain(retries).map(|(receipt, _)| receipt.dot.clone()).collect()
+}

@@ -1,0 +1,78 @@
+//! The nodes of the region, for protocols whose clients choose a node themselves.
+
+use std::time::Duration;
+
+use anabranch_core::Refusal;
+use anabranch_raft::Leadership;
+use tokio::time::timeout;
+
+use super::Gateway;
+
+/// Silence after which the leader calls another node dead.
+const ALIVE_WITHIN: Duration = Duration::from_secs(2);
+
+/// A node of the region, as this one knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Neighbour {
+    /// Its id.
+    pub id: u64,
+    /// Address for clients.
+    pub address: String,
+    /// True for the leader.
+    pub is_leader: bool,
+    /// True if it has a vote.
+    pub is_voter: bool,
+    /// False if this node leads, and does not hear from it.
+    pub is_alive: bool,
+}
+
+/// Place of the leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Leader {
+    /// This node leads, and has applied everything that earlier leaders acknowledged.
+    Here,
+    /// Another node leads, and has this address for clients.
+    At(String),
+}
+
+impl Gateway {
+    /// Returns all nodes of the region, with this one.
+    pub fn neighbours(&self) -> Vec<Neighbour> {
+        let status = self.shard_of_access().raft().status();
+        let neighbour = |(id, node): (&u64, &anabranch_raft::Node)| Neighbour {
+            id: *id,
+            address: node.api_address.clone(),
+            is_leader: status.leader == Some(*id),
+            is_voter: status.voters.contains_key(id),
+            is_alive: status
+                .followers
+                .get(id)
+                .is_none_or(|one| one.silent.is_some_and(|silent| silent < ALIVE_WITHIN)),
+        };
+        status.voters.iter().chain(&status.learners).map(neighbour).collect()
+    }
+
+    /// Waits until this node is not the leader.
+    pub async fn await_other_leader(&self) {
+        // If the shard is gone, this node does not lead either.
+        let _ = self.shard_of_access().raft().leadership().wait_for(|now| !now.mine).await;
+    }
+
+    /// Waits until the region has a leader.
+    ///
+    /// # Errors
+    /// This node knows of none `within` that time, or is cut off from the others.
+    pub async fn await_leader(&self, within: Duration) -> Result<Leader, Refusal> {
+        let raft = self.shard_of_access().raft();
+        let place = |now: &Leadership| match &now.leader {
+            _ if now.mine => now.ready.then_some(Leader::Here),
+            leader => leader.as_ref().map(|(_, node)| Leader::At(node.api_address.clone())),
+        };
+        let mut leadership = raft.leadership();
+        let found = timeout(within, leadership.wait_for(|now| place(now).is_some())).await;
+        let found = found.ok().and_then(Result::ok).and_then(|now| place(&now));
+        found
+            .filter(|_| raft.is_in_touch())
+            .ok_or_else(|| Refusal::no_leader("this node hears no leader of its region"))
+    }
+}

@@ -1,0 +1,135 @@
+//! Checks appends against the schemas of their categories, and a new schema against the one before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anabranch_base::admission::Account;
+use anabranch_core::Refusal;
+use anabranch_core::event::{Event, category};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
+use anabranch_views::schemas::Current;
+
+use super::Gateway;
+use super::transactions::is_commit;
+use crate::shard::Shard;
+
+impl Gateway {
+    /// Returns the schemas of those of these categories that have one.
+    ///
+    /// # Errors
+    /// This node cannot read its log.
+    pub async fn schemas(
+        &self,
+        shard: &Shard,
+        categories: BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, Arc<Schema>>, Refusal> {
+        let mut found = BTreeMap::new();
+        for category in categories {
+            found.extend(
+                self.schema(shard, category)
+                    .await?
+                    .schema
+                    .map(|schema| (category.to_owned(), schema)),
+            );
+        }
+        Ok(found)
+    }
+
+    async fn schema(&self, shard: &Shard, category: &str) -> Result<Current, Refusal> {
+        let current = self.inner.schemas.of(&**shard.state(), category).await;
+        current.map_err(|error| {
+            Refusal::no_leader(format!("this node cannot read the schema of {category}: {error}"))
+        })
+    }
+
+    /// Checks a submission at the leader. A commit and a retry pass: they were checked when an earlier schema applied.
+    pub(super) async fn check_schemas(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        submission: &mut Submission,
+    ) -> Result<(), Refusal> {
+        let mut result = self.check_new_schema(shard, account, submission).await;
+        let request = &submission.request;
+        if result.is_ok() && !is_commit(&request.events) {
+            result = self.check_payloads(shard, account, &request.events).await;
+        }
+        result.or_else(|refusal| {
+            shard.state().region(|region| region.remembers(request)).then_some(()).ok_or(refusal)
+        })
+    }
+
+    /// Checks the payloads of events, apart from the store's own.
+    pub async fn check_payloads(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        events: &[Event],
+    ) -> Result<(), Refusal> {
+        let runs = events.chunk_by(|one, next| category(&one.stream) == category(&next.stream));
+        let categories = runs.map(|run| category(&run[0].stream)).collect();
+        let schemas = self.schemas(shard, categories).await?;
+        if schemas.is_empty() {
+            return Ok(());
+        }
+        let events = events.to_vec();
+        account
+            .append_work(move |awaited| {
+                for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {
+                    let category = category(&event.stream);
+                    let Some(schema) = schemas.get(category).filter(|_| !event.is_of_the_store())
+                    else {
+                        continue;
+                    };
+                    schema.check(&event.kind, &event.payload).map_err(|broken| {
+                        Invalid::new(
+                            format!("events[{nth}].payload"),
+                            format!("{:.80} of category {category:.80} {broken}", event.kind),
+                            0,
+                            0,
+                        )
+                    })?;
+                }
+                Ok(())
+            })
+            .await
+    }
+
+    /// Checks the schema that a submission sets, if it sets one. The submission then expects that no other schema
+    /// comes between.
+    async fn check_new_schema(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        submission: &mut Submission,
+    ) -> Result<(), Refusal> {
+        let events = &submission.request.events;
+        let Some((category, event)) = events
+            .iter()
+            .find_map(|event| Some((event.stream.strip_prefix(STREAM_PREFIX)?, event)))
+        else {
+            return Ok(());
+        };
+
+        let invalid = |problem| Invalid::new("schema", problem, 0, 0);
+        if events.len() > 1 || event.kind != EVENT_TYPE || category.contains('-') {
+            return Err(invalid(format!("must be the only event of its append, of type {EVENT_TYPE}, for a category without a '-'")).into());
+        }
+        let Current { events, schema: old } = self.schema(shard, category).await?;
+        let text = event.payload.clone();
+        let checking = account.long_work(move |_| {
+            let new = Schema::parse(&text)?;
+            old.map_or(Ok(()), |old| new.follows(&old))
+        });
+        checking.await.map_err(|broken| invalid(broken.to_string()))?;
+        let expectations = &mut submission.expectations;
+        expectations.retain(|on| on.stream != event.stream || on.expected != Expected::Any);
+        if expectations.iter().all(|on| on.stream != event.stream) {
+            let expected = events.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+            expectations.push(Expectation { stream: event.stream.clone(), expected });
+        }
+        Ok(())
+    }
+}

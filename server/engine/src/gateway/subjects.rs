@@ -1,0 +1,127 @@
+//! Appends with subjects. The leader encrypts their payloads after all checks, just before the sequencer.
+
+use std::sync::Arc;
+
+use anabranch_base::admission::Account;
+use anabranch_base::keys::{KeyError, Keys, Plain, plain};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX};
+use anabranch_core::{Dot, Event, Refusal, Request, prepared};
+use anabranch_log::Lack;
+use anabranch_log::store::StoreError;
+use anabranch_views::read::groups::by_dots;
+
+use super::validate::check_group;
+use crate::shard::{AppendError, Appended, Shard};
+
+/// Checks the subject that the `nth` event of an append names or forgets.
+pub(super) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {
+    if let Some(subject) = event.stream.strip_prefix(STREAM_PREFIX) {
+        check_group("subject", subject)?;
+    }
+    if event.metadata.contains_key(FORGOTTEN) && !event.payload.is_empty() {
+        let problem = format!("may not have {FORGOTTEN}, because the event has a payload");
+        return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
+    }
+    let Some(subject) = event.subject() else { return Ok(()) };
+    check_group("subject", subject)?;
+    let is_prepare = event.stream.starts_with(prepared::PREFIX) && event.kind == prepared::PREPARED;
+    if event.is_of_the_store() && !is_prepare {
+        let problem = "may name no subject, because the stream or the type begins with '$'";
+        return Err(Invalid::new(format!("events[{nth}].metadata"), problem, 0, 0));
+    }
+    Ok(())
+}
+
+/// Returns the subject of a transaction's events. Its key encrypts the record that holds them.
+pub(super) fn only_one(events: &[Event]) -> Result<Option<String>, Invalid> {
+    let mut subjects = events.iter().filter_map(Event::subject);
+    let first = subjects.next();
+    if subjects.any(|other| Some(other) != first) {
+        return Err(Invalid::new(
+            "events",
+            "name several subjects, but a transaction may have only one",
+            0,
+            0,
+        ));
+    }
+    Ok(first.map(str::to_owned))
+}
+
+pub(super) fn refusal(problem: impl ToString) -> Refusal {
+    Refusal::NotNow(Invalid::new("subject", problem.to_string(), 0, 0))
+}
+
+/// Encrypts the payloads that have a subject. If there are any, returns the request as it was.
+pub(super) async fn encrypt(
+    shard: &Shard,
+    account: &Account,
+    request: &mut Request,
+) -> Result<Option<Request>, Refusal> {
+    let needs_keys =
+        |event: &Event| event.subject().is_some() || event.stream.starts_with(STREAM_PREFIX);
+    if !request.events.iter().any(needs_keys) {
+        return Ok(None);
+    }
+    let keys: Arc<Keys> =
+        shard.state().keys().cloned().ok_or_else(|| refusal(KeyError::NoMaster))?;
+    if let Some(subject) =
+        request.events.iter().filter_map(Event::subject).find(|subject| keys.is_forgotten(subject))
+        && !shard.state().region(|region| region.remembers(request))
+    {
+        return Err(refusal(format!("{subject} is forgotten, and gets no more events")));
+    }
+    // The space that is left belongs to Raft.
+    if shard.lack() == Some(Lack::Space) {
+        return Err(Refusal::DiskFull);
+    }
+    let mut encrypted = request.clone();
+    match account
+        .append_work(move |_| keys.encrypt(&mut encrypted.events).map(|()| encrypted))
+        .await
+    {
+        Ok(encrypted) => Ok(Some(std::mem::replace(request, encrypted))),
+        Err(error @ KeyError::TooMany) => Err(refusal(error)),
+        Err(error) => Err(Refusal::no_leader(format!(
+            "the leader cannot store a key: {:#}",
+            anyhow::Error::from(error)
+        ))),
+    }
+}
+
+/// Refuses a request that the sequencer took for a retry, if its payloads differ from the first ones. The sequencer
+/// cannot compare encrypted payloads. Those that are forgotten or compacted by now count as equal.
+pub(super) async fn check_retry(
+    shard: &Shard,
+    account: &Account,
+    request: Request,
+    first: &Appended,
+) -> Result<(), AppendError> {
+    let reused = match request.events.iter().find_map(|event| event.id) {
+        Some(id) => Refusal::IdReused { id },
+        None => {
+            Refusal::SequenceReused { sequence: request.producer.map_or(0, |tag| tag.sequence) }
+        }
+    };
+    let receipt = &first.receipt;
+    let dot =
+        |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
+    let dots = (0..receipt.events).map(dot).collect();
+    let state = Arc::clone(shard.state());
+    let differs = account.append_work(move |_| -> Result<bool, StoreError> {
+        let stored = by_dots(state.store(), dots, |one| one.event)?;
+        for (stored, sent) in stored.values().zip(&request.events) {
+            if matches!(plain(state.keys(), stored)?, Plain::Decrypted(payload) if payload != sent.payload) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    });
+    match differs.await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(AppendError::Refused(reused)),
+        Err(error) => Err(AppendError::Unknown {
+            reason: format!("the first attempt cannot be read: {error}"),
+        }),
+    }
+}

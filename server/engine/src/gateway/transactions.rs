@@ -1,0 +1,231 @@
+//! Appends in two phases, as every protocol shares them. [`anabranch_core::prepared`] has the idea.
+
+mod names;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anabranch_base::keys::{Plain, plain};
+use anabranch_core::atlas::access::{Rule, Streams, Verb};
+use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::subject::SUBJECT;
+use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use anabranch_views::read::groups::by_dots;
+use bytes::Bytes;
+
+use super::validate::{at_most, check, check_group};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, Pass, subjects, wire};
+use crate::shard::Shard;
+
+/// Time after which this node is likely to hold a decision that was just made.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// Events to prepare.
+pub struct Prepare {
+    /// Name of the transaction.
+    pub name: String,
+    /// The events.
+    pub events: Vec<Event>,
+    /// Id by which a retry is recognised.
+    pub id: Option<EventId>,
+    /// Events that the caller has seen. This node must hold them.
+    pub seen: Context,
+}
+
+/// End of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// Its events are appended.
+    Commit,
+    /// They never are.
+    Abort,
+}
+
+impl Gateway {
+    /// Checks events as their commit would, and stores them. The dot of the result names the transaction.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append).
+    pub async fn prepare(
+        &self,
+        shard: &Shard,
+        call: Call,
+        Prepare { name, events, id, seen }: Prepare,
+    ) -> Result<Appended, Failed> {
+        if let Some(nth) =
+            events.iter().position(|event| event.id.is_some() || event.is_of_the_store())
+        {
+            let problem = "may have no id, and no stream or type that begins with '$': its commit could be refused";
+            return Err(Invalid::new(format!("events[{nth}]"), problem, 0, 0).into());
+        }
+        check_writer(&call.pass, &events)?;
+        let home = shard.state().region(|region| {
+            events.iter().find_map(|event| Some(region.homes().of(&event.stream)?.region.clone()))
+        });
+        let region = home.as_ref().unwrap_or(self.identity().region());
+        let stream =
+            names::stream_for(&call.pass, shard, check_group("name", &name)?, region).await?;
+        let limits = &self.settings().limits;
+        check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
+        self.check_payloads(shard, &call.pass.account, &events).await?;
+        // With these, the sequencer checks that its region may write all the streams.
+        let streams: BTreeSet<_> = events.iter().map(|event| event.stream.clone()).collect();
+        let expectations = streams
+            .into_iter()
+            .map(|stream| Expectation { stream, expected: Expected::Any })
+            .collect();
+        let metadata = subjects::only_one(&events)?
+            .map(|subject| (SUBJECT.to_owned(), subject))
+            .into_iter()
+            .chain(call.pass.authorship())
+            .collect();
+        let payload = wire::pack(events);
+        at_most("events", "bytes", limits.payload_bytes, payload.len())?;
+        let submission = Submission {
+            expectations,
+            ..Event { id, metadata, ..Event::bare(stream, PREPARED, payload) }.into()
+        };
+        self.append(call.checked(), Append { seen, ..submission.into() }).await
+    }
+
+    /// Ends a transaction whose prepare this node holds. Returns `seen` with events that include the decision.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
+    pub async fn decide(
+        &self,
+        shard: &Shard,
+        call: Call,
+        ticket: Dot,
+        decision: Decision,
+        mut seen: Context,
+    ) -> Result<Context, Failed> {
+        let store = shard.state().store().clone();
+        let found = call.pass.account.append_work(move |_| find(&store, ticket)).await;
+        let found = found.map_err(unreadable)?;
+        let (prepare, before) =
+            found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
+        // Operators clear up after writers that are gone.
+        let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
+            || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
+        if !may_end_any {
+            let events = events_of(shard, &prepare)?;
+            // This refusal names no stream of another user's transaction.
+            if events.iter().any(|event| !call.pass.may_on(Verb::Append, &event.stream)) {
+                call.pass.check(&Verb::Append.on(Streams::ALL))?;
+            }
+            check_writer(&call.pass, &events)?;
+        }
+        let stream = prepare.event.stream.to_string();
+        let (kind, opposite) = match decision {
+            Decision::Commit => (COMMITTED, "aborted"),
+            Decision::Abort => (ABORTED, "committed"),
+        };
+        seen.merge(&shard.state().frontier());
+        if let Some(before) = before {
+            let refusal = || {
+                Refusal::NotNow(Invalid::new(
+                    "ticket",
+                    format!("this transaction of {stream} is {opposite}"),
+                    0,
+                    0,
+                ))
+            };
+            return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
+        }
+        let events = match decision {
+            Decision::Commit => wire::unpack(packed(shard, &prepare)?)?,
+            Decision::Abort => Vec::new(),
+        };
+        // Such a prepare was not made by this gateway, and nobody has checked these events.
+        if events.iter().any(Event::is_of_the_store) {
+            return Err(Invalid::new(
+                "ticket",
+                "names events of the store, so it can only be aborted",
+                0,
+                0,
+            )
+            .into());
+        }
+        match self
+            .append(
+                call.checked().to(shard),
+                Append { seen, ..decided(stream, prepare.revision, kind, events).into() },
+            )
+            .await
+        {
+            Ok(appended) => Ok(appended.token.context),
+            Err(failed)
+                if matches!(*failed.error, AppendError::Refused(Refusal::WrongRevision { .. })) =>
+            {
+                Err(Refusal::too_many("decisions of this transaction at once", RETRY_AFTER).into())
+            }
+            Err(failed) => Err(failed),
+        }
+    }
+}
+
+/// Refuses unless the caller may append the events of a transaction, which may be none.
+fn check_writer(pass: &Pass, events: &[Event]) -> Result<(), Refusal> {
+    pass.check_appends(events)?;
+    pass.check_some(&Verb::Append.on(Streams::ALL))
+}
+
+fn unreadable(error: StoreError) -> Refusal {
+    Refusal::no_leader(format!("this node cannot read the transaction: {error}"))
+}
+
+/// Returns the events of a prepare, to check permissions.
+fn events_of(shard: &Shard, prepare: &PlacedEvent) -> Result<Vec<Event>, Refusal> {
+    match packed(shard, prepare) {
+        // The events are erased with their subject, and can never be committed.
+        Err(Refusal::NotNow(_)) => Ok(Vec::new()),
+        packed => Ok(wire::unpack(packed?)?),
+    }
+}
+
+/// Returns the plain payload of a prepare.
+fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
+    match plain(shard.state().keys(), &prepare.event).map_err(unreadable)? {
+        Plain::AsStored => Ok(prepare.event.payload.clone()),
+        Plain::Decrypted(payload) => Ok(payload),
+        Plain::Forgotten => {
+            Err(subjects::refusal("is forgotten, so the transaction can only be aborted"))
+        }
+    }
+}
+
+/// Returns the append that decides the prepare at `revision`.
+fn decided(stream: String, revision: u64, kind: &str, mut events: Vec<Event>) -> Submission {
+    events.push(Event::bare(stream.clone(), kind, Bytes::new()));
+    let expectations = vec![Expectation { stream, expected: Expected::Revision(revision) }];
+    Submission { request: Request { producer: None, events }, expectations, first_sent: None }
+}
+
+/// Returns true if the events end with the record of a commit.
+pub(super) fn is_commit(events: &[Event]) -> bool {
+    events
+        .last()
+        .is_some_and(|last| last.kind == COMMITTED && last.stream.starts_with(prepared::PREFIX))
+}
+
+/// Returns a prepare, with its decision if there is one.
+fn find(
+    store: &Store,
+    ticket: Dot,
+) -> Result<Option<(PlacedEvent, Option<PlacedEvent>)>, StoreError> {
+    let found = by_dots(store, vec![ticket], |one| one)?.into_values().next();
+    let Some(prepare) = found.filter(|one| {
+        *one.event.kind == *PREPARED && one.event.stream.starts_with(prepared::PREFIX)
+    }) else {
+        return Ok(None);
+    };
+    let decision = store
+        .read_stream(&prepare.event.stream, prepare.revision + 1, Direction::Forward, 1, 1)?
+        .pop();
+    Ok(Some((prepare, decision)))
+}

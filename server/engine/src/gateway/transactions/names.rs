@@ -1,0 +1,69 @@
+//! Names of transactions. Each user has its own: the store keeps them as `NAME@USER`.
+//!
+//! A name without a user is shared. It comes from a caller that is not a user, or from an earlier version.
+
+use anabranch_core::atlas::access::{Rule, Streams, Verb};
+use anabranch_core::{Refusal, RegionName, groups, prepared};
+use anabranch_log::index::Direction;
+use anabranch_log::store::PlacedEvent;
+
+use super::{events_of, unreadable};
+use crate::gateway::Pass;
+use crate::shard::Shard;
+
+impl Pass {
+    /// Returns the name under which the store keeps a transaction of this caller.
+    pub fn transaction_name(&self, name: &str) -> String {
+        match self.name() {
+            _ if self.permissions().is_none() => name.to_owned(),
+            user if groups::is_name(user) => format!("{name}@{user}"),
+            // The name from a token may be long, or have a '/'.
+            user => format!("{name}@+{:.32}", blake3::hash(user.as_bytes()).to_hex().as_str()),
+        }
+    }
+
+    /// Returns true if the caller may know of a prepare, which is kept under the name `stored`.
+    pub fn sees_transaction(
+        &self,
+        shard: &Shard,
+        stored: &str,
+        prepare: &PlacedEvent,
+    ) -> Result<bool, Refusal> {
+        match stored.split_once('@') {
+            _ if self.may(&Rule::OPERATE) => Ok(true),
+            Some((name, _)) => Ok(self.transaction_name(name) == stored),
+            None => may_commit(self, shard, prepare),
+        }
+    }
+}
+
+fn may_commit(pass: &Pass, shard: &Shard, prepare: &PlacedEvent) -> Result<bool, Refusal> {
+    Ok(pass.may(&Verb::Append.on(Streams::ALL))
+        || events_of(shard, prepare)?.iter().all(|event| pass.may_on(Verb::Append, &event.stream)))
+}
+
+/// Returns the stream for a caller's prepare. A shared transaction in doubt may be the caller's own, and then still
+/// holds the name.
+pub(super) async fn stream_for(
+    pass: &Pass,
+    shard: &Shard,
+    name: &str,
+    region: &RegionName,
+) -> Result<String, Refusal> {
+    let own = prepared::stream_of(&pass.transaction_name(name), region);
+    let shared = prepared::stream_of(name, region);
+    let events =
+        shard.state().region(|region| region.stream(&shared)).map_or(0, |head| head.next_revision);
+    if own == shared || !prepared::is_in_doubt(events) {
+        return Ok(own);
+    }
+    let store = shard.state().store().clone();
+    let stream = shared.clone();
+    let last = pass
+        .account
+        .append_work(move |_| store.read_applied(&stream, events - 1, Direction::Forward, 1, 1));
+    match last.await.map_err(unreadable)?.pop() {
+        Some(prepare) if may_commit(pass, shard, &prepare)? => Ok(shared),
+        _ => Ok(own),
+    }
+}

@@ -1,0 +1,177 @@
+//! Limits and rules that an append must keep before it is let in.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use anabranch_core::atlas::members;
+use anabranch_core::event::Event;
+use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Invalid;
+use anabranch_core::sequencer::{Expectation, Submission};
+use anabranch_core::{Limits, groups};
+
+use super::{Append, subjects};
+
+/// Facts about an append that may be let in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Checked {
+    /// Bytes of its events.
+    pub bytes: usize,
+    /// Bytes of memory that it takes, about.
+    pub weight: usize,
+}
+
+/// Bytes of memory that an event takes besides its texts and payload: its parts, and their allocations.
+const EVENT_WEIGHT: usize = 256;
+/// Bytes of memory that a pair of metadata takes besides its texts: two allocations, and their place in a
+/// map that is half full. With keys of two bytes that is eighty times the texts, so a limit on bytes alone
+/// would not do.
+const ENTRY_WEIGHT: usize = 160;
+
+/// Checks an append against the limits. Every refusal names the field, the limit and what was found. Fields
+/// are named as in `anabranch.v1`.
+pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
+    let Submission { request, expectations, .. } = &append.submission;
+    let events = &request.events;
+    if events.is_empty() {
+        return Err(Invalid::new("events", "is empty", 0, 0));
+    }
+    at_most("events", "events", limits.append_events, events.len())?;
+    at_most("expectations", "expectations", limits.append_streams, expectations.len())?;
+    let mut bytes = 0;
+    let mut ids = BTreeSet::new();
+    for (nth, event) in events.iter().enumerate() {
+        bytes += check_event(nth, event, limits)?;
+        if event.id.is_some_and(|id| !ids.insert((id.0, &event.stream))) {
+            let field = format!("events[{nth}].id");
+            let problem = "is the id of another event of its stream in this append";
+            return Err(Invalid::new(field, problem, 0, 0));
+        }
+    }
+    at_most("events", "bytes", limits.append_bytes, bytes)?;
+    check_expectations(expectations, limits)?;
+    if request.producer.is_some_and(|producer| producer.sequence == 0) {
+        return Err(Invalid::new("producer.sequence", "is 0, the first is 1", 0, 0));
+    }
+    check_streams(&append.submission, limits)?;
+    let entries: usize = events.iter().map(|event| event.metadata.len()).sum();
+    let weight = bytes + EVENT_WEIGHT * events.len() + ENTRY_WEIGHT * entries;
+    Ok(Checked { bytes, weight })
+}
+
+impl Append {
+    /// Checks one event by itself, for tools that check their input before they send any.
+    ///
+    /// # Errors
+    /// [`Invalid`] names the field of the event that no node would accept.
+    pub fn check_event(event: &Event) -> Result<(), Invalid> {
+        check_event(0, event, &Limits::DEFAULT).map(drop).map_err(|wrong| Invalid {
+            field: wrong.field.trim_start_matches("events[0].").to_owned(),
+            ..wrong
+        })
+    }
+}
+
+/// Checks the name of something that is asked for.
+pub fn check_name(field: &str, name: String, limits: &Limits) -> Result<String, Invalid> {
+    if name.is_empty() {
+        return Err(Invalid::new(field, "is empty", 0, 0));
+    }
+    at_most(field, "bytes", limits.name_bytes, name.len())?;
+    Ok(name)
+}
+
+/// Checks the name of a consumer group, a savepoint, a transaction or a subject.
+pub fn check_group<'a>(field: &str, name: &'a str) -> Result<&'a str, Invalid> {
+    if groups::is_name(name) {
+        return Ok(name);
+    }
+    let problem = format!("must have 1 to {} letters, digits, '-', '_' or '.'", groups::NAME_BYTES);
+    Err(Invalid::new(field, problem, groups::NAME_BYTES as u64, name.len() as u64))
+}
+
+/// Checks a number. The field's name is put together only for a refusal: this is asked for every field of
+/// every event.
+pub fn at_most(
+    field: impl fmt::Display,
+    unit: &str,
+    limit: usize,
+    actual: usize,
+) -> Result<(), Invalid> {
+    if actual <= limit {
+        Ok(())
+    } else {
+        let problem = format!("has {actual} {unit}, at most {limit} are allowed");
+        Err(Invalid::new(field.to_string(), problem, limit as u64, actual as u64))
+    }
+}
+
+/// Checks the `nth` event of an append, and returns its bytes.
+fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Invalid> {
+    check_text(format_args!("events[{nth}].stream"), &event.stream, limits)?;
+    if event.stream == members::STREAM {
+        let problem = "is the stream in which regions vote; clients cannot append to it";
+        return Err(Invalid::new(format!("events[{nth}].stream"), problem, 0, 0));
+    }
+    check_text(format_args!("events[{nth}].type"), &event.kind, limits)?;
+    let payload = format_args!("events[{nth}].payload");
+    at_most(payload, "bytes", limits.payload_bytes, event.payload.len())?;
+    let metadata = format_args!("events[{nth}].metadata");
+    let bytes: usize = event.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+    at_most(metadata, "bytes", limits.metadata_bytes, bytes)?;
+    at_most(metadata, "entries", limits.metadata_entries, event.metadata.len())?;
+    if event.metadata.keys().any(|key| key.is_empty() || key.chars().any(char::is_control)) {
+        let problem = "has a key that is empty or holds a control character";
+        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+    }
+    if event.metadata.get(TIME_KEY).is_some_and(|time| parse_time(time).is_none()) {
+        let problem = "has a `$time` that is not a number of milliseconds since 1970";
+        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
+    }
+    subjects::check(nth, event)?;
+    Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
+}
+
+/// Checks the name of a stream or of a type that is written.
+fn check_text(field: impl fmt::Display, name: &str, limits: &Limits) -> Result<(), Invalid> {
+    if name.is_empty() {
+        return Err(Invalid::new(field.to_string(), "is empty", 0, 0));
+    }
+    let limit = limits.name_bytes + usize::from(planted::is(Bug::LimitOneMore));
+    at_most(&field, "bytes", limit, name.len())?;
+    match name.chars().position(char::is_control) {
+        None => Ok(()),
+        Some(at) => {
+            let problem = format!("holds a control character, as character {at}");
+            Err(Invalid::new(field.to_string(), problem, 0, 0))
+        }
+    }
+}
+
+fn check_expectations(expectations: &[Expectation], limits: &Limits) -> Result<(), Invalid> {
+    let mut named = BTreeSet::new();
+    for (nth, expectation) in expectations.iter().enumerate() {
+        let field = format_args!("expectations[{nth}].stream");
+        check_text(field, &expectation.stream, limits)?;
+        if !named.insert(&*expectation.stream) {
+            let problem = format!("{} is named twice", expectation.stream);
+            return Err(Invalid::new(field.to_string(), problem, 0, 0));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the number of streams that the append names.
+fn check_streams(submission: &Submission, limits: &Limits) -> Result<(), Invalid> {
+    // Sorting a thousand names is costly, and here no name can matter.
+    if submission.request.events.len() + submission.expectations.len() <= limits.append_streams {
+        return Ok(());
+    }
+    // Most events of an append are of the stream of the one before.
+    let written = submission.request.events.chunk_by(|a, b| a.stream == b.stream);
+    let written = written.map(|events| &*events[0].stream);
+    let expected = submission.expectations.iter().map(|expectation| &*expectation.stream);
+    let streams: BTreeSet<&str> = written.chain(expected).collect();
+    at_most("events", "streams", limits.append_streams, streams.len())
+}

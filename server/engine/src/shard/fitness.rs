@@ -1,0 +1,352 @@
+//! Fitness of a leader: what this node may write while it leads.
+//!
+//! Two things forbid a leader to write events of its own region:
+//!
+//! - A wall clock that is not trusted ([`ClockGuard`]).
+//! - A log that has *forgotten*: another region holds more of this region's events than its own log does.
+//!   This region's disks were then set back to an older copy, and new events would use numbers a second time.
+//!
+//! A node learns both from the other regions. So a fresh process listens to them before its first append as a
+//! leader. It listens only for a moment, because a region that is cut off must serve.
+//!
+//! A node need not listen if it followed a leader that had listened. What that leader knew about the log is
+//! true of every log that can be elected after it, and this node's clock agrees with the stamps that the
+//! leader wrote.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::env::Clock;
+use anabranch_core::{Origin, RegionName, Seq, Stamp};
+use anabranch_gossip::ClockTrust;
+use anabranch_raft::GroupStatus;
+
+use super::append::AppendError;
+use super::clock_guard::{ClockDoubted, ClockGuard, Reading};
+use super::inlet::Inlet;
+
+/// Time that a fresh process listens for regions that it does not hear.
+const LISTEN: Duration = Duration::from_secs(2);
+/// Longer time to listen, for a node that hears no region and whose clock is far ahead of the log's last
+/// stamp. Either the node was down for long, or its clock is wrong, and wrong clocks are often set right soon
+/// after a start.
+const LISTEN_AFTER_LEAP: Duration = Duration::from_secs(10);
+/// Time for which the last leader's word counts that the log is whole. An election takes a second or two. No
+/// one stops a majority of the nodes, sets their disks back and starts them again in that time.
+pub(super) const WORD: Duration = Duration::from_secs(5);
+/// Distance from the log's last stamp at which a clock counts as far ahead.
+const LEAP: Duration = Duration::from_secs(60);
+
+/// Time for which a clock is doubted before another node is asked to lead.
+const DOUBT: Duration = Duration::from_secs(1);
+/// First and longest pause between two requests to other nodes to lead. The pauses keep leadership from going
+/// round in circles if several nodes have wrong clocks.
+const HAND_OVER_PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(64));
+/// Longest silence of a node that may be asked to lead.
+const ANSWERED: Duration = Duration::from_secs(2);
+
+/// Proof that the region's log has lost events of the region itself. Another region holds more of them,
+/// either of this incarnation of the region or of an earlier one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{}: this region's disks were set back to an older copy, or lost. The region does not write, since it \
+     would use event numbers twice; put back its newest disks, or renew it \
+     (docs/runbooks/region-set-back.md)", self.shown()
+)]
+pub struct Forgetful {
+    /// Origin whose events are missing.
+    pub origin: Origin,
+    /// Region that holds more.
+    pub knows: RegionName,
+    /// Last event that the other region holds.
+    pub theirs: Seq,
+    /// Last event in this region's own log.
+    pub ours: Seq,
+}
+
+impl Forgetful {
+    /// Describes what proves it.
+    fn shown(&self) -> String {
+        let Self { origin, knows, theirs, ours } = self;
+        if *theirs > *ours {
+            format!(
+                "region {knows} holds events of {origin} up to {theirs}, but this region's own \
+                 log only up to {ours}"
+            )
+        } else {
+            format!("region {knows} knows this region by another log, {origin}")
+        }
+    }
+}
+
+/// Fitness of a leader: what it may do now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Fitness {
+    /// It may do everything.
+    Fit,
+    /// It may do nothing yet. It listens to the other regions, or checks that it still leads.
+    Waits,
+    /// It may import, but not append or promise time, because its clock is not trusted.
+    Doubted(ClockDoubted),
+    /// It may do nothing any more. An import would raise its clock. That would promise that the region has no
+    /// other events below that time, which is not true.
+    Forgetful(Box<Forgetful>),
+}
+
+impl Fitness {
+    /// Returns the reason why appends are refused, if they are.
+    pub(super) fn refusal(&self) -> Option<AppendError> {
+        match self {
+            Self::Fit | Self::Waits => None,
+            Self::Doubted(doubted) => Some(AppendError::from(doubted)),
+            Self::Forgetful(forgetful) => Some(AppendError::from(&**forgetful)),
+        }
+    }
+}
+
+/// Watch over this node's clock and the log's memory, for as long as the process runs.
+pub(super) struct Watch {
+    clock: Arc<dyn Clock>,
+    inlet: Arc<Inlet>,
+    region: RegionName,
+    others: Vec<RegionName>,
+    drift_max: Duration,
+    guard: ClockGuard,
+    /// True once this process has listened to the other regions, or has followed a leader that had.
+    listened: bool,
+    /// True if the leader before this one said that the log is whole.
+    told_whole: bool,
+    /// Start of listening. This and all other times here are read from the monotonic clock.
+    listening_since: Option<Duration>,
+    /// Problem that was logged last.
+    said: Option<String>,
+    hand_over: HandOver,
+    /// Last stamp in the log at the last look, while another node leads.
+    followed: Option<Stamp>,
+}
+
+impl Watch {
+    pub(super) fn new(
+        clock: Arc<dyn Clock>,
+        inlet: Arc<Inlet>,
+        region: RegionName,
+        members: &[RegionName],
+        drift_max: Duration,
+    ) -> Self {
+        let others: Vec<_> = members.iter().filter(|member| **member != region).cloned().collect();
+        let guard = ClockGuard::new(drift_max, others.is_empty(), read(&*clock));
+        let listened = others.is_empty();
+        Self {
+            clock,
+            inlet,
+            region,
+            others,
+            drift_max,
+            guard,
+            listened,
+            told_whole: false,
+            listening_since: None,
+            said: None,
+            hand_over: HandOver::new(),
+            followed: None,
+        }
+    }
+
+    /// Sets the regions that there are now. The configuration may not name those that have joined.
+    pub(super) fn set_regions(&mut self, regions: &[RegionName]) {
+        let was_alone = self.others.is_empty();
+        self.others = regions.iter().filter(|other| **other != self.region).cloned().collect();
+        self.guard.set_alone(self.others.is_empty());
+        self.listened &= !was_alone;
+    }
+
+    /// Checks the clocks while another node leads. This node hears no other region during that time.
+    pub(super) fn look(&mut self, last: Stamp) {
+        let now = read(&*self.clock);
+        // Stamps that are ahead of the time only count up until the time has come. They do not show the time.
+        if self.followed.is_some_and(|before| before.unix_ms() < last.unix_ms()) {
+            self.guard.follow(now, last.unix_ms());
+        }
+        self.followed = Some(last);
+        // Problems are reported only while this node leads.
+        drop(self.check(now, last));
+    }
+
+    fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
+        self.guard.know_log(now, last.unix_ms());
+        let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
+        self.inlet.trust_clock(self.guard.judged(now, &checked));
+        checked
+    }
+
+    /// Begins a leadership. `told_whole` is true if the leader before it, on another node, said until its end
+    /// that the region's log has forgotten nothing.
+    pub(super) fn begin(&mut self, told_whole: bool) {
+        self.told_whole = told_whole;
+        (self.listening_since, self.hand_over.since, self.followed) = (None, None, None);
+    }
+
+    /// Ends a leadership. The next leader reports its own problems.
+    pub(super) fn end(&mut self) {
+        self.said = None;
+        self.inlet.set_trouble(None);
+    }
+
+    /// Judges this node's clock for a log whose last stamp is `last`. Also returns the best known time in
+    /// Unix milliseconds, by which the stamps of other regions are measured.
+    pub(super) fn judge(&mut self, last: Stamp) -> (Fitness, u64) {
+        let now = read(&*self.clock);
+        let checked = self.check(now, last);
+        let time_ms = self.guard.time_ms(now);
+        if self.listens(now, last) {
+            return (Fitness::Waits, time_ms);
+        }
+        match checked {
+            Ok(()) => {
+                self.hand_over.rest(now.monotonic);
+                self.say(self.ahead(now, last));
+                (Fitness::Fit, time_ms)
+            }
+            Err(doubted) => {
+                self.hand_over.since.get_or_insert(now.monotonic);
+                self.say_doubted(&doubted);
+                (Fitness::Doubted(doubted), time_ms)
+            }
+        }
+    }
+
+    /// Returns the wall time to stamp with, for a clock that was just found right.
+    ///
+    /// If the log is ahead of the clock, stamps continue right after the log's last one, however far ahead
+    /// that is. To refuse appends would not help: other regions already hold back the log's events.
+    pub(super) fn stamping_ms(&self, unix_ms: u64, last: Stamp) -> u64 {
+        if last.ahead_of(unix_ms) > self.drift_max { last.unix_ms() } else { unix_ms }
+    }
+
+    fn listens(&mut self, now: Reading, last: Stamp) -> bool {
+        self.listened |= self.told_whole && self.inlet.clock_trust(now) == ClockTrust::Proven;
+        if self.listened {
+            return false;
+        }
+        let since = *self.listening_since.get_or_insert(now.monotonic);
+        let heard = self.others.iter().filter(|other| self.inlet.has_answered(other)).count();
+        let leapt = last > Stamp::ZERO && now.unix_ms.saturating_sub(last.unix_ms()) > ms(LEAP);
+        let patience = if heard == 0 && leapt { LISTEN_AFTER_LEAP } else { LISTEN };
+        self.listened =
+            heard == self.others.len() || now.monotonic.saturating_sub(since) >= patience;
+        !self.listened
+    }
+
+    fn ahead(&self, now: Reading, last: Stamp) -> Option<String> {
+        let ahead = last.ahead_of(now.unix_ms);
+        (ahead > self.drift_max).then(|| {
+            let until = last.unix_ms();
+            format!(
+                "this region's log is stamped ahead of the time, up to Unix millisecond {until}: until \
+                 then, other regions hold back what this region writes, and the global order waits \
+                 (docs/runbooks/clock.md)"
+            )
+        })
+    }
+
+    fn say_doubted(&mut self, doubted: &ClockDoubted) {
+        // The differences change with every check, but the regions seldom do.
+        let whom = |by: &[super::clock_guard::Contradiction]| {
+            by.iter().map(|other| other.region.to_string()).collect::<Vec<_>>().join(" ")
+        };
+        let about = match doubted {
+            ClockDoubted::Contradicted { by, .. } => format!("contradicted by {}", whom(by)),
+            ClockDoubted::Jumped { .. } => "jumped".to_owned(),
+        };
+        if self.said.as_ref() != Some(&about) {
+            let trouble = format!("{doubted} (docs/runbooks/clock.md)");
+            tracing::error!(region = %self.region, trouble, "this region writes no events now");
+            self.inlet.set_trouble(Some(trouble));
+            self.said = Some(about);
+        }
+    }
+
+    fn say(&mut self, trouble: Option<String>) {
+        if self.said == trouble {
+            return;
+        }
+        match &trouble {
+            Some(trouble) => {
+                tracing::error!(region = %self.region, trouble, "this region still writes events")
+            }
+            None => tracing::info!(region = %self.region, "the clock is trusted again"),
+        }
+        self.inlet.set_trouble(trouble.clone());
+        self.said = trouble;
+    }
+
+    /// Returns the node to ask to lead in this node's place, if it is time to ask.
+    pub(super) fn successor(
+        &mut self,
+        own: u64,
+        status: impl FnOnce() -> GroupStatus,
+    ) -> Option<u64> {
+        let now = self.clock.monotonic();
+        if !self.hand_over.is_due(now) {
+            return None;
+        }
+        self.hand_over.next(now, own, &status())
+    }
+}
+
+/// Plan for handing leadership over because of a doubted clock.
+struct HandOver {
+    /// Time since which the clock has been doubted.
+    since: Option<Duration>,
+    /// Earliest time of the next request.
+    not_before: Option<Duration>,
+    pause: Duration,
+    /// Node that was asked last.
+    asked: Option<u64>,
+}
+
+impl HandOver {
+    fn new() -> Self {
+        Self { since: None, not_before: None, pause: HAND_OVER_PAUSE.0, asked: None }
+    }
+
+    /// Notes that the clock is trusted. A long pause is forgotten only after an equally long time.
+    fn rest(&mut self, now: Duration) {
+        self.since = None;
+        if self.not_before.is_some_and(|at| at + self.pause < now) {
+            *self = Self::new();
+        }
+    }
+
+    fn is_due(&self, now: Duration) -> bool {
+        self.since.is_some_and(|since| since + DOUBT <= now)
+            && self.not_before.is_none_or(|at| at <= now)
+    }
+
+    /// Returns the first voter after the one asked last that answers. It goes round by node number, so every
+    /// node with a right clock has its turn.
+    fn next(&mut self, now: Duration, own: u64, status: &GroupStatus) -> Option<u64> {
+        let there = |id: &u64| {
+            let answered = status.followers.get(id).and_then(|follower| follower.silent);
+            *id != own && answered.is_some_and(|silent| silent <= ANSWERED)
+        };
+        let there: Vec<u64> = status.voters.keys().copied().filter(there).collect();
+        let after = self.asked.unwrap_or(own);
+        let to = *there.iter().find(|id| **id > after).or(there.first())?;
+        self.asked = Some(to);
+        self.not_before = Some(now + self.pause);
+        self.pause = (self.pause * 2).min(HAND_OVER_PAUSE.1);
+        Some(to)
+    }
+}
+
+fn read(clock: &dyn Clock) -> Reading {
+    Reading { unix_ms: clock.unix_ms(), monotonic: clock.monotonic() }
+}
+
+fn ms(duration: Duration) -> u64 {
+    duration.as_millis() as u64
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! Serves other regions: the committed bundles, and what this region says about itself. Signs its own words.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_base::env::Clock;
+use anabranch_core::atlas::members::Status;
+use anabranch_core::signing::{Scheme, SignedHead, Signer};
+use anabranch_core::{Bundle, Chain, Digest, Origin, RegionName, Seq};
+use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
+use anabranch_raft::RaftGroup;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::clock_guard::Reading;
+use super::inlet::Inlet;
+use super::state::ShardState;
+
+/// Applied state, as gossip sees it. Every node serves it, leader or follower.
+pub(super) struct Outlet {
+    state: Arc<ShardState>,
+    inlet: Arc<Inlet>,
+    clock: Arc<dyn Clock>,
+    scheme: Arc<dyn Scheme>,
+    raft: RaftGroup,
+    changed: watch::Receiver<u64>,
+    /// Signers for the lives of this log. No other lock is taken while one of these two is held.
+    signers: Mutex<BTreeMap<Origin, Arc<Signer>>>,
+    /// Digest that was signed last. Heartbeats and all sessions send the same one.
+    signed: Mutex<Option<Digest>>,
+}
+
+impl Outlet {
+    pub(super) fn new(
+        state: Arc<ShardState>,
+        inlet: Arc<Inlet>,
+        clock: Arc<dyn Clock>,
+        scheme: Arc<dyn Scheme>,
+        raft: RaftGroup,
+    ) -> Self {
+        let mut applied = state.applied();
+        let (moved, changed) = watch::channel(applied.borrow_and_update().index);
+        // Ends with the state, or when no one listens any more.
+        tokio::spawn(async move {
+            while applied.changed().await.is_ok() {
+                let index = applied.borrow_and_update().index;
+                if moved.send(index).is_err() {
+                    return;
+                }
+            }
+        });
+        Self {
+            state,
+            inlet,
+            clock,
+            scheme,
+            raft,
+            changed,
+            signers: Mutex::default(),
+            signed: Mutex::default(),
+        }
+    }
+
+    /// Returns the signer for an origin, if this log signs for it.
+    fn signer(&self, origin: &Origin) -> Option<Arc<Signer>> {
+        if let Some(signer) = self.signers.lock().get(origin) {
+            return Some(Arc::clone(signer));
+        }
+        let signer = Arc::new(self.state.region(|region| region.signer(&*self.scheme, origin))?);
+        self.signers.lock().insert(origin.clone(), Arc::clone(&signer));
+        Some(signer)
+    }
+
+    fn sign(&self, digest: Digest, chain: Chain) -> Digest {
+        let Some(signer) = self.signer(&digest.origin) else { return digest };
+        let mut signed = self.signed.lock();
+        signed.take_if(|last| last.origin != digest.origin || !last.covers(&digest));
+        signed.get_or_insert_with(|| signer.digest(digest, chain)).clone()
+    }
+}
+
+impl Source for Outlet {
+    fn origin(&self) -> Option<Origin> {
+        // A node that has left its Raft group, or has halted, gets no new events. No other region should pull from it.
+        let origin = self.state.region(|region| region.origin().cloned());
+        origin.filter(|_| !self.raft.has_left() && self.raft.diverged().is_none())
+    }
+
+    fn digests(&self) -> Vec<Digest> {
+        // The word of an earlier life of this region would be taken for this log's own.
+        let is_other = |word: &&Digest| word.origin.region != *self.raft.identity().region();
+        let (own, others): (_, Vec<_>) = self.state.region(|region| {
+            let others = region.peers().filter(is_other);
+            let others =
+                others.map(|word| region.signed_digest(&word.origin).unwrap_or(word).clone());
+            (region.digest().map(|own| (region.head(&own.origin).chain, own)), others.collect())
+        });
+        own.map(|(chain, own)| self.sign(own, chain)).into_iter().chain(others).collect()
+    }
+
+    fn heads(&self) -> Vec<SignedHead> {
+        self.state.region(|region| region.signed_heads().cloned().collect())
+    }
+
+    fn read_origin(
+        &self,
+        origin: &Origin,
+        from: Seq,
+        max_bytes: usize,
+    ) -> Result<Vec<Bundle>, SourceError> {
+        let bundles = self.state.store().read_origin(origin, from, max_bytes);
+        let bundles = bundles.map_err(|source| SourceError::Read {
+            origin: origin.clone(),
+            from,
+            source: Box::new(source),
+        })?;
+        let signer = bundles.first().and_then(|_| self.signer(origin));
+        let sign = |bundle: Bundle| match &signer {
+            Some(signer) if !bundle.is_as_signed() => signer.bundle(bundle),
+            _ => bundle,
+        };
+        Ok(bundles.iter().map(|slice| sign(slice.bundle().clone())).collect())
+    }
+
+    fn withheld(&self, asker: &RegionName, origin: &Origin) -> Option<Seq> {
+        self.state.region(|region| self.inlet.withheld(region, origin, asker))
+    }
+
+    fn invited(&self) -> Vec<PeerRegion> {
+        let peer = |(region, gossip): (&RegionName, &[String])| PeerRegion {
+            region: region.clone(),
+            addresses: gossip.to_vec(),
+        };
+        self.state.region(|region| region.membership().invited().map(peer).collect())
+    }
+
+    fn is_sealed(&self, name: &RegionName) -> bool {
+        self.state.region(|region| {
+            if name == self.raft.identity().region() {
+                return region.status() == Some(Status::Sealed);
+            }
+            // A region that catches up may not have come to the renewal of its only neighbour yet.
+            region.is_member() && region.membership().status(name) == Some(Status::Sealed)
+        })
+    }
+
+    fn clock_trust(&self, unix_ms: u64) -> ClockTrust {
+        self.inlet.clock_trust(Reading { unix_ms, monotonic: self.clock.monotonic() })
+    }
+
+    fn changed(&self) -> watch::Receiver<u64> {
+        self.changed.clone()
+    }
+}

@@ -1,0 +1,139 @@
+//! The leader enforces the rules of retention.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::Refusal;
+use anabranch_core::retention::{Rule, Scope};
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_views::retention::{ParkedEvents, Sweeper};
+use tokio::time::{Instant, sleep};
+
+use super::upkeep::step;
+use super::{AppendError, Shard, rest};
+
+/// Pause between two sweeps.
+const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// Longest time for the append of one record.
+const APPEND_WITHIN: Duration = Duration::from_secs(5);
+
+impl Shard {
+    /// Deletes what the rules no longer keep, while this node leads. Never returns.
+    ///
+    /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
+    pub async fn enforce_retention(self, first: Shard) {
+        let mut sweeper = Sweeper::default();
+        let mut parked = BTreeMap::new();
+        loop {
+            sleep(SWEEP_EVERY).await;
+            let has_work = self.state().region(|region| {
+                region.inactive().is_none() && region.retention().rules().next().is_some()
+            });
+            if has_work && self.raft().leadership().borrow().ready {
+                sweeper = self.sweep(sweeper, &first).await.unwrap_or_else(|error| {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "retention could not delete old events, and will try again"
+                    );
+                    Sweeper::default()
+                });
+            }
+            let mut known = std::mem::take(&mut parked);
+            for name in self.groups_to_tidy() {
+                let mut events = known.remove(&name).unwrap_or_default();
+                self.drop_deleted(&name, &mut events).await;
+                parked.insert(name, events);
+            }
+        }
+    }
+
+    /// Returns the groups that may have parked a deleted event, if this node leads.
+    fn groups_to_tidy(&self) -> Vec<String> {
+        let leads = self.raft().leadership().borrow().ready;
+        self.state().region(|region| {
+            if !leads || region.retention().deleted().is_empty() {
+                return Vec::new();
+            }
+            let groups =
+                region.groups().iter().filter(|(_, group)| group.parked().next().is_some());
+            groups.map(|(name, _)| name.clone()).collect()
+        })
+    }
+
+    /// Lets a group forget its parked events that are deleted. After a failure, the next call tries again.
+    pub(crate) async fn drop_deleted(&self, group: &str, parked: &mut ParkedEvents) {
+        let state = Arc::clone(self.state());
+        let name = group.to_owned();
+        let found;
+        (*parked, found, _) =
+            step(std::mem::take(parked), move |parked| parked.drop_deleted(&*state, &name)).await;
+        match found {
+            Ok(None) => {}
+            Ok(Some(record)) => {
+                let deadline = Instant::now() + APPEND_WITHIN;
+                if let Err(error) = self.append_here(Some(deadline), record.into()).await {
+                    tracing::debug!(group, %error, "deleted events stay parked for now");
+                }
+            }
+            Err(error) => tracing::warn!(group, %error, "parked events cannot be read"),
+        }
+    }
+
+    fn rules_of(&self, category: &str) -> Vec<(Scope, Rule)> {
+        self.state().region(|region| {
+            let rules =
+                region.retention().rules().filter(|(scope, _)| scope.category() == category);
+            rules.map(|(scope, rule)| (scope.clone(), rule)).collect()
+        })
+    }
+
+    async fn sweep(&self, sweeper: Sweeper, first: &Shard) -> anyhow::Result<Sweeper> {
+        let state = Arc::clone(self.state());
+        let now_ms = self.inner.clock.unix_ms();
+        let (mut sweeper, (), mut work) =
+            step(sweeper, move |sweeper| sweeper.begin(&*state, now_ms)).await;
+        let mut differs = false;
+        while !sweeper.is_done() {
+            sleep(rest::usual(work)).await;
+            let state = Arc::clone(self.state());
+            let found;
+            (sweeper, found, work) = step(sweeper, move |sweeper| sweeper.step(&*state)).await;
+            let Some(record) = found else { continue };
+            let category = record.scope().category();
+            if first.id() != self.id() && first.rules_of(category) != self.rules_of(category) {
+                tracing::warn!(shard = %self.id(), category, "nothing is deleted, because shard 0 has other rules of retention; if that stays so, set them again");
+                differs = true;
+                continue;
+            }
+            // A rule that has just been lifted must delete nothing more. So no other record may come between.
+            loop {
+                let stream = record.scope().records();
+                let head = self
+                    .state()
+                    .region(|region| region.stream(&stream).filter(|_| sweeper.is_current(region)));
+                let Some(head) = head else { return Ok(Sweeper::default()) };
+                let expectations = vec![Expectation {
+                    stream,
+                    expected: Expected::Revision(head.next_revision - 1),
+                }];
+                let submission = Submission { expectations, ..record.event().into() };
+                match self.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await {
+                    Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
+                    Err(error) => return Err(error.into()),
+                    Ok(appended) => {
+                        let is_in_time = appended.receipt.stamp.unix_ms() >= now_ms;
+                        anyhow::ensure!(is_in_time, "this node's clock has gone back");
+                        break;
+                    }
+                }
+            }
+        }
+        if let Some((scope, error)) = sweeper.take_unread() {
+            let error = format!("{:#}", anyhow::Error::from(error));
+            tracing::warn!(%scope, error, "retention cannot read some events, so they stay for now");
+        }
+        // A sweeper takes what it has found for deleted.
+        Ok(if differs { Sweeper::default() } else { sweeper })
+    }
+}

@@ -1,0 +1,296 @@
+//! Applied state of one shard on this node. Readers, gossip and the API share it.
+
+use std::sync::Arc;
+
+use anabranch_base::keys::{Keys, Lacking};
+use anabranch_core::order::{Finality, Mark, blocked_by};
+use anabranch_core::planted::Bug;
+use anabranch_core::region::Outcome;
+use anabranch_core::region::Region;
+use anabranch_core::{Command, Context, RegionName, Stamp, planted};
+use anabranch_log::store::{Sealing, Store};
+use anabranch_views::read::View;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
+use super::siblings::Siblings;
+use super::tally::Tally;
+
+/// Position up to which this node has applied the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Applied {
+    /// Index of the last applied Raft entry; 0 for none.
+    pub index: u64,
+    /// Next regional position.
+    pub position: u64,
+}
+
+/// Applied state of a shard. Only the shard's machine changes it.
+pub struct ShardState {
+    region: RwLock<Region>,
+    store: Store,
+    applied: watch::Sender<Applied>,
+    finality: RwLock<Arc<Finality>>,
+    order: OrderBoard,
+    follower: Mutex<Follower>,
+    /// Reason why the global order cannot be followed, if it cannot.
+    order_stopped: Mutex<Option<String>>,
+    tally: Tally,
+    keys: Option<Arc<Keys>>,
+    lacking: Arc<Lacking>,
+    /// Reason why the last try to use the archive has failed, if it has.
+    archive_problem: Mutex<Option<String>>,
+    siblings: Siblings,
+}
+
+impl ShardState {
+    /// Creates the state from a checkpoint of `region` at entry `index`. `store` must be indexed up to that
+    /// entry; `marks` are those of the global order.
+    pub fn new(region: Region, index: u64, store: Store, marks: Vec<Mark>) -> Self {
+        let finality = Arc::new(Finality::of(&region));
+        let applied = Applied { index, position: region.position() };
+        let order = OrderBoard::new(marks);
+        let follower = Mutex::new(Follower::after(order.last_mark()));
+        Self {
+            region: RwLock::new(region),
+            store,
+            applied: watch::Sender::new(applied),
+            finality: RwLock::new(finality),
+            order,
+            follower,
+            order_stopped: Mutex::default(),
+            tally: Tally::default(),
+            keys: None,
+            lacking: Arc::default(),
+            archive_problem: Mutex::default(),
+            siblings: Siblings::default(),
+        }
+    }
+
+    /// Adds the keys of subjects. They may be older than the log, so they learn whom it has forgotten.
+    pub(super) fn with_keys(self, keys: Option<Arc<Keys>>) -> Self {
+        if let Some(keys) = &keys {
+            keys.forget(self.region(Region::listing).iter().map(|(stream, _)| stream));
+        }
+        let lacking = keys.as_deref().map(Keys::lacking).unwrap_or_default();
+        Self { keys, lacking, ..self }
+    }
+
+    /// Adds the other shards of the node.
+    pub(super) fn with_siblings(self, siblings: Siblings) -> Self {
+        siblings.note(self.region(Region::newest_stamp));
+        Self { siblings, ..self }
+    }
+    pub(super) fn siblings(&self) -> &Siblings {
+        &self.siblings
+    }
+
+    /// Returns true if the global order cannot pass an event of this node yet, because this shard could bring an earlier one.
+    pub(super) fn holds_siblings_back(&self) -> bool {
+        self.region(Region::watermark) < self.siblings.newest()
+            && !planted::is(Bug::IdleShardSilent)
+    }
+
+    /// Returns the regions that the global order waits for in this shard. There are none once all events are final.
+    pub fn waited_for(&self) -> Vec<RegionName> {
+        if self.order_position() < self.region(Region::position) || self.holds_siblings_back() {
+            View::waited_for(self)
+        } else {
+            Vec::new()
+        }
+    }
+    /// Returns the keys of subjects, if the node has a master key.
+    pub fn keys(&self) -> Option<&Arc<Keys>> {
+        self.keys.as_ref()
+    }
+
+    /// Returns the keys that applied events need, and that this node was found to lack.
+    pub fn lacking(&self) -> &Lacking {
+        &self.lacking
+    }
+    /// Returns the reason why no segment can move to the archive, if there is one.
+    pub fn archive_problem(&self) -> Option<String> {
+        self.archive_problem.lock().clone()
+    }
+    pub(super) fn set_archive_problem(&self, why: Option<String>) {
+        *self.archive_problem.lock() = why;
+    }
+
+    /// Gives `look` the region under a read lock, so keep it short. Every event that the region shows can be
+    /// read in [`store`](Self::store).
+    pub fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
+        look(&self.region.read())
+    }
+    /// Returns the events that are applied on this node.
+    pub fn frontier(&self) -> Context {
+        self.region(|region| region.frontier().clone())
+    }
+    /// Returns the counts of events written and read, for metrics.
+    pub fn tally(&self) -> &Tally {
+        &self.tally
+    }
+    /// Returns the store of the events.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+    /// Returns a receiver that changes after every applied batch.
+    pub fn applied(&self) -> watch::Receiver<Applied> {
+        self.applied.subscribe()
+    }
+    /// Returns the end of the final part of the global order, as of the last applied batch.
+    pub fn finality(&self) -> Arc<Finality> {
+        Arc::clone(&self.finality.read())
+    }
+    /// Returns how far this node has followed the global order.
+    pub fn order(&self) -> OrderView {
+        self.order.view()
+    }
+    /// Returns the global position up to which the order is final and this node has followed it.
+    pub fn order_position(&self) -> u64 {
+        self.order.position()
+    }
+    /// Returns a receiver that changes with [`order_position`](Self::order_position).
+    pub fn order_moved(&self) -> watch::Receiver<u64> {
+        self.order.moved()
+    }
+    /// Returns the last mark of the global order at or before a position; `None` before the first mark.
+    pub fn seek_global(&self, position: u64) -> Option<Mark> {
+        self.order.mark_at(position)
+    }
+    /// Returns the last mark of the global order before which every bundle is stamped below `stamp`.
+    pub fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
+        self.order.mark_before(stamp)
+    }
+    /// Returns all marks, for a checkpoint.
+    pub fn marks(&self) -> Vec<Mark> {
+        self.order.marks()
+    }
+    /// Returns true if everything in `context` is applied here.
+    pub fn covers(&self, context: &Context) -> bool {
+        self.region(|region| region.frontier().covers(context))
+    }
+
+    /// Returns true while a batch is being applied, or waits for those who look at the region.
+    #[cfg(test)]
+    pub(super) fn is_applying(&self) -> bool {
+        self.region.try_read().is_none()
+    }
+
+    /// Waits until everything in `context` is applied here.
+    ///
+    /// # Errors
+    /// The part of `context` that is still missing at the deadline.
+    pub async fn await_context(&self, context: &Context, deadline: Instant) -> Result<(), Context> {
+        // This is nearly always true, and then no one has to be woken.
+        if self.covers(context) {
+            return Ok(());
+        }
+        let mut applied = self.applied();
+        loop {
+            applied.borrow_and_update();
+            if self.covers(context) {
+                return Ok(());
+            }
+            let moved = tokio::time::timeout_at(deadline, applied.changed()).await;
+            if !matches!(moved, Ok(Ok(()))) {
+                return Err(self.missing(context));
+            }
+        }
+    }
+
+    /// Returns the part of `context` that is not applied here.
+    pub fn missing(&self, context: &Context) -> Context {
+        self.region(|region| context.beyond(region.frontier()))
+    }
+
+    /// Applies one batch of commands, of which the last is entry `index`. Readers see the whole batch or
+    /// nothing of it.
+    pub fn apply(&self, commands: &[(u64, Arc<Command>)], index: u64) -> (Vec<Outcome>, Sealing) {
+        let mut region = self.region.write();
+        let mut sealing = Sealing::NotDue;
+        let apply = |(entry, command): &(u64, Arc<Command>)| {
+            let outcome = region.apply(command);
+            match &outcome {
+                Outcome::Accepted => {
+                    if let Some(keys) = &self.keys {
+                        keys.apply(command);
+                    }
+                    self.lacking.note(command, self.keys.as_deref());
+                    if self.store.applied(*entry, command) == Sealing::Due {
+                        sealing = Sealing::Due;
+                    }
+                }
+                Outcome::Refused(refused) => {
+                    tracing::warn!(entry, %refused, "a command was refused; its proposer will retry");
+                    self.store.passed(*entry);
+                }
+            }
+            outcome
+        };
+        let outcomes = commands.iter().map(apply).collect();
+        self.store.passed(index);
+        *self.finality.write() = Arc::new(Finality::of(&region));
+        let applied = Applied { index, position: region.position() };
+        // Before any reader sees these events, and appends their effects to another shard.
+        self.siblings.note(region.newest_stamp());
+        drop(region);
+        self.applied.send_replace(applied);
+        (outcomes, sealing)
+    }
+
+    /// Returns the reason why events of the log cannot be read on this node, if any reader has met one.
+    pub fn unreadable(&self) -> Option<String> {
+        let damage = self.store.damage().map(|damage| damage.to_string());
+        damage.or_else(|| self.order_stopped.lock().clone())
+    }
+    /// Sets the reason why the global order cannot be followed, and returns the one before.
+    pub(super) fn set_order_stopped(&self, why: Option<String>) -> Option<String> {
+        std::mem::replace(&mut *self.order_stopped.lock(), why)
+    }
+
+    /// Follows the global order for one pass, towards its final end.
+    ///
+    /// # Errors
+    /// If the log cannot be read. Try again later.
+    pub(super) fn follow_order(
+        &self,
+        reach: Reach,
+    ) -> Result<Pass, anabranch_log::store::StoreError> {
+        let finality = self.finality();
+        self.follower.lock().advance(&self.store, &finality, &self.order, reach)
+    }
+}
+
+impl View for ShardState {
+    type Applied = Applied;
+
+    fn region<T>(&self, look: impl FnOnce(&Region) -> T) -> T {
+        Self::region(self, look)
+    }
+    fn store(&self) -> &Store {
+        Self::store(self)
+    }
+    fn applied(&self) -> watch::Receiver<Applied> {
+        Self::applied(self)
+    }
+    fn finality(&self) -> Arc<Finality> {
+        Self::finality(self)
+    }
+    fn keys(&self) -> Option<&Arc<Keys>> {
+        Self::keys(self)
+    }
+    fn waited_for(&self) -> Vec<RegionName> {
+        self.region(|region| blocked_by(region, self.siblings.newest()))
+    }
+    fn final_position(&self) -> u64 {
+        self.order_position()
+    }
+    fn seek_global(&self, position: u64) -> Option<Mark> {
+        Self::seek_global(self, position)
+    }
+    fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
+        Self::mark_before(self, stamp)
+    }
+}

@@ -1,0 +1,193 @@
+//! Upkeep of this node's log, in rounds: first compaction, then old segments move to the archive.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anabranch_base::env::{Clock, blocking};
+use anabranch_core::retention::Deleted;
+use anabranch_core::{Context, ShardId};
+use anabranch_log::derived::Checkpoints;
+use anabranch_log::store::{Compactor, Moved, Mover, RewriteError};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::ShardState;
+use super::machine::Checkpointer;
+use super::rest::Rest;
+
+/// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
+/// wait for a whole step, which doubles the p99.
+const GIVE_WAY_EVERY: Duration = Duration::from_micros(20);
+/// Time after which a step stops giving way, so that a busy node still compacts.
+const GIVE_WAY_FOR: Duration = Duration::from_millis(2);
+
+/// Returns a function that lets waiting threads run. One step calls it between events.
+fn giving_way() -> impl Fn() {
+    let began = Instant::now();
+    let due = Cell::new(GIVE_WAY_EVERY);
+    move || {
+        if (due.get()..GIVE_WAY_FOR).contains(&began.elapsed()) {
+            std::thread::yield_now();
+            due.set(began.elapsed() + GIVE_WAY_EVERY);
+        }
+    }
+}
+
+/// Lets `worker` do a step that may wait for the disk. Returns it, the result, and the time that it took.
+pub(super) async fn step<W: Send + 'static, T: Send + 'static>(
+    mut worker: W,
+    work: impl FnOnce(&mut W) -> T + Send + 'static,
+) -> (W, T, Duration) {
+    blocking(move || {
+        let began = Instant::now();
+        let done = work(&mut worker);
+        (worker, done, began.elapsed())
+    })
+    .await
+}
+
+/// Settings and surroundings of the upkeep.
+pub(super) struct Upkeep {
+    pub(super) shard: ShardId,
+    pub(super) state: Arc<ShardState>,
+    pub(super) checkpoints: Arc<dyn Checkpoints>,
+    pub(super) checkpointer: Arc<Checkpointer>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) every: Duration,
+    pub(super) archive_after: Option<Duration>,
+}
+
+struct Rounds {
+    of: Upkeep,
+    compactor: Compactor,
+    mover: Mover,
+    /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
+    /// after it has sent stubs to the others.
+    waiting: Option<(Deleted, Context)>,
+    is_running: bool,
+    /// Hash of the compactor's state on the disk.
+    saved: Option<blake3::Hash>,
+}
+
+impl Upkeep {
+    /// Runs until `stop`. It never ends in the middle of a step.
+    pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
+        let mut pause = self.every;
+        let mut rest = Rest::new(Instant::now(), self.state.tally().applied_bytes());
+        let mut rounds = blocking(move || self.resume()).await;
+        while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
+            let (back, result, work) = step(rounds, Rounds::step).await;
+            rounds = back;
+            pause = rest.after(work, Instant::now(), rounds.of.state.tally().applied_bytes());
+            if let Err(error) = result {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::warn!(
+                    error,
+                    "a segment could not be compacted or archived; it stays as it is until the next round"
+                );
+            }
+            if !rounds.is_running {
+                pause = rounds.of.every;
+            }
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("compaction-{}", self.shard)
+    }
+
+    fn resume(self) -> Rounds {
+        let store = || self.state.store().clone();
+        let saved = self
+            .checkpoints
+            .latest(&self.name())
+            .and_then(|saved| Compactor::decode(store(), saved.bytes));
+        let compactor = saved.unwrap_or_else(|| Compactor::new(store()));
+        Rounds {
+            compactor,
+            mover: Mover::new(store()),
+            waiting: None,
+            is_running: false,
+            saved: None,
+            of: self,
+        }
+    }
+}
+
+impl Rounds {
+    fn step(&mut self) -> Result<(), RewriteError> {
+        self.of.state.tally().deleted_bytes.store(self.compactor.waste(), Ordering::Relaxed);
+        if !std::mem::replace(&mut self.is_running, true) {
+            return self.begin();
+        }
+        if !self.compactor.is_done() {
+            return self.compactor.step(&giving_way());
+        }
+        let moved = self.archive();
+        let causes = |error: &RewriteError| {
+            anyhow::Chain::new(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+        };
+        self.of.state.set_archive_problem(moved.as_ref().err().map(causes));
+        match moved {
+            Ok(Moved::Part) => {}
+            Ok(Moved::Segment(entries)) => {
+                self.compactor.moved(entries.start);
+                // After a crash, the entries since the last checkpoint are applied again. That must not need the archive.
+                self.of.checkpointer.cover(entries.end);
+            }
+            ended => {
+                self.is_running = false;
+                self.save();
+                ended?;
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self) -> Result<(), RewriteError> {
+        let state = &self.of.state;
+        let now = state
+            .region(|region| (region.retention().deleted().clone(), region.frontier().clone()));
+        let order = state.order().cut;
+        let earlier = self.waiting.take_if(|(_, held)| order.covers(held));
+        let newest = if order.covers(&now.1) {
+            Some(now)
+        } else {
+            self.waiting.get_or_insert(now);
+            earlier
+        };
+        newest
+            .filter(|(deleted, _)| !deleted.is_empty())
+            .map_or(Ok(()), |(deleted, _)| self.compactor.begin(deleted))
+    }
+
+    fn archive(&mut self) -> Result<Moved, RewriteError> {
+        let (life, deleted) = self
+            .of
+            .state
+            .region(|region| (region.origin().cloned(), region.retention().deleted().clone()));
+        let Some((life, after)) = life.zip(self.of.archive_after) else {
+            return Ok(Moved::Nothing);
+        };
+        self.mover.step(
+            self.of.clock.unix_ms().saturating_sub(after.as_millis() as u64),
+            &life,
+            &deleted,
+        )
+    }
+
+    fn save(&mut self) {
+        let Some(bytes) = self.compactor.encode() else { return };
+        let hash = Some(blake3::hash(&bytes));
+        if hash != self.saved {
+            match self.of.checkpoints.put(&self.of.name(), 0, &[bytes]) {
+                Ok(()) => self.saved = hash,
+                Err(error) => {
+                    tracing::warn!(%error, "after the next start, compaction reads some segments again")
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Questions to all neighbours about a log that has not told its key itself, and the answers (ADR 0030).
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::import::{Testimony, Witnesses};
+use anabranch_core::{Bundle, RegionName, ShardId};
+use anabranch_gossip::Gossip;
+use anabranch_proto::carried;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use super::inlet::Inlet;
+use super::{Shard, ShardState};
+
+/// Longest wait for a testimony.
+const TESTIFY_WITHIN: Duration = Duration::from_secs(3);
+/// Longest wait for a confirmation. The question holds whole bundles.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(30);
+/// Least time between two rounds of questions.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+/// Time after the first answer from which silent neighbours are no longer awaited. They may be gone for good.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Asks all neighbours for their keys whenever the importer lacks one.
+pub(super) async fn gather(
+    inlet: Arc<Inlet>,
+    gossip: watch::Receiver<Option<Gossip>>,
+    shard: ShardId,
+) -> Infallible {
+    let mut witnesses = Witnesses::default();
+    let mut first_answer = None;
+    let mut has_warned = false;
+    loop {
+        inlet.lacks_key.notified().await;
+        let Some(gossip) = gossip.borrow().clone() else { continue };
+        let mut silent: Vec<_> = gossip.links(shard).into_iter().map(|link| link.region).collect();
+        let ask = |region| gossip.ask(region, shard, carried::ask_testimony(), TESTIFY_WITHIN);
+        let answers = join_all(silent.iter().map(ask)).await;
+        for (region, answer) in silent.iter().zip(answers) {
+            let Ok(answer) = answer else { continue };
+            let answer = carried::read_answered(answer).ok().and_then(Result::ok);
+            witnesses.hear(region.clone(), answer.and_then(|bytes| Testimony::decode(bytes).ok()));
+            first_answer.get_or_insert_with(Instant::now);
+        }
+        silent.retain(|region| !witnesses.has(region));
+        if silent.is_empty() || first_answer.is_some_and(|at| at.elapsed() >= PATIENCE) {
+            if !silent.is_empty() && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%shard, ?silent, "some regions do not answer, so keys are taken on the word of the others (docs/signatures.md)");
+            }
+            inlet.hear_witnesses(witnesses.clone());
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
+/// Returns true if a neighbour other than `via` holds all these bundles.
+pub(super) async fn are_confirmed(
+    gossip: &Gossip,
+    shard: ShardId,
+    via: &RegionName,
+    bundles: &[Bundle],
+) -> bool {
+    let question = carried::ask_confirm(bundles.iter().map(|one| one.encoded().clone()).collect());
+    let links = gossip.links(shard);
+    let mut answers: FuturesUnordered<_> = links
+        .iter()
+        .filter(|link| link.connected && link.region != *via)
+        .map(|link| gossip.ask(&link.region, shard, question.clone(), CONFIRM_WITHIN))
+        .collect();
+    while let Some(answer) = answers.next().await {
+        if matches!(answer.map(carried::read_answered), Ok(Ok(Ok(_)))) {
+            return true;
+        }
+    }
+    false
+}
+
+impl Shard {
+    /// Answers the question of another region for public keys.
+    pub(crate) fn testimony(&self) -> Bytes {
+        self.state().region(|region| Testimony::of(region, &*self.inner.scheme)).encode()
+    }
+
+    /// Answers the question of another region whether this log holds these bundles.
+    pub async fn confirm(&self, bundles: Vec<Bytes>) -> Result<Bytes, Status> {
+        let state = Arc::clone(self.state());
+        if blocking(move || bundles.into_iter().all(|bundle| holds(&state, bundle))).await {
+            Ok(Bytes::new())
+        } else {
+            Err(Status::not_found("this region does not hold the same bundles"))
+        }
+    }
+}
+
+/// Returns true if the log has this bundle. Regions compact at different times, so both copies are compacted first.
+fn holds(state: &ShardState, encoded: Bytes) -> bool {
+    let Ok(theirs) = Bundle::decode(encoded) else { return false };
+    let Ok(ours) = state.store().read_origin(theirs.origin(), theirs.first(), 1) else {
+        return false;
+    };
+    let deleted = state.region(|region| region.retention().deleted().clone());
+    let hash = |bundle: &Bundle| {
+        bundle.compacted(&deleted, &|| {}).map_or(bundle.content(), |(left, _)| left.content())
+    };
+    ours.first().is_some_and(|ours| hash(ours.bundle()) == hash(&theirs))
+}

@@ -1,0 +1,229 @@
+//! One connection: its frames, and the table of what is served. Requests are answered one after the other, as Kafka does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::admission::Caller;
+use anabranch_base::env::{Connection, GREETING_WITHIN, Remote};
+use anabranch_core::Refusal;
+use anabranch_core::kafka::Code;
+use anabranch_engine::gateway::{Credentials, Gateway, Pass};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+use super::ahead::Ahead;
+use super::login::Sasl;
+use super::produce::Outcomes;
+use super::wire::{Broken, In, Out, Read};
+use super::{
+    Kafka, admin, fetch, groups, list_offsets, login, produce, progress, topics, transactions,
+};
+
+/// Bytes of a request before the log-in, and after it.
+const GREETING_BYTES: usize = 64 * 1024;
+pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+/// Silence after which a connection is closed. Clients close theirs after nine minutes.
+const IDLE: Duration = Duration::from_secs(600);
+/// Time in which a client must send the rest of a request, or take an answer.
+const FRAME_WITHIN: Duration = Duration::from_secs(60);
+
+const API_VERSIONS: i16 = 18;
+/// Version from which messages would be flexible, if no served version is.
+const NEVER: i16 = i16::MAX;
+
+/// Function that reads a request and writes its answer. It returns false if the client wants none.
+type Handler = for<'a> fn(&'a mut Session, In, &'a mut Out) -> BoxFuture<'a, Read<bool>>;
+
+/// Kind of request that is served.
+struct Served {
+    key: i16,
+    oldest: i16,
+    newest: i16,
+    flexible_from: i16,
+    handler: Handler,
+}
+
+macro_rules! served {
+    ($($key:expr, $oldest:literal..=$newest:literal, $flexible:expr, $handler:path;)+) => {
+        &[$(Served { key: $key, oldest: $oldest, newest: $newest, flexible_from: $flexible, handler: |session, from, out| Box::pin($handler(session, from, out)) },)+]
+    };
+}
+
+/// Requests that need no log-in.
+const GREETINGS: &[Served] = served! {
+    API_VERSIONS, 0..=4, 3, versions;
+    17, 0..=1, NEVER, login::handshake;
+    36, 0..=1, NEVER, login::authenticate;
+};
+
+/// All other requests. Old versions of librdkafka compress only if version 0 of `produce` is offered.
+const WORK: &[Served] = served! {
+    0, 0..=8, NEVER, produce::produce;
+    1, 4..=11, NEVER, fetch::fetch;
+    2, 1..=5, NEVER, list_offsets::list_offsets;
+    3, 0..=8, NEVER, topics::metadata;
+    8, 2..=7, NEVER, progress::commit;
+    9, 1..=7, 6, progress::fetch;
+    10, 0..=2, NEVER, topics::find_coordinator;
+    11, 0..=5, NEVER, groups::join;
+    12, 0..=3, NEVER, groups::heartbeat;
+    13, 0..=3, NEVER, groups::leave;
+    14, 0..=3, NEVER, groups::sync;
+    15, 0..=4, NEVER, groups::describe;
+    16, 0..=2, NEVER, groups::list;
+    19, 0..=4, NEVER, admin::create_topics;
+    22, 0..=4, 2, transactions::init;
+    24, 0..=2, NEVER, transactions::add_partitions;
+    25, 0..=2, NEVER, transactions::add_offsets;
+    26, 0..=2, NEVER, transactions::end;
+    28, 0..=3, 3, progress::commit_in_transaction;
+    32, 0..=2, NEVER, admin::describe_configs;
+    37, 0..=1, NEVER, admin::create_partitions;
+    42, 0..=1, NEVER, groups::delete;
+};
+
+/// State of a connection.
+pub(super) struct Session {
+    pub(super) kafka: Arc<Kafka>,
+    pub(super) remote: Remote,
+    /// The caller. Until it has logged in, it may do nothing.
+    pub(super) pass: Arc<Pass>,
+    pub(super) sasl: Sasl,
+    /// Name that the client gives itself.
+    pub(super) client: String,
+    /// Id that the client was told to join a group with.
+    pub(super) new_member: Option<String>,
+    pub(super) outcomes: Outcomes,
+    /// Number of fetches so far.
+    pub(super) fetches: usize,
+    pub(super) ahead: Ahead,
+}
+
+/// Answers requests until the client is gone.
+pub(super) async fn serve(kafka: Arc<Kafka>, stream: Connection) {
+    let from = stream.remote().address;
+    let mut session = Session {
+        pass: kafka.gateway().pass_of_user(":nobody"),
+        kafka,
+        remote: stream.remote().clone(),
+        sasl: Sasl::NotBegun,
+        client: String::new(),
+        new_member: None,
+        outcomes: Outcomes::default(),
+        fetches: 0,
+        ahead: Ahead::default(),
+    };
+    let mut stream = BufReader::new(stream);
+    let broken = loop {
+        if let Err(broken) = session.turn(&mut stream).await {
+            break broken;
+        }
+    };
+    let client = session.client;
+    match broken {
+        Broken::Io(_) => {}
+        Broken::NotServed { .. } | Broken::TooLarge { .. } => {
+            tracing::info!(%from, ?client, why = %broken, "closed the connection of a Kafka client; see docs/kafka.md");
+        }
+        _ => {
+            tracing::debug!(%from, ?client, why = %broken, "closed the connection of a Kafka client")
+        }
+    }
+}
+
+async fn within<T>(time: Duration, io: impl Future<Output = std::io::Result<T>>) -> Read<T> {
+    Ok(timeout(time, io).await.map_err(std::io::Error::from)??)
+}
+
+impl Session {
+    pub(super) fn gateway(&self) -> &Gateway {
+        self.kafka.gateway()
+    }
+
+    async fn turn(&mut self, stream: &mut BufReader<Connection>) -> Read<()> {
+        let is_known = self.gateway().settings().access.is_none()
+            || self.remote.certified.is_some()
+            || matches!(self.sasl, Sasl::Done);
+        let (limit, idle) =
+            if is_known { (REQUEST_BYTES, IDLE) } else { (GREETING_BYTES, GREETING_WITHIN) };
+        let bytes = within(idle, stream.read_u32()).await? as usize;
+        if bytes > limit {
+            return Err(Broken::TooLarge { bytes, limit });
+        }
+        let is_greeting = !matches!(self.sasl, Sasl::Done);
+        let account = if is_greeting {
+            self.gateway().admission().account(Caller::Address(self.remote.address.ip()))
+        } else {
+            Arc::clone(&self.pass.account)
+        };
+        let mut held = account.count(0);
+        held.set_with_room(bytes).await.map_err(Refusal::from)?;
+        let mut request = vec![0; bytes];
+        within(FRAME_WITHIN, stream.read_exact(&mut request)).await?;
+        if let Some(answer) = self.answer(request.into()).await? {
+            drop(held);
+            within(FRAME_WITHIN, account.send(stream, &answer)).await?;
+            within(FRAME_WITHIN, stream.flush()).await?;
+        }
+        match std::mem::replace(&mut self.sasl, Sasl::NotBegun) {
+            Sasl::Failed(refusal) => return Err(refusal.into()),
+            sasl => self.sasl = sasl,
+        }
+        Ok(())
+    }
+
+    async fn answer(&mut self, request: Bytes) -> Read<Option<Vec<u8>>> {
+        let mut from = In::new(request);
+        let key = from.i16()?;
+        let version = from.i16()?;
+        let correlation = from.i32()?;
+        self.client = from.text()?;
+        let is_served = |served: &&Served| {
+            served.key == key && (served.oldest..=served.newest).contains(&version)
+        };
+        let served = match (GREETINGS.iter().find(is_served), WORK.iter().find(is_served)) {
+            (Some(served), _) => served,
+            (_, Some(served)) => self.enter().await.map(|()| served)?,
+            _ if key == API_VERSIONS => {
+                let mut out = Out::to(&from, correlation);
+                list_versions(out.code(Some(Code::UnsupportedVersion)));
+                return Ok(Some(out.finish()));
+            }
+            _ => return Err(Broken::NotServed { key, version }),
+        };
+        from.version = version;
+        from.is_flexible = version >= served.flexible_from;
+        from.tags()?;
+        let mut out = Out::to(&from, correlation);
+        // A client must be able to read this answer before it knows our versions.
+        if key != API_VERSIONS {
+            out.tags();
+        }
+        Ok((served.handler)(self, from, &mut out).await?.then(|| out.finish()))
+    }
+
+    /// Logs in a client that has not used SASL, or renews its pass.
+    async fn enter(&mut self) -> Result<(), Refusal> {
+        let gateway = self.kafka.gateway();
+        gateway.check_member()?;
+        if !matches!(self.sasl, Sasl::Done) {
+            self.pass = gateway
+                .log_in(Credentials::of_request(None, &self.remote), self.remote.address)
+                .await?;
+            self.sasl = Sasl::Done;
+        }
+        gateway.renew(&mut self.pass).map(drop)
+    }
+}
+
+async fn versions(_: &mut Session, _: In, out: &mut Out) -> Read<bool> {
+    list_versions(out.code(None)).throttle(1);
+    Ok(true)
+}
+
+fn list_versions(out: &mut Out) -> &mut Out {
+    let all: Vec<_> = WORK.iter().chain(GREETINGS).collect();
+    out.structs(all, |out, served| out.i16(served.key).i16(served.oldest).i16(served.newest))
+}

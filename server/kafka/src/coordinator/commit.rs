@@ -1,0 +1,347 @@
+//! Transactions at their coordinator: staging batches, and carrying a commit out.
+//!
+//! A commit copies the staged batches page by page, and notes each page in the ledger. The appends of a page have retry keys that
+//! follow from the ledger alone. So whoever continues an interrupted commit writes no record twice.
+//!
+//! The stream `$kafka.commit-ID/REGION` gets one event when a commit begins, and one when it ends. A new leader finds
+//! interrupted commits by the odd lengths of these streams, without reading any ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_api::Api;
+use anabranch_base::admission::Caller;
+use anabranch_base::env::blocking;
+use anabranch_core::event::ProducerTag;
+use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
+use anabranch_core::kafka::{Code, group};
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::{Event, Limits, Refusal, RegionName};
+use anabranch_engine::gateway::{AppendError, Call, Gateway};
+use anabranch_engine::shard::ShardState;
+use anabranch_log::index::Direction;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep};
+
+use super::ledger::{Along, Ledger, events_in, read, stream_of};
+use super::question::{Question, Reply, question};
+use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby};
+use crate::batch::Batch;
+use crate::once::{Retry, Writer};
+use crate::produce::{producer_id, submission};
+use crate::record::events_of;
+
+const STAGED_PREFIX: &str = "$kafka.staged-";
+const COMMIT_PREFIX: &str = "$kafka.commit-";
+/// Key of the metadata that names the stream of a staged batch.
+const STREAM: &str = "stream";
+/// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
+const PAGE_EVENTS: usize = 5_000;
+const PAGE_BYTES: usize = 2 * 1024 * 1024;
+/// Time for the copies of a page. It leaves the coordinator time to note those that were made.
+const COPY_WITHIN: Duration = Duration::from_millis(2_500);
+/// Number of commits that are resumed at once.
+const RESUMED_AT_ONCE: usize = 16;
+/// Pause between two looks for commits that are not finished.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Request about a transaction, with what goes with it.
+pub(super) struct Asked {
+    pub(super) request: Request,
+    pub(super) asked_ms: u64,
+    pub(super) on_behalf: String,
+    pub(super) batches: Vec<Bytes>,
+}
+
+/// Returns true if a commit of an id that was first used in this region has begun, and not ended.
+pub(super) fn is_under_way(log: &ShardState, id: &str, born_in: &RegionName) -> bool {
+    events_in(log, &format!("{COMMIT_PREFIX}{}", stream_of(id, born_in))) % 2 == 1
+}
+
+fn stream_of_kind(prefix: &str, id: &str, state: &Transaction) -> String {
+    format!("{prefix}{}", stream_of(id, &state.born_in))
+}
+
+impl Coordinator {
+    /// Finishes a commit that is under way, and then takes the request, if there is one.
+    pub(super) async fn handle_transaction(
+        &self,
+        gateway: &Gateway,
+        question: &Question,
+        asked: Option<Asked>,
+    ) -> Result<Result<Answer, Code>, Trouble> {
+        let id = &question.id;
+        let (mut slot, _) = self.transactions.lock(id).await?;
+        let (mut open, place) = Open::<Transaction>::of(gateway, question, slot.take()).await?;
+        let is_known = place.head.is_some();
+        // A region on standby can neither stage nor copy.
+        if is_known && is_on_standby(gateway) {
+            let any = || {
+                gateway.shard_of_access().state().region(|region| {
+                    region
+                        .members()
+                        .iter()
+                        .find(|name| region.membership().is_active(name))
+                        .cloned()
+                })
+            };
+            return Err(open
+                .hand_over(
+                    gateway,
+                    asking_region(gateway, question).or_else(any).ok_or(Trouble::Elsewhere)?,
+                )
+                .await);
+        }
+        self.finish(gateway, id, &mut open.ledger, None).await?;
+        let Some(asked) = asked else {
+            // The record of a commit may still be on its way. This one is written after it, or not at all.
+            if is_known {
+                open.ledger.store(gateway, Along::default()).await?;
+            }
+            return Ok(Ok(Answer::Over));
+        };
+        // An id follows its producer to another region.
+        if let Some(to) = asking_region(gateway, question)
+            .filter(|_| is_known && matches!(asked.request, Request::Init { .. }))
+        {
+            return Err(open.hand_over(gateway, to).await);
+        }
+        let state = &mut open.ledger.state;
+        if state.born_in.is_empty() {
+            state.born_in = gateway.identity().region().to_string();
+        }
+        let before = state.clone();
+        let now_ms = gateway.clock().unix_ms();
+        state.correct_time(now_ms);
+        let answer = state.handle(asked.asked_ms.min(now_ms), asked.request.clone());
+        if *state == before {
+            open.confirm(gateway).await?;
+        } else {
+            let along = along(gateway, id, state, asked, &answer);
+            if state.commit().is_some() {
+                self.committing.lock().insert(id.clone());
+            }
+            let decided = Instant::now();
+            open.ledger.store(gateway, along).await?;
+            self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
+        }
+        *slot = Some(open);
+        Ok(answer)
+    }
+
+    /// Carries a commit out, if one is under way. Nothing of it was copied before `since`.
+    async fn finish(
+        &self,
+        gateway: &Gateway,
+        id: &str,
+        ledger: &mut Ledger<Transaction>,
+        since: Option<Instant>,
+    ) -> Result<(), Trouble> {
+        while let Some(Commit { staged, served, groups, ticket }) = ledger.state.commit() {
+            if !staged.is_empty() {
+                let writer = Writer {
+                    gateway,
+                    searches: &self.searches,
+                    call: Call::new(gateway.own_pass(), Some(COPY_WITHIN)).checked(),
+                    deadline: Instant::now() + COPY_WITHIN,
+                };
+                let copied =
+                    copy_page(&writer, id, &mut ledger.state, staged.clone(), &served, since).await;
+                // The retry keys of copies are forgotten one day, and a ledger that is behind would then cause a search.
+                let has_more = ledger.state.commit().is_some_and(|left| {
+                    !left.staged.is_empty() && (left.staged != staged || left.served != served)
+                });
+                if has_more || (copied.is_ok() && !groups.is_empty()) {
+                    ledger.store(gateway, Along::default()).await?;
+                }
+                copied?;
+                continue;
+            }
+            for name in groups {
+                let kept = ask_group(
+                    &Api::new(gateway.clone()),
+                    &name,
+                    group::Request::Keep(ticket.clone()),
+                )
+                .await;
+                kept.map_err(|_| Trouble::GroupAway(name))?;
+            }
+            ledger.state.finish();
+            let events = vec![Event::bare(
+                stream_of_kind(COMMIT_PREFIX, id, &ledger.state),
+                "CommitEnded",
+                Bytes::new(),
+            )];
+            ledger.store(gateway, Along { events, ..Along::default() }).await?;
+            self.committing.lock().remove(id);
+        }
+        Ok(())
+    }
+
+    /// Finishes the commits that clients and earlier leaders have left. Never returns.
+    pub async fn keep_committing(self: Arc<Self>, gateway: Gateway) {
+        let shard = gateway.shard_of_access();
+        let mut looked = None;
+        loop {
+            sleep(LOOK_EVERY).await;
+            let leadership = shard.raft().leadership().borrow().clone();
+            if !leadership.ready {
+                continue;
+            }
+            if self.leading.lock().is_none_or(|(term, _)| term != leadership.term) {
+                *self.leading.lock() = Some((leadership.term, Instant::now()));
+            }
+            // A region that is sealed leaves its commits to its heir.
+            let era = shard.state().region(|region| {
+                let settled = region
+                    .membership()
+                    .statuses()
+                    .filter(|(name, _)| region.is_settled(name))
+                    .count();
+                Some((leadership.term, settled))
+            });
+            if std::mem::replace(&mut looked, era) != era {
+                let listing = shard.state().region(|region| region.listing());
+                let odd = blocking(move || {
+                    let odd = listing.iter().filter(|(_, head)| head.next_revision % 2 == 1);
+                    odd.filter_map(|(stream, _)| {
+                        Some(stream.strip_prefix(COMMIT_PREFIX)?.rsplit_once('/')?.0.to_owned())
+                    })
+                    .collect()
+                });
+                let odd: Vec<_> = odd.await;
+                self.committing.lock().extend(odd);
+            }
+            let ids = std::mem::take(&mut *self.committing.lock());
+            stream::iter(ids)
+                .for_each_concurrent(RESUMED_AT_ONCE, |id| self.resume(&gateway, id))
+                .await;
+        }
+    }
+
+    async fn resume(&self, gateway: &Gateway, id: String) {
+        let api = Api::new(gateway.clone());
+        let why = match question(&api, &id, super::Request::Resume).ask_once(&api, &[]).await {
+            Ok(Reply::Again(why)) | Err(why) => why,
+            Ok(_) => return,
+        };
+        tracing::warn!(
+            transactional_id = id,
+            why,
+            "a commit of a Kafka producer is not finished, so some of its records cannot be read yet; retrying"
+        );
+        self.committing.lock().insert(id);
+    }
+}
+
+/// Returns the events that go with the change that a request has made.
+fn along(
+    gateway: &Gateway,
+    id: &str,
+    state: &Transaction,
+    asked: Asked,
+    answer: &Result<Answer, Code>,
+) -> Along {
+    let (Request::Stage(_, heads), Ok(Answer::Staged(outcomes))) = (asked.request, answer) else {
+        let began = state.commit().map(|_| {
+            Event::bare(stream_of_kind(COMMIT_PREFIX, id, state), "CommitBegan", Bytes::new())
+        });
+        return Along { events: began.into_iter().collect(), ..Along::default() };
+    };
+    let staged = |((target, _), batch)| Event {
+        metadata: [(STREAM.to_owned(), target)].into(),
+        ..Event::bare(stream_of_kind(STAGED_PREFIX, id, state), "BatchStaged", batch)
+    };
+    let new = heads
+        .into_iter()
+        .zip(asked.batches)
+        .zip(outcomes)
+        .filter(|(_, outcome)| **outcome == Ok(true));
+    let pass =
+        gateway.pass_of_node(Caller::Region(gateway.identity().region().clone()), &asked.on_behalf);
+    Along {
+        events: new.map(|(batch, _)| staged(batch)).collect(),
+        pass: Some(pass),
+        ..Along::default()
+    }
+}
+
+/// Copies the first page of the staged batches to the streams that are not `served`, and notes in `state` what is done.
+async fn copy_page(
+    writer: &Writer<'_>,
+    id: &str,
+    state: &mut Transaction,
+    staged: Range<u64>,
+    served: &BTreeSet<String>,
+    since: Option<Instant>,
+) -> Result<(), Trouble> {
+    let staging = stream_of_kind(STAGED_PREFIX, id, state);
+    let sequence = staged.start + 1;
+    let (reader, name) = (writer.gateway.clone(), staging.clone());
+    let (floor, (end, mut streams)) = blocking(move || {
+        let log = reader.shard_of_access().state();
+        let first = read(log, &name, staged.start)?;
+        Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
+    })
+    .await?;
+    streams.retain(|stream, _| !served.contains(stream));
+    let copy = |(stream, events): (String, Vec<Event>)| {
+        let tag = ProducerTag { id: producer_id(&staging, &stream), epoch: 0, sequence };
+        async move {
+            let written = if planted::is(Bug::KafkaCommitCopiedTwice) {
+                writer.append(submission(None, events).into()).await
+            } else {
+                writer.append_once(Retry { tag, previous: None, floor, since }, events).await
+            };
+            (stream, written)
+        }
+    };
+    let mut outcome = Ok(());
+    for (stream, appended) in join_all(streams.into_iter().map(copy)).await {
+        match appended {
+            // A partition that is deleted for good would have lost the records a moment later.
+            Ok(_) | Err(AppendError::Refused(Refusal::Tombstoned { .. })) => state.serve(stream),
+            Err(error) => outcome = Err(Trouble::Append(error.into())),
+        }
+    }
+    outcome.map(|()| state.copied(end))
+}
+
+/// Returns the revision after the first page, and its events by stream.
+fn read_page(
+    gateway: &Gateway,
+    staging: &str,
+    staged: Range<u64>,
+) -> Result<(u64, BTreeMap<String, Vec<Event>>), Trouble> {
+    let limits = &gateway.settings().limits;
+    let store = gateway.shard_of_access().state().store();
+    let mut streams = BTreeMap::<_, Vec<_>>::new();
+    let mut events = 0;
+    let mut bytes = 0;
+    for revision in staged.clone() {
+        let found = store.read_stream(staging, revision, Direction::Forward, 1, 1)?.pop();
+        let batch = found.and_then(|one| {
+            let (_, stream) = one.event.metadata().into_iter().find(|(key, _)| **key == *STREAM)?;
+            let records = Batch::decode(one.event.payload, &Limits::DEFAULT)
+                .ok()?
+                .records(&Limits::DEFAULT)
+                .ok()?;
+            Some((stream.to_string(), events_of(&stream, records).ok()?))
+        });
+        let (stream, batch) = batch.ok_or_else(|| Trouble::Damaged(staging.to_owned()))?;
+        events += batch.len();
+        bytes += batch.iter().map(Event::encoded_len).sum::<usize>();
+        if revision > staged.start
+            && (events > PAGE_EVENTS.min(limits.append_events)
+                || bytes > PAGE_BYTES.min(limits.append_bytes))
+        {
+            return Ok((revision, streams));
+        }
+        streams.entry(stream).or_default().extend(batch);
+    }
+    Ok((staged.end, streams))
+}

@@ -1,0 +1,33 @@
+//! The question what a region holds. The answer covers everything that the region had acknowledged when it was asked.
+
+use anabranch_api::Api;
+use anabranch_core::codec::Reader;
+use anabranch_core::{Context, RegionName};
+use anabranch_engine::gateway::Gateway;
+
+use super::question::{Reply, Request, question};
+use super::{ANSWER_WITHIN, Trouble};
+
+/// Answers at the leader, once a quorum has confirmed that it still leads.
+pub(super) async fn answer(gateway: &Gateway) -> Result<Reply, Trouble> {
+    let shard = gateway.shard_of_access();
+    let before = shard.raft().leadership().borrow().clone();
+    // A leader that is ready has applied the entries of earlier terms, and acknowledges only what it has applied.
+    if !before.ready
+        || shard.raft().read_index(ANSWER_WITHIN).await.is_err()
+        || shard.raft().leadership().borrow().term != before.term
+    {
+        return Err(Trouble::Elsewhere);
+    }
+    let mut encoded = Vec::new();
+    shard.state().frontier().encode(&mut encoded);
+    Ok(Reply::Frontier(encoded))
+}
+
+/// Asks the leader of a region once. Returns `None` if it does not answer.
+pub(crate) async fn frontier_of(api: &Api, region: &RegionName) -> Option<Context> {
+    let asked = question(api, "", Request::Frontier).encode(&[]);
+    let reply = api.coordinate_in(region, asked, ANSWER_WITHIN).await.ok()?;
+    let Reply::Frontier(encoded) = serde_json::from_slice(&reply).ok()? else { return None };
+    Context::decode(&mut Reader::new(encoded.into())).ok()
+}

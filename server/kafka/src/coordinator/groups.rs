@@ -1,0 +1,149 @@
+//! Groups at their coordinator: storing what they decide, and changing their home.
+
+use std::collections::BTreeSet;
+
+use anabranch_base::env::blocking;
+use anabranch_core::RegionName;
+use anabranch_core::kafka::group::{self, Group};
+use anabranch_core::kafka::{Code, GROUP_PREFIX};
+use anabranch_engine::gateway::Gateway;
+use tokio::time::Instant;
+
+use super::ledger::{self, Along, Head, Ledger};
+use super::question::{Place, Question};
+use super::{Coordinator, Open, Trouble, asking_region, is_on_standby};
+
+/// Longest time for which a new group waits until the other regions have heard of it.
+const HEARD_WITHIN_MS: u64 = 30_000;
+/// Distance between the epochs of two forced moves.
+const EPOCHS_OF_A_MOVE: u32 = 1 << 17;
+/// Largest number of groups in a list.
+const LISTED_MAX: usize = 16_384;
+
+impl Coordinator {
+    pub(super) async fn handle_group(
+        &self,
+        gateway: &Gateway,
+        question: &Question,
+        request: group::Request,
+    ) -> Result<Result<group::Answer, Code>, Trouble> {
+        let own = gateway.identity().region();
+        let (mut slot, quiet_since) = self.groups.lock(&question.id).await?;
+        // The slot is empty until the state is stored, so a request that fails or is dropped leaves nothing behind.
+        let (mut open, place) = Open::of(gateway, question, slot.take()).await?;
+        let is_new = place.head.is_none();
+        if let Some(epoch) = epoch_to_take_over(&place, own) {
+            open.ledger.state.take_over(epoch);
+            open.ledger.store(gateway, Along { epoch: Some(epoch), ..Along::default() }).await?;
+        }
+        let next_home = place
+            .wanted
+            .or_else(|| asking_region(gateway, question).filter(|_| is_on_standby(gateway)));
+        if let Some(to) = next_home.filter(|to| to != own && !is_new) {
+            return Err(open.hand_over(gateway, to).await);
+        }
+        // The members of a group that was only out of memory have been silent all that time.
+        let was_here = place.head.is_some_and(|head| head.writer == *own && head.home == *own);
+        let leading = self.leading.lock().filter(|(term, _)| was_here && *term == open.term);
+        let began = *open
+            .began
+            .get_or_insert(leading.map_or_else(Instant::now, |(_, since)| since.max(quiet_since)));
+        let is_heartbeat = matches!(request, group::Request::Heartbeat(_));
+        let answer = open.ledger.state.handle(began.elapsed(), request);
+        // A leader that was replaced may still say these things: they give nobody a partition or an offset.
+        let is_harmless = matches!(answer, Ok(group::Answer::Wait(_)))
+            || (is_heartbeat && answer.is_ok() && gateway.shard_of_access().raft().is_in_touch());
+        if open.ledger.state.take_change() {
+            open.ledger.store(gateway, Along::default()).await?;
+        } else if !is_harmless {
+            open.confirm(gateway).await?;
+        }
+        let open = slot.insert(open);
+        if !open.is_heard_of
+            && let Some(head) = open.ledger.head.clone()
+        {
+            let (gateway, name) = (gateway.clone(), question.ledger());
+            blocking(move || check_heard_of(&gateway, &name, &head)).await?;
+            open.is_heard_of = true;
+        }
+        Ok(answer)
+    }
+}
+
+/// Returns the epoch with which `own` must take a group over without its old home, if that is due. Each forced move has a higher
+/// epoch than any that a region can have reached by planned ones, even where this region has not heard of them.
+fn epoch_to_take_over(place: &Place, own: &RegionName) -> Option<u32> {
+    let epoch = place.head.as_ref().map_or(0, |head| head.epoch);
+    let is_due = place.head.as_ref().is_some_and(|head| head.home != *own)
+        || epoch / EPOCHS_OF_A_MOVE < place.forced;
+    is_due.then(|| place.forced.max(epoch / EPOCHS_OF_A_MOVE + 1).saturating_mul(EPOCHS_OF_A_MOVE))
+}
+
+/// Refuses while a region that is connected has not heard of a new group. That region would make itself the home too, and
+/// its members would handle everything again. May wait for the disk.
+fn check_heard_of(gateway: &Gateway, name: &str, head: &Head) -> Result<(), Trouble> {
+    let shard = gateway.shard_of_access();
+    if head.epoch > 1 {
+        return Ok(());
+    }
+    let first = ledger::read(shard.state(), &ledger::stream_of(name, &head.writer), 0)?;
+    if gateway.clock().unix_ms().abs_diff(first.stamp().unix_ms()) > HEARD_WITHIN_MS {
+        return Ok(());
+    }
+    let heard = shard.heard();
+    let has_heard = |name: &RegionName| {
+        heard
+            .iter()
+            .any(|digest| digest.origin.region == *name && digest.frontier.covers_dot(&first.dot()))
+    };
+    let is_member =
+        |name: &RegionName| shard.state().region(|region| region.members().contains(name));
+    let links = gateway.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
+    let behind = links
+        .into_iter()
+        .find(|link| link.connected && is_member(&link.region) && !has_heard(&link.region));
+    behind.map_or(Ok(()), |link| Err(Trouble::Unheard(link.region)))
+}
+
+/// Returns the groups that this node can read in its log. Looks at every stream, and waits for the disk.
+pub(crate) fn known_groups(gateway: &Gateway) -> impl Iterator<Item = (String, Group)> {
+    let log = gateway.shard_of_access().state();
+    let listing = log.region(|region| region.listing());
+    let names = listing.iter().filter_map(|(stream, _)| {
+        Some(stream.strip_prefix(GROUP_PREFIX)?.rsplit_once('/')?.0.to_owned())
+    });
+    names.take(LISTED_MAX).collect::<BTreeSet<_>>().into_iter().filter_map(|name| {
+        let ledger = format!("{GROUP_PREFIX}{name}");
+        Some((name, Ledger::load(gateway, &ledger, Head::of(log, &ledger).ok()?).ok()?.state))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forced_move_outranks_the_moves_before_it() {
+        let eu: RegionName = "eu".parse().unwrap();
+        let take_over = |known: Option<(u32, &str)>, forced| {
+            let head = known.map(|(epoch, home)| Head {
+                epoch,
+                writer: eu.clone(),
+                revision: 0,
+                home: home.parse().unwrap(),
+            });
+            epoch_to_take_over(&Place { head, home: eu.clone(), wanted: None, forced }, &eu)
+                .map(|epoch| epoch / EPOCHS_OF_A_MOVE)
+        };
+        assert_eq!(take_over(Some((1, "eu")), 0), None);
+        assert_eq!(take_over(Some((1, "us")), 0), Some(1), "an heir");
+        assert_eq!(take_over(Some((1, "us")), 2), Some(2), "back after a planned move");
+        assert_eq!(
+            take_over(Some((1, "eu")), 2),
+            Some(2),
+            "back after a forced move whose state has not arrived"
+        );
+        assert_eq!(take_over(None, 1), Some(1));
+        assert_eq!(take_over(Some((2 * EPOCHS_OF_A_MOVE, "eu")), 2), None, "once is enough");
+    }
+}

@@ -1,0 +1,197 @@
+//! Fetching records from this node's log.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::Refusal;
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::kafka::Code;
+use anabranch_core::region::Region;
+use anabranch_views::read::revisions;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Kafka;
+use super::ahead::Inquiry;
+use super::batch;
+use super::connection::Session;
+use super::partition::Found;
+use super::topics::Partition;
+use super::wire::{self, ByTopic, In, Out, Read};
+
+const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
+/// Bytes of records in an answer. One record always fits.
+const ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// Longest wait for records.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Pause between two looks at an offset that is beyond the end.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Time by which a batch without records comes after the client's wait. kafka-go takes it for a time-out then, and otherwise
+/// loses its offset.
+const EMPTY_BATCH_LATE: Duration = Duration::from_millis(10);
+
+/// Records that are asked for.
+#[derive(Clone)]
+struct Wanted {
+    partition: Partition,
+    offset: u64,
+    bytes: usize,
+    /// Inquiry about the offset, if it was beyond the end before.
+    inquiry: Option<Arc<Inquiry>>,
+}
+
+/// Content of a partition from an offset on.
+#[derive(Clone)]
+enum Content {
+    Nothing,
+    Records(Vec<u8>),
+    /// Deleted events up to the end.
+    Deleted,
+    /// Deleted events, of which the last is not found yet.
+    Searching,
+}
+
+/// Offsets that a partition has, and its content.
+type Fetched = Result<(Range<u64>, Content), Code>;
+
+pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let _replica = from.i32()?;
+    let until = Instant::now() + WAIT_MAX.min(Duration::from_millis(from.i32()?.max(0) as u64));
+    let wants_some = from.i32()? > 0;
+    let bytes = (from.i32()?.max(1) as usize).min(ANSWER_BYTES);
+    let _isolation = from.i8()?;
+    let _session = from.since(7, In::i64)?;
+    let asked = from.by_topic(|from| {
+        let _leader_epoch = from.since(9, In::i32)?;
+        let offset = from.i64()?;
+        let _first_offset = from.since(5, In::i64)?;
+        Ok((offset, from.i32()?.max(1) as usize))
+    })?;
+    session.fetches += 1;
+    let kafka = Arc::clone(&session.kafka);
+    let mut walked = kafka.offsets.walked();
+    let fetched = loop {
+        walked.borrow_and_update();
+        kafka.gateway().renew(&mut session.pass)?;
+        let wanted = wire::map(asked.clone(), |topic, partition, (offset, bytes)| {
+            let partition = session.readable(topic, partition)?;
+            let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
+            Ok(Wanted { inquiry: session.ahead.of(&partition, offset), partition, offset, bytes })
+        });
+        let turn = session.pass.account.step().await.map_err(Refusal::from)?;
+        let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
+        let fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
+        drop(turn);
+        let mut ahead = Vec::new();
+        let mut logs = Vec::new();
+        let mut has_category = false;
+        for pair in wire::entries(&wanted).zip(wire::entries(&fetched)) {
+            let (Ok(one), Ok((held, _))) = pair else { continue };
+            if one.offset > held.end {
+                ahead.push((one.partition.clone(), one.offset));
+            }
+            match &one.partition {
+                Partition::Log(stream) => logs.push((stream.as_str(), held.end)),
+                Partition::Category(..) => has_category = true,
+            }
+        }
+        session.ahead.follow(&kafka, ahead);
+        let has = |is: fn(&Fetched) -> bool| wire::entries(&fetched).any(is);
+        if !wants_some || has(|one| matches!(one, Err(_) | Ok((_, Content::Records(_))))) {
+            break fetched;
+        }
+        let is_searching = has(|one| matches!(one, Ok((_, Content::Searching))));
+        let has_deleted = has(|one| matches!(one, Ok((_, Content::Deleted))));
+        let until = if has_deleted { until + EMPTY_BATCH_LATE } else { until };
+        tokio::select! {
+            biased;
+            () = sleep_until(until) => break fetched,
+            () = tokio::task::yield_now(), if is_searching => {}
+            () = kafka.await_records(&logs), if !logs.is_empty() => {}
+            Ok(()) = walked.changed(), if has_category => {}
+            () = sleep(LOOK_EVERY), if !session.ahead.is_empty() => {}
+        }
+    };
+    // No sessions are kept: the client names all its partitions each time.
+    out.throttle(0).since(7, |out| out.code(None).i32(0)).by_topic(fetched, |out, fetched| {
+        out.code(fetched.as_ref().err().copied());
+        let (first, end, batch) = fetched.map_or((-1, -1, Vec::new()), |(held, content)| {
+            let batch = match content {
+                Content::Records(batch) => batch,
+                // Such a batch takes a consumer to the end, so that its lag is 0.
+                Content::Deleted => batch::encode(held.end - 1, held.end, &[]),
+                Content::Nothing | Content::Searching => Vec::new(),
+            };
+            (held.start.cast_signed(), held.end.cast_signed(), batch)
+        });
+        // Everything is stable, nothing is aborted, and no other broker is preferred.
+        out.i64(end)
+            .i64(end)
+            .since(5, |out| out.i64(first))
+            .length(0)
+            .since(11, |out| out.i32(-1))
+            .bytes(&batch)
+    });
+    Ok(true)
+}
+
+impl Session {
+    pub(super) fn readable(&self, topic: &str, partition: i32) -> Result<Partition, Code> {
+        let partition = self.kafka.partition(&self.pass, &MAY_FETCH, topic, partition)?;
+        // A node that is cut off from its region sends its consumers to the others.
+        if self.gateway().shard_of_access().raft().is_in_touch() {
+            Ok(partition)
+        } else {
+            Err(Code::NotLeaderOrFollower)
+        }
+    }
+}
+
+impl Kafka {
+    /// Waits until one of these streams has grown beyond its end.
+    async fn await_records(&self, ends: &[(&str, u64)]) {
+        let mut applied = self.state().applied();
+        let has_grown =
+            |region: &Region| ends.iter().any(|(stream, end)| revisions(region, stream) > *end);
+        while !self.state().region(has_grown) && applied.changed().await.is_ok() {}
+    }
+
+    /// Fetches up to `room` bytes. Partitions take turns at being the first, so that a busy one starves no other.
+    fn fetch_all(
+        &self,
+        wanted: ByTopic<Result<Wanted, Code>>,
+        mut room: usize,
+        turn: usize,
+    ) -> ByTopic<Fetched> {
+        let all: Vec<_> = wire::entries(&wanted).collect();
+        let mut fetched: Vec<Fetched> = vec![Err(Code::RequestTimedOut); all.len()];
+        for nth in (0..all.len()).map(|nth| (nth + turn) % all.len()) {
+            fetched[nth] = all[nth].clone().and_then(|one| self.fetch_one(one, &mut room));
+        }
+        let mut fetched = fetched.into_iter();
+        wire::map(wanted, |_, _, _| fetched.next().expect("each partition has its outcome"))
+    }
+
+    fn fetch_one(&self, wanted: Wanted, room: &mut usize) -> Fetched {
+        let Wanted { partition, offset, bytes, inquiry } = wanted;
+        let held = self.first_known(&partition)..self.end(&partition)?;
+        // A category topic passes over deleted events instead: a reset to the end would skip the live ones of other streams.
+        let is_gone = offset < held.start && matches!(partition, Partition::Log(_));
+        if is_gone || inquiry.map_or(Ok(false), |one| self.is_beyond(&partition, offset, &one))? {
+            return Err(Code::OffsetOutOfRange);
+        }
+        if offset >= held.end || *room == 0 {
+            return Ok((held, Content::Nothing));
+        }
+        let Found { next, records, bytes } =
+            self.read(&partition, offset.max(held.start)..held.end, bytes.min(*room))?;
+        *room = room.saturating_sub(bytes);
+        let content = match records.first() {
+            Some((first, _)) => Content::Records(batch::encode(*first, next, &records)),
+            None if next >= held.end => Content::Deleted,
+            None => Content::Searching,
+        };
+        Ok((held, content))
+    }
+}

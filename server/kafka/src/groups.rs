@@ -1,0 +1,256 @@
+//! Requests about the members of a group. Subscriptions and assignments travel as base64.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::kafka::group::{Answer, By, Group, Join, Member, Request};
+use anabranch_core::kafka::{Code, category_of};
+use anabranch_engine::gateway::Pass;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::connection::{REQUEST_BYTES, Session};
+use super::coordinator::{self, known_groups};
+use super::topics::{NOT_TOLD, permitted};
+use super::wire::{In, Out, Read};
+
+/// First and longest pause before a member that waits asks again.
+const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Longest wait for the other members. The member then joins again.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Number of characters of a client's name that its member keeps.
+const CLIENT_CHARACTERS: usize = 64;
+
+/// Reads the generation and the id of a member, and from a version on its instance id, which is ignored.
+pub(super) fn read_by(from: &mut In, instance_since: i16) -> Read<By> {
+    let by = By { generation: from.i32()?, member: from.text()? };
+    from.since(instance_since, In::optional_text).map(|_| by)
+}
+
+fn read_named_bytes(from: &mut In) -> Read<(String, String)> {
+    Ok((from.text()?, STANDARD.encode(from.bytes()?)))
+}
+
+fn decoded(text: &str) -> Vec<u8> {
+    STANDARD.decode(text).unwrap_or_default()
+}
+
+/// Returns the topics in a consumer's subscription.
+fn topics_in(subscription: &str) -> Vec<String> {
+    let mut from = In::new(Bytes::from(decoded(subscription)));
+    from.i16().and_then(|_version| from.list(In::text)).unwrap_or_default()
+}
+
+fn may_consume<'a>(pass: &Pass, topics: impl IntoIterator<Item = &'a str>) -> bool {
+    let may = |topic| {
+        category_of(topic)
+            .is_ok_and(|category| pass.may(&Verb::Consume.on(Streams::Category(category))))
+    };
+    pass.permissions().is_none() || topics.into_iter().all(may)
+}
+
+impl Session {
+    /// Asks the coordinator of a group, for a caller who may consume something.
+    pub(super) async fn ask_group(&self, group: &str, request: Request) -> Result<Answer, Code> {
+        self.pass
+            .check_some(&Verb::Consume.on(Streams::ALL))
+            .map_err(|_| Code::GroupAuthorizationFailed)?;
+        coordinator::ask_group(&self.kafka.api, group, request).await
+    }
+
+    /// Refuses unless the caller may consume all these topics of a group.
+    pub(super) fn check_topics<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), Code> {
+        let is_denied = |topic| {
+            permitted(&self.pass, &[Verb::Consume], topic) == Err(Code::TopicAuthorizationFailed)
+        };
+        if topics.into_iter().any(is_denied) { Err(Code::GroupAuthorizationFailed) } else { Ok(()) }
+    }
+
+    /// Refuses unless the caller may consume all topics that a group has now.
+    pub(super) async fn check_group(&self, group: &str) -> Result<(), Code> {
+        if self.pass.permissions().is_some()
+            && let Answer::Progress { topics, .. } =
+                self.ask_group(group, Request::Progress).await?
+        {
+            self.check_topics(topics.iter().map(String::as_str))?;
+        }
+        Ok(())
+    }
+
+    /// Asks until the other members have done their part.
+    async fn await_others(
+        &self,
+        group: &str,
+        request: impl Fn(Option<i32>) -> Request,
+    ) -> Result<Answer, Code> {
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut since = None;
+        let mut pause = PAUSE_FIRST;
+        while Instant::now() < deadline {
+            match self.ask_group(group, request(since)).await? {
+                Answer::Wait(generation) => since = Some(generation),
+                answer => return Ok(answer),
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+        Err(Code::RebalanceInProgress)
+    }
+
+    async fn join_group(&self, group: &str, join: Join) -> Result<Answer, Code> {
+        self.check_topics(join.member.topics.iter().map(String::as_str))?;
+        self.check_group(group).await?;
+        self.await_others(group, |since| Request::Join(Join { since, ..join.clone() })).await
+    }
+
+    async fn described(&self, group: &str) -> Result<Group, Code> {
+        let Answer::Described(group) = self.ask_group(group, Request::Describe).await? else {
+            return Err(Code::InvalidRequest);
+        };
+        self.check_topics(group.topics()).map(|()| *group)
+    }
+}
+
+pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let group = from.text()?;
+    let session_ms = from.i32()?.cast_unsigned();
+    let rebalance_ms = from.since(1, In::i32)?.map_or(session_ms, |ms| ms.max(0).cast_unsigned());
+    let mut id = from.text()?;
+    let _instance = from.since(5, In::optional_text)?;
+    let kind = from.text()?;
+    let protocols = from.structs(read_named_bytes)?;
+    let client = format!("{:.CLIENT_CHARACTERS$}", session.client);
+    let has_no_id = id.is_empty();
+    if has_no_id {
+        id = format!("{client}-{:032x}", session.gateway().seeds().next_u128());
+        session.new_member = Some(id.clone());
+    }
+    // A client that knows its id leaves no ghost behind if it has to ask again.
+    let joined = if has_no_id && from.version >= 4 {
+        Err(Code::MemberIdRequired)
+    } else {
+        let topics = protocols
+            .iter()
+            .filter(|_| kind == "consumer")
+            .flat_map(|(_, subscription)| topics_in(subscription))
+            .collect();
+        let host = format!("/{}", session.remote.address.ip());
+        let member = Member {
+            client,
+            host,
+            session_ms,
+            rebalance_ms,
+            topics,
+            protocols,
+            assignment: String::new(),
+        };
+        let is_new = session.new_member.take().is_some_and(|new| new == id);
+        session.join_group(&group, Join { id: id.clone(), is_new, since: None, kind, member }).await
+    };
+    out.throttle(2).code(joined.as_ref().err().copied());
+    match joined {
+        Ok(Answer::Joined { generation, protocol, leader, members }) => {
+            out.i32(generation).text(&protocol).text(&leader).text(&id).structs(
+                members,
+                |out, (id, subscription)| {
+                    out.text(&id).since(5, Out::null_text).bytes(&decoded(&subscription))
+                },
+            )
+        }
+        _ => out.i32(-1).text("").text("").text(&id).length(0),
+    };
+    Ok(true)
+}
+
+pub(super) async fn sync(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let group = from.text()?;
+    let by = read_by(&mut from, 3)?;
+    let parts = BTreeMap::from_iter(from.structs(read_named_bytes)?);
+    let synced = session.await_others(&group, |_| Request::Sync(by.clone(), parts.clone())).await;
+    let part = if let Ok(Answer::Assigned(part)) = &synced { decoded(part) } else { Vec::new() };
+    out.throttle(1).code(synced.err()).bytes(&part);
+    Ok(true)
+}
+
+pub(super) async fn heartbeat(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let group = from.text()?;
+    let heard = session.ask_group(&group, Request::Heartbeat(read_by(&mut from, 3)?)).await;
+    out.throttle(1).code(heard.err());
+    Ok(true)
+}
+
+pub(super) async fn leave(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let group = from.text()?;
+    out.throttle(1);
+    if from.version < 3 {
+        out.code(session.ask_group(&group, Request::Leave(from.text()?)).await.err());
+        return Ok(true);
+    }
+    let members = from.structs(|from| Ok((from.text()?, from.optional_text()?)))?;
+    out.code(None).length(members.len());
+    for (id, instance) in members {
+        let left = session.ask_group(&group, Request::Leave(id.clone())).await;
+        out.text(&id).optional_text(instance.as_deref()).code(left.err());
+    }
+    Ok(true)
+}
+
+pub(super) async fn describe(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let names = BTreeSet::from_iter(from.list(In::text)?);
+    out.throttle(1).length(names.len());
+    for name in names {
+        let group = if out.len() < REQUEST_BYTES {
+            session.described(&name).await
+        } else {
+            Err(Code::InvalidRequest)
+        };
+        out.code(group.as_ref().err().copied());
+        let group = group.unwrap_or_default();
+        out.text(&name).text(group.state()).text(group.kind()).text(group.protocol());
+        out.structs(group.members(), |out, (id, member)| {
+            out.text(id).since(4, Out::null_text).text(&member.client).text(&member.host);
+            out.bytes(&decoded(member.subscription(group.protocol()).unwrap_or_default()))
+                .bytes(&decoded(&member.assignment))
+        });
+        out.since(3, |out| out.i32(NOT_TOLD));
+    }
+    Ok(true)
+}
+
+pub(super) async fn list(session: &mut Session, _: In, out: &mut Out) -> Read<bool> {
+    // Clients ask every broker, and some of them do not remove duplicates.
+    let is_leader = session.gateway().shard_of_access().raft().leadership().borrow().mine;
+    let gateway = session.gateway().clone();
+    let pass = Arc::clone(&session.pass);
+    let list = move |_: &_| {
+        let visible = known_groups(&gateway)
+            .filter(|(_, group)| group.exists() && may_consume(&pass, group.topics()));
+        visible.map(|(name, group)| (name, group.kind().to_owned())).collect()
+    };
+    let groups: Vec<_> =
+        if is_leader { session.pass.account.long_work(list).await } else { Vec::new() };
+    out.throttle(1).code(None).structs(groups, |out, (name, kind)| out.text(&name).text(&kind));
+    Ok(true)
+}
+
+pub(super) async fn delete(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let names = from.list(In::text)?;
+    out.throttle(0).length(names.len());
+    for name in names {
+        let deleted = async {
+            session.check_group(&name).await?;
+            session.ask_group(&name, Request::Delete).await
+        };
+        let code = deleted.await.err();
+        out.text(&name).code(code);
+    }
+    Ok(true)
+}

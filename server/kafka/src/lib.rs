@@ -1,0 +1,119 @@
+//! The protocol of Kafka's clients, on a port of its own (docs/kafka.md, ADR 0033).
+//!
+//! Every node answers every request, so a client never has to leave its region:
+//!
+//! - Records are appended through the gateway, which carries them to the home of their topic ([`produce`]).
+//! - They are fetched from this node's own log ([`fetch`]).
+//! - Requests about groups and transactions go to the leader of their home region ([`coordinator`]).
+
+mod admin;
+mod ahead;
+mod batch;
+mod connection;
+mod coordinator;
+mod fetch;
+mod groups;
+mod list_offsets;
+mod login;
+mod memo;
+mod once;
+mod partition;
+mod produce;
+mod progress;
+mod record;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod transactions;
+mod wire;
+
+pub use coordinator::Coordinator;
+
+use std::sync::Arc;
+
+use anabranch_api::Api;
+use anabranch_base::env::Listener;
+use anabranch_engine::gateway::Gateway;
+use anabranch_engine::shard::ShardState;
+use anabranch_views::offsets::Offsets;
+use anabranch_views::states::SharedStates;
+use futures_util::StreamExt;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use memo::Memo;
+use topics::Partition;
+
+/// Parts that the port is served from.
+pub struct Parts {
+    /// The node's own services.
+    pub api: Api,
+    /// Place for the offsets of category topics.
+    pub states: Arc<SharedStates>,
+    /// Name of the installation.
+    pub cluster: String,
+    /// Distance from the port of a node's API to its port for Kafka's clients.
+    pub distance: i32,
+}
+
+/// Things that all connections share.
+struct Kafka {
+    api: Api,
+    offsets: Arc<Offsets>,
+    cluster: String,
+    distance: i32,
+    starts: Memo<Partition, partition::Start>,
+    /// Ends of runs of deleted events, by the offset from which a consumer has read.
+    holes: Memo<(Partition, u64), u64>,
+    times: Memo<Partition, list_offsets::Times>,
+    searches: once::Searches,
+}
+
+impl Kafka {
+    fn gateway(&self) -> &Gateway {
+        self.api.gateway()
+    }
+
+    /// Returns the applied state. The global order is that of one log, so this protocol needs a region with one shard.
+    fn state(&self) -> &Arc<ShardState> {
+        self.gateway().shard_of_access().state()
+    }
+
+    /// Returns a random number that is not negative.
+    fn random(&self) -> i64 {
+        self.gateway().seeds().next_u128() as i64 & i64::MAX
+    }
+}
+
+/// Serves Kafka's clients until `stop` is done, and then closes their connections.
+pub async fn serve(listener: Box<dyn Listener>, parts: Parts, stop: impl Future<Output = ()>) {
+    let Parts { api, states, cluster, distance } = parts;
+    let stopping = watch::Sender::new(false);
+    let (offsets, counting) = Offsets::open(
+        Arc::clone(api.gateway().shard_of_access().state()),
+        states,
+        stopping.subscribe(),
+    );
+    let kafka = Arc::new(Kafka {
+        api,
+        offsets,
+        cluster,
+        distance,
+        starts: Memo::default(),
+        holes: Memo::default(),
+        times: Memo::default(),
+        searches: Arc::default(),
+    });
+    let accepting = async {
+        let mut incoming =
+            kafka.gateway().connections(listener, "kafka").take_until(Box::pin(stop));
+        let mut open = JoinSet::new();
+        while let Some(Ok(stream)) = incoming.next().await {
+            while open.try_join_next().is_some() {}
+            open.spawn(connection::serve(Arc::clone(&kafka), stream));
+        }
+        open.shutdown().await;
+        stopping.send_replace(true);
+    };
+    tokio::join!(accepting, counting);
+}

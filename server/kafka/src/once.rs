@@ -1,0 +1,237 @@
+//! Appends a batch once, even if the region has forgotten its retry key (ADR 0014).
+//!
+//! Kafka's producers do not say whether a batch is a retry. So every batch is sent as a retry, as old as it can be. If the
+//! region cannot tell, the partition can: the log keeps the retry key of each append, also after compaction. This node searches
+//! its copy of the partition, and then expects the revision up to which it has searched. If others have written since,
+//! the refusal names the true end. After a search up to there, the batch is known to be younger than that refusal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::event::{ContentHash, ProducerTag};
+use anabranch_core::region::{Known, RequestKey};
+use anabranch_core::sequencer::{Expectation, Expected};
+use anabranch_core::stamp::EPOCH_UNIX_MS;
+use anabranch_core::{Event, Refusal, Stamp};
+use anabranch_engine::gateway::{Append, AppendError, Call, Doubt, Gateway};
+use anabranch_engine::shard::ShardState;
+use anabranch_log::index::Direction;
+use anabranch_log::store::{Store, StoreError};
+use anabranch_views::read::revisions;
+use tokio::time::{Instant, timeout_at};
+
+use super::memo::Memo;
+use super::produce::submission;
+
+/// Random bits of a producer's id. The bits above them hold the time of its birth, in steps of [`BIRTH_STEP_MS`].
+const RANDOM_BITS: u32 = 36;
+const BIRTH_STEP_MS: u64 = 16_000;
+/// Number at which sequences wrap around.
+const SEQUENCES: u64 = 1 << 31;
+
+/// Returns the id of a new producer. `newest` is the stamp of the region's newest event.
+pub(super) fn new_producer(newest: Stamp, random: i64) -> i64 {
+    let steps = newest.unix_ms().saturating_sub(EPOCH_UNIX_MS) / BIRTH_STEP_MS;
+    ((steps << RANDOM_BITS).cast_signed() | (random & ((1 << RANDOM_BITS) - 1))) & i64::MAX
+}
+
+/// Returns a stamp before which a producer has written nothing. An id that names the future holds no time.
+pub(super) fn birth_of(producer: i64, newest: Stamp) -> Stamp {
+    let steps = producer.cast_unsigned() >> RANDOM_BITS;
+    let birth = Stamp::from_unix_ms(EPOCH_UNIX_MS + steps * BIRTH_STEP_MS);
+    if birth <= newest { birth } else { Stamp::ZERO }
+}
+
+/// Facts by which an earlier append of a batch is found. A producer's batches are in the order of their sequences.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Retry {
+    pub(super) tag: ProducerTag,
+    /// Retry key of the batch before, if it is known.
+    pub(super) previous: Option<ProducerTag>,
+    /// Stamp below which the batch was not written.
+    pub(super) floor: Stamp,
+    /// Time before which it was not written, if one is known.
+    pub(super) since: Option<Instant>,
+}
+
+/// Batch that is in this node's log.
+pub(super) struct Written {
+    pub(super) offset: u64,
+    /// True if this very call has written it.
+    pub(super) is_new: bool,
+}
+
+/// Result of the search for a retry key.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Searched {
+    At(u64, ContentHash),
+    /// The producer has written in this later epoch.
+    Fenced(u32),
+    NotBefore(u64),
+}
+
+/// Searches that were made. One that outlasts its request serves the next attempt.
+pub(super) type Searches = Arc<Memo<ProducerTag, Searched>>;
+
+/// Caller who appends batches to partitions.
+pub(super) struct Writer<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) searches: &'a Searches,
+    pub(super) call: Call,
+    pub(super) deadline: Instant,
+}
+
+impl Writer<'_> {
+    fn state(&self) -> &Arc<ShardState> {
+        self.gateway.shard_of_access().state()
+    }
+
+    fn in_doubt(&self, why: String) -> AppendError {
+        AppendError::Unknown {
+            doubt: Doubt::Late,
+            waited: self.call.within.unwrap_or_default(),
+            why,
+        }
+    }
+
+    /// Appends, and waits until this node holds the records. So no end offset of this region is behind an acknowledgement.
+    pub(super) async fn append(&self, append: Append) -> Result<Written, AppendError> {
+        let within = Some(self.deadline.saturating_duration_since(Instant::now()));
+        let appended = self.gateway.append(Call { within, ..self.call.clone() }, append).await;
+        let appended = appended.map_err(|failed| *failed.error)?;
+        let Some((stream, last)) = appended.revisions.first() else {
+            return Err(self.in_doubt("the answer names no revision".to_owned()));
+        };
+        self.await_end(stream, last + 1).await?;
+        Ok(Written { offset: last + 1 - u64::from(appended.events), is_new: !appended.repeated })
+    }
+
+    async fn await_end(&self, stream: &str, end: u64) -> Result<(), AppendError> {
+        let mut applied = self.state().applied();
+        while self.state().region(|region| revisions(region, stream)) < end {
+            if !matches!(timeout_at(self.deadline, applied.changed()).await, Ok(Ok(()))) {
+                return Err(self.in_doubt(format!("the end of {stream} has not arrived here yet")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the events of one partition, unless they are there.
+    pub(super) async fn append_once(
+        &self,
+        retry: Retry,
+        events: Vec<Event>,
+    ) -> Result<Written, AppendError> {
+        let batch = Append::from(submission(Some(retry.tag), events));
+        let stream = &batch.submission.request.events[0].stream;
+        let mut since = retry.since;
+        loop {
+            let mut aged = batch.clone();
+            aged.submission.first_sent = Some(since.map_or(Duration::MAX, |at| at.elapsed()));
+            let forgotten = match self.append(aged).await {
+                Err(forgotten @ AppendError::Forgotten { .. }) => forgotten,
+                outcome => return outcome,
+            };
+            let is_used = self.state().region(|region| region.has_written(retry.tag)) == Some(true);
+            let end = match self.find(retry, &batch).await? {
+                Ok(written) => return Ok(written),
+                // The sequences have wrapped around. The producer must begin anew.
+                Err(_) if is_used => return Err(forgotten),
+                Err(end) => end,
+            };
+            let mut exact = batch.clone();
+            let expected = end.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+            exact.submission.expectations.push(Expectation { stream: stream.clone(), expected });
+            since = Some(Instant::now());
+            let last = match self.append(exact).await {
+                Err(AppendError::Refused(Refusal::WrongRevision { found, .. })) => {
+                    found.first().and_then(|wrong| wrong.actual)
+                }
+                Err(AppendError::Forgotten { .. }) => None,
+                outcome => return outcome,
+            };
+            let Some(last) = last.filter(|_| Instant::now() < self.deadline) else {
+                return Err(self.in_doubt(format!("this node is behind the end of {stream}")));
+            };
+            self.await_end(stream, last + 1).await?;
+            if let Ok(written) = self.find(retry, &batch).await? {
+                return Ok(written);
+            }
+        }
+    }
+
+    /// Looks for a batch in this node's copy of its partition. Returns the end of that copy if the batch is not there.
+    pub(super) async fn find(
+        &self,
+        retry: Retry,
+        batch: &Append,
+    ) -> Result<Result<Written, u64>, AppendError> {
+        let Retry { tag, previous, floor, .. } = retry;
+        let request = &batch.submission.request;
+        let stream = request.events[0].stream.clone();
+        let content = request.content_hash();
+        let (end, is_absent) = self.state().region(|region| {
+            let key = RequestKey { producer: Some(tag), ids: &[], content, first_sent: floor };
+            // The memory forgets the batches of a producer in their order.
+            let is_next = previous.and_then(|previous| region.has_written(previous)) == Some(true)
+                && region.has_written(tag) == Some(false);
+            (revisions(region, &stream), is_next || region.known(&key) == Known::New)
+        });
+        if is_absent {
+            return Ok(Err(end));
+        }
+        let state = Arc::clone(self.state());
+        let searches = Arc::clone(self.searches);
+        let searching = self.call.pass.account.append_work(move |_| {
+            let start = match searches.of(&tag) {
+                Some(Searched::NotBefore(start)) => start,
+                Some(searched) => return Ok(searched),
+                None => 0,
+            };
+            search(state.store(), &stream, start..end, retry)
+                .inspect(|searched| searches.keep(tag, *searched))
+        });
+        match searching.await {
+            Ok(Searched::At(offset, found)) if found == content => {
+                Ok(Ok(Written { offset, is_new: false }))
+            }
+            Ok(Searched::At(..)) => Err(Refusal::SequenceReused { sequence: tag.sequence }.into()),
+            Ok(Searched::Fenced(epoch)) => Err(Refusal::Fenced { epoch }.into()),
+            Ok(Searched::NotBefore(end)) => Ok(Err(end)),
+            Err(error) => Err(self.in_doubt(format!("look for an earlier attempt: {error}"))),
+        }
+    }
+}
+
+/// Searches revisions of a stream backwards, one bundle at a time, up to an earlier batch of the producer.
+fn search(
+    store: &Store,
+    stream: &str,
+    mut open: std::ops::Range<u64>,
+    Retry { tag, floor, .. }: Retry,
+) -> Result<Searched, StoreError> {
+    let absent = Searched::NotBefore(open.end);
+    while let Some(revision) = open.next_back() {
+        let last = store.read_applied(stream, revision, Direction::Backward, 1, 1)?.pop();
+        let Some(last) = last.filter(|last| last.stamp() >= floor) else { break };
+        for request in last.source.bundle().look().iter().rev() {
+            let Some(first) = request.events.iter().find(|event| event.stream == stream) else {
+                continue;
+            };
+            let (_, offset) = last.source.numbers(first);
+            open.end = open.end.min(offset);
+            let Some(other) = request.producer.filter(|other| other.id == tag.id) else { continue };
+            if other == tag {
+                return Ok(Searched::At(offset, request.content_hash()));
+            }
+            if other.epoch > tag.epoch {
+                return Ok(Searched::Fenced(other.epoch));
+            }
+            let behind = tag.sequence.wrapping_sub(other.sequence) % SEQUENCES;
+            if other.epoch < tag.epoch || behind < SEQUENCES / 2 {
+                return Ok(absent);
+            }
+        }
+    }
+    Ok(absent)
+}

@@ -1,0 +1,234 @@
+//! Reading one partition from this node's log: its ends, and its records. All of this may wait for the disk.
+
+use std::ops::Range;
+
+use anabranch_base::keys::plain;
+use anabranch_core::Dot;
+use anabranch_core::kafka::kind::adds_partition;
+use anabranch_core::kafka::{Code, topic_stream};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_views::offsets::NotBuilt;
+use anabranch_views::read::{first_kept, first_kept_in, is_deleted, revisions};
+
+use super::Kafka;
+use super::batch::Record;
+use super::record::record_of;
+use super::topics::Partition;
+
+/// Number of pages of a partition that one step reads at most.
+const PAGES: usize = 8;
+/// Number of events on a page, and bytes of the bundles that hold them.
+const PAGE: usize = 4096;
+const PAGE_BUNDLE_BYTES: usize = 4 * 1024 * 1024;
+/// Bytes of events on a page, while the first record is searched.
+const SEARCH_BYTES: usize = 64 * 1024;
+
+/// Records that were found in a partition.
+pub(super) struct Found {
+    /// Offset after the last one that was looked at.
+    pub(super) next: u64,
+    pub(super) records: Vec<(u64, Record)>,
+    pub(super) bytes: usize,
+}
+
+/// State of the search for the first record of a partition.
+#[derive(Clone, Default)]
+pub(super) struct Start {
+    /// Offset before which there is no record.
+    offset: u64,
+    /// Stream and identity of the record at that offset, if one was found.
+    record: Option<(String, Dot)>,
+    has_failed: bool,
+}
+
+/// Returns a code after which consumers ask again. Java's end at the one that producers get.
+pub(super) fn not_built(_: NotBuilt) -> Code {
+    Code::NotLeaderOrFollower
+}
+
+fn unreadable(error: StoreError) -> Code {
+    tracing::warn!(%error, "cannot read the records for a Kafka client; it will ask again");
+    Code::KafkaStorageError
+}
+
+impl Kafka {
+    /// Returns the offset after the last record that can be read.
+    pub(super) fn end(&self, partition: &Partition) -> Result<u64, Code> {
+        Ok(match partition {
+            Partition::Log(stream) => self.state().region(|region| revisions(region, stream)),
+            Partition::Category(category, nth) => {
+                let ends = self.offsets.ends(category).map_err(not_built)?;
+                ends.get(*nth).copied().unwrap_or_default()
+            }
+        })
+    }
+
+    /// Returns the offset of the first record, or the end if there is none.
+    pub(super) fn first(&self, partition: &Partition) -> Result<u64, Code> {
+        self.find_start(partition, usize::MAX)
+    }
+
+    /// Returns the same as [`first`](Self::first), or less if that takes long. An archive that is away must not stop the
+    /// consumers of new records.
+    pub(super) fn first_known(&self, partition: &Partition) -> u64 {
+        let known = self.starts.of(partition).unwrap_or_default();
+        let pages = if known.has_failed { 0 } else { PAGES };
+        self.find_start(partition, pages).unwrap_or(known.offset)
+    }
+
+    /// Returns false if each offset of the partition has a record. Never waits for the disk.
+    fn may_have_holes(&self, partition: &Partition) -> bool {
+        self.state().region(|region| {
+            let deleted = region.retention().deleted();
+            match partition {
+                Partition::Log(stream) => !deleted.of_stream(stream).is_empty(),
+                Partition::Category(category, _) => {
+                    !deleted.is_empty() || region.stream(&topic_stream(category)).is_some()
+                }
+            }
+        })
+    }
+
+    /// Returns the first offset if it is known without waiting for the disk.
+    pub(super) fn first_at_hand(&self, partition: &Partition) -> Option<u64> {
+        if !self.may_have_holes(partition) {
+            return Some(0);
+        }
+        let start = self.starts.of(partition)?;
+        let (stream, Dot { origin, seq }) = start.record?;
+        let is_gone =
+            self.state().region(|region| region.retention().deleted().has(&stream, &origin, seq));
+        (!is_gone).then_some(start.offset)
+    }
+
+    fn find_start(&self, partition: &Partition, pages: usize) -> Result<u64, Code> {
+        if let Some(first) = self.first_at_hand(partition) {
+            return Ok(first);
+        }
+        let end = self.end(partition)?;
+        let mut start = Start { record: None, ..self.starts.of(partition).unwrap_or_default() };
+        if let Partition::Log(stream) = partition {
+            start.offset = start.offset.max(first_kept(&**self.state(), stream, end));
+        }
+        for _ in 0..pages {
+            if start.record.is_some() || start.offset >= end {
+                break;
+            }
+            let page = self.page(partition, start.offset, SEARCH_BYTES);
+            start.has_failed = page.is_err();
+            for one in page.iter().flatten().take((end - start.offset) as usize) {
+                if let Some(one) = one.as_ref().filter(|one| self.is_record(one)) {
+                    start.record = Some((one.event.stream.to_string(), one.dot()));
+                    break;
+                }
+                start.offset += 1;
+            }
+            self.starts.keep(partition.clone(), start.clone());
+            page?;
+        }
+        Ok(start.offset)
+    }
+
+    /// Returns true if consumers get the event. The others leave holes.
+    pub(super) fn is_record(&self, one: &PlacedEvent) -> bool {
+        !is_deleted(&**self.state(), one) && !adds_partition(&one.event.stream, &one.event.kind)
+    }
+
+    /// Reads records at these offsets, until they have `room` bytes. If it meets only holes, the next call goes on behind them.
+    pub(super) fn read(
+        &self,
+        partition: &Partition,
+        open: Range<u64>,
+        room: usize,
+    ) -> Result<Found, Code> {
+        let place = (partition.clone(), open.start);
+        let next = self.holes.of(&place).unwrap_or(open.start);
+        let mut found = Found { next, records: Vec::new(), bytes: 0 };
+        for _ in 0..PAGES {
+            if found.next >= open.end || found.bytes >= room {
+                break;
+            }
+            let page = self.page(partition, found.next, room - found.bytes)?;
+            for one in page.into_iter().take((open.end - found.next) as usize) {
+                if let Some(one) = one.filter(|one| self.is_record(one)) {
+                    let record = record_of(
+                        &one,
+                        plain(self.state().keys(), &one.event).map_err(unreadable)?,
+                    );
+                    found.bytes += record.bytes();
+                    found.records.push((found.next, record));
+                }
+                found.next += 1;
+                if found.bytes >= room {
+                    break;
+                }
+            }
+        }
+        if found.records.is_empty() {
+            self.holes.keep(place, found.next);
+        }
+        Ok(found)
+    }
+
+    /// Returns the events from an offset below the end on: at least one, and about `bytes` bytes at most. `None` stands for one
+    /// that is known to be deleted.
+    pub(super) fn page(
+        &self,
+        partition: &Partition,
+        offset: u64,
+        bytes: usize,
+    ) -> Result<Vec<Option<PlacedEvent>>, Code> {
+        let page = self.events(partition, offset, bytes)?;
+        if page.is_empty() {
+            tracing::warn!(
+                ?partition,
+                offset,
+                "a record is not found; the Kafka client will ask again"
+            );
+            return Err(Code::KafkaStorageError);
+        }
+        Ok(page)
+    }
+
+    fn events(
+        &self,
+        partition: &Partition,
+        offset: u64,
+        bytes: usize,
+    ) -> Result<Vec<Option<PlacedEvent>>, Code> {
+        let store = self.state().store();
+        let (category, nth) = match partition {
+            Partition::Log(stream) => {
+                let events = store
+                    .read_stream(stream, offset, Direction::Forward, PAGE.min(bytes), bytes)
+                    .map_err(unreadable)?;
+                return Ok(events.into_iter().map(Some).collect());
+            }
+            Partition::Category(category, nth) => (category, *nth),
+        };
+        let positions = self.offsets.positions(category, nth, offset).map_err(not_built)?;
+        let kept = first_kept_in(&**self.state(), category);
+        let mut page = Vec::new();
+        let mut read = 0;
+        let mut pinned = 0;
+        while let Some(&first) =
+            positions.get(page.len()).filter(|_| read < bytes && pinned < PAGE_BUNDLE_BYTES)
+        {
+            if first < kept {
+                page.push(None);
+                continue;
+            }
+            // One bundle at a time: the next offset can be far away in the regional order.
+            let slices =
+                store.read_positions(first, Direction::Forward, 1, 1).map_err(unreadable)?;
+            let Some(slice) = slices.first() else { break };
+            pinned += slice.bundle().encoded().len();
+            for one in slice.pick(&positions[page.len()..]) {
+                read += one.event.encoded.len();
+                page.push(Some(one));
+            }
+        }
+        Ok(page)
+    }
+}

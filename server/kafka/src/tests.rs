@@ -1,0 +1,146 @@
+use std::io::Write;
+
+use anabranch_base::keys::Plain;
+use anabranch_core::Limits;
+use anabranch_core::kafka::Code;
+use anabranch_views::read::testing::Site;
+use bytes::Bytes;
+
+use super::batch::{self, Batch, Record};
+use super::record::{events_of, record_of};
+use super::wire::In;
+
+const HEAD: usize = 61;
+
+fn records() -> Vec<Record> {
+    let some = |bytes: &'static [u8]| Some(Bytes::from_static(bytes));
+    let none = batch::headers(&[]);
+    // One name twice, the second time without a value.
+    let twice = Bytes::from_static(b"\x04\x02h\x02v\x02h\x01");
+    vec![
+        Record {
+            timestamp: 1_700_000_000_000,
+            key: some(b"k"),
+            value: some(b"v"),
+            headers: none.clone(),
+        },
+        Record { timestamp: 0, key: some(b"\xff\0"), value: None, headers: twice },
+        Record { timestamp: -1, key: None, value: some(b""), headers: none.clone() },
+        Record { timestamp: i64::MAX, key: some(b""), value: some(b"\0"), headers: none },
+    ]
+}
+
+fn plain_batch() -> Vec<u8> {
+    batch::encode(0, 4, &(0..).zip(records()).collect::<Vec<_>>())
+}
+
+/// Reads a batch after giving it the right length and checksum.
+fn decode(mut bytes: Vec<u8>) -> Result<Vec<Record>, Code> {
+    let length = bytes.len() as u32 - 12;
+    bytes[8..12].copy_from_slice(&length.to_be_bytes());
+    let crc = crc32c::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    Batch::decode(bytes.into(), &Limits::DEFAULT)
+        .and_then(|batch| batch.records(&Limits::DEFAULT))
+        .map_err(|fault| fault.0)
+}
+
+/// Returns batches with this body, one for each way to compress it.
+fn compressed(body: &[u8]) -> [Vec<u8>; 5] {
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(body).unwrap();
+    let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
+    lz4.write_all(body).unwrap();
+    let snappy = |bytes: &[u8]| snap::raw::Encoder::new().compress_vec(bytes).unwrap();
+    let blocks = body
+        .chunks(body.len() / 2)
+        .map(snappy)
+        .flat_map(|block| [(block.len() as u32).to_be_bytes().to_vec(), block]);
+    let blocks = [b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01".to_vec()]
+        .into_iter()
+        .chain(blocks)
+        .flatten()
+        .collect();
+    let bodies = [
+        (1, gzip.finish().unwrap()),
+        (2, snappy(body)),
+        (2, blocks),
+        (3, lz4.finish().unwrap()),
+        (4, zstd::encode_all(body, 1).unwrap()),
+    ];
+    bodies.map(|(codec, body)| {
+        let mut batch = [&plain_batch()[..HEAD], &body].concat();
+        batch[22] = codec;
+        batch
+    })
+}
+
+#[test]
+fn records_come_back_from_the_log_byte_for_byte() {
+    let events = events_of("t-0", decode(plain_batch()).unwrap()).unwrap();
+    // This is the stored format.
+    let stored: Vec<_> =
+        events.iter().map(|event| format!("{} {:?}", event.kind, event.metadata)).collect();
+    assert_eq!(stored[0], r#"KafkaRecord {"$time": "1700000000000", "key": "k"}"#);
+    assert_eq!(
+        stored[1],
+        r#"KafkaRecord {"$time": "0", "headers-base64": "BAJoAnYCaAE=", "key-base64": "/wA=", "null": ""}"#
+    );
+
+    let mut forged = events[1].clone();
+    forged.metadata.insert("headers-base64".to_owned(), "BA==".to_owned());
+    let site = Site::new("eu", &["eu"], 1024);
+    site.append(1_000, vec![events, vec![forged]]);
+    let read = site
+        .state
+        .store()
+        .read_stream("t-0", 0, anabranch_log::index::Direction::Forward, 5, usize::MAX)
+        .unwrap();
+    let read: Vec<_> = read.iter().map(|one| record_of(one, Plain::AsStored)).collect();
+    assert_eq!(read[..4], records());
+    assert!(batch::check_headers(read[4].headers.clone()).is_ok(), "no event may break a consumer");
+}
+
+#[test]
+fn every_compression_is_read_and_none_beyond_the_limit() {
+    for batch in compressed(&plain_batch()[HEAD..]) {
+        assert_eq!(decode(batch), Ok(records()));
+    }
+    for bomb in compressed(&vec![0; Limits::DEFAULT.append_bytes + 2]) {
+        assert_eq!(decode(bomb), Err(Code::MessageTooLarge));
+    }
+}
+
+#[test]
+fn an_altered_batch_is_refused_or_read_but_never_panics() {
+    let mut flipped = plain_batch();
+    flipped[HEAD] ^= 1;
+    assert_eq!(
+        Batch::decode(flipped.into(), &Limits::DEFAULT).unwrap_err().0,
+        Code::CorruptMessage
+    );
+    for batch in compressed(&plain_batch()[HEAD..]).into_iter().chain([plain_batch()]) {
+        for at in 21..batch.len() {
+            for byte in [0, 1, 0x7f, 0x80, 0xff] {
+                let mut altered = batch.clone();
+                altered[at] = byte;
+                if let Ok(records) = decode(altered) {
+                    events_of("t-0", records).unwrap();
+                }
+            }
+        }
+    }
+    let whole = plain_batch();
+    assert!((23..whole.len()).all(|end| decode(whole[..end].to_vec()) == Err(Code::InvalidRecord)));
+}
+
+#[test]
+fn an_array_cannot_claim_more_memory_than_its_limit() {
+    let array = |length: i32| {
+        In::new([&length.to_be_bytes()[..], &[0; 80_000]].concat().into())
+            .list(In::text)
+            .map(|all| all.len())
+    };
+    assert_eq!(array(32_768).unwrap(), 32_768);
+    assert!(array(32_769).is_err() && array(i32::MAX).is_err());
+}

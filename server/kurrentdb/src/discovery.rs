@@ -1,0 +1,124 @@
+//! The questions with which clients find a node, and learn what it can do.
+
+use anabranch_core::EventId;
+use anabranch_engine::gateway::Neighbour;
+use anabranch_proto::kurrentdb::gossip_server::Gossip;
+use anabranch_proto::kurrentdb::members::{Address, Member};
+use anabranch_proto::kurrentdb::projections_server::Projections;
+use anabranch_proto::kurrentdb::server_features_server::ServerFeatures;
+use anabranch_proto::kurrentdb::{self as wire, Empty};
+use tonic::{Request, Response, Status};
+
+use super::event::{TICKS_PER_MS, Uuids};
+use super::{KurrentDb, Port};
+
+/// Version of KurrentDB whose calls are served. Clients decide by it which ones they make.
+const VERSION: &str = "26.1.0";
+/// States of a member.
+const FOLLOWER: i32 = 6;
+const LEADER: i32 = 8;
+const REPLICA: i32 = 14;
+
+/// Services and their methods, in lower case.
+const METHODS: [(&str, &[&str]); 5] = [
+    (
+        "event_store.client.streams.streams",
+        &["read", "append", "batchappend", "delete", "tombstone"],
+    ),
+    ("kurrentdb.protocol.v2.streams.streamsservice", &["appendsession", "appendrecords"]),
+    (
+        "event_store.client.persistent_subscriptions.persistentsubscriptions",
+        &[
+            "create",
+            "update",
+            "delete",
+            "read",
+            "getinfo",
+            "list",
+            "replayparked",
+            "restartsubsystem",
+        ],
+    ),
+    ("event_store.client.gossip.gossip", &["read"]),
+    ("event_store.client.server_features.serverfeatures", &["getsupportedmethods"]),
+];
+
+/// Splits `host:port`. An IPv6 address loses its brackets.
+pub(super) fn host_and_port(address: &str) -> (&str, u16) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host.trim_matches(['[', ']']), port.parse().unwrap_or_default())
+}
+
+#[tonic::async_trait]
+impl ServerFeatures for KurrentDb {
+    async fn get_supported_methods(
+        &self,
+        _: Request<Empty>,
+    ) -> Result<Response<wire::Features>, Status> {
+        let method = |service: &str, name: &str| {
+            let features: &[&str] = match name {
+                _ if service.ends_with("subscriptions") => &["stream", "all"],
+                "read" => &["position", "events"],
+                _ => &[],
+            };
+            wire::features::Method {
+                name: name.to_owned(),
+                service: service.to_owned(),
+                features: features.iter().map(|&one| one.to_owned()).collect(),
+            }
+        };
+        let methods = METHODS
+            .iter()
+            .flat_map(|(service, names)| names.iter().map(|name| method(service, name)));
+        Ok(Response::new(wire::Features {
+            methods: methods.collect(),
+            version: VERSION.to_owned(),
+        }))
+    }
+}
+
+#[tonic::async_trait]
+impl Gossip for KurrentDb {
+    /// Names the nodes of this region. At the global address, a node names only itself: it does not know if the others
+    /// have such an address.
+    async fn read(&self, _: Request<Empty>) -> Result<Response<wire::Members>, Status> {
+        self.gateway().check_member().map_err(super::error::refused)?;
+        // Without a leader, the answer names none, and the client asks again.
+        let _ = self.gateway().await_leader(super::LEADER_WITHIN).await;
+        let own = self.gateway().identity().node().0;
+        let member = |node: Neighbour| {
+            let (host, port) = host_and_port(&node.address);
+            let (state, port) = match self.port {
+                Port::Global(_) if node.id != own => return None,
+                Port::Global(port) => (LEADER, port),
+                Port::Api if node.is_leader => (LEADER, port),
+                Port::Api => (if node.is_voter { FOLLOWER } else { REPLICA }, port),
+            };
+            Some(Member {
+                id: Uuids::Halves.write(EventId(u128::from(node.id).to_be_bytes())),
+                ticks: (self.gateway().clock().unix_ms() * TICKS_PER_MS).cast_signed(),
+                state,
+                is_alive: node.is_alive,
+                address: Some(Address { host: host.to_owned(), port: port.into() }),
+            })
+        };
+        Ok(Response::new(wire::Members {
+            members: self.gateway().neighbours().into_iter().filter_map(member).collect(),
+        }))
+    }
+}
+
+#[tonic::async_trait]
+impl Projections for KurrentDb {
+    async fn enable(
+        &self,
+        request: Request<wire::ProjectionRequest>,
+    ) -> Result<Response<Empty>, Status> {
+        match request.into_inner().name.unwrap_or_default().text.as_str() {
+            "$by_category" | "$by_event_type" => Ok(Response::new(Empty {})),
+            other => Err(Status::unimplemented(format!(
+                "Anabranch does not have the projection {other:.80}; only $by_category and $by_event_type are built in"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! Reads and catch-up subscriptions. Each is one read of our own API.
+
+use std::sync::Arc;
+
+use anabranch_base::admission::Account;
+use anabranch_base::env::blocking;
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::conflict::Declaration;
+use anabranch_core::declared::Declare;
+use anabranch_core::event::category;
+use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
+use anabranch_core::{Context, Cursor, ReadOrder};
+use anabranch_engine::gateway::Pass;
+use anabranch_proto::kurrentdb::read_request::Options;
+use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
+use anabranch_proto::v1::events_server::Events;
+use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
+use anabranch_proto::v1::read_response::Frame;
+use anabranch_proto::well_known::Timestamp;
+use anabranch_proto::{kurrentdb as wire, v1};
+use anabranch_views::retention::too_many;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use tonic::Status;
+
+use super::error::{deleted, missing, plain, refused, unreadable};
+use super::event::{IMPORTED_FROM, Uuids, dot_in, name_of, named};
+use super::filter::{Filter, Source};
+use super::position::{Log, Place, Side};
+use super::show::Show;
+use super::streams::position;
+use super::write::State;
+use super::{KurrentDb, on_behalf};
+
+/// Number of events in a window of a filter, unless the client says another.
+const WINDOW: u32 = 32;
+
+type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
+type Responses = BoxStream<'static, Result<wire::ReadResponse, Status>>;
+
+/// Kind of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Forwards,
+    Backwards,
+    Following,
+}
+
+/// Place where a read begins, as the client has named it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Begin {
+    Start,
+    End,
+    /// A revision of a stream, or a position.
+    At(u64),
+}
+
+impl Begin {
+    /// Returns the name of the source, and the place in it.
+    pub(super) fn of(
+        stream: Option<wire::StreamStart>,
+        all: Option<&wire::AllStart>,
+    ) -> Result<(String, Self), Status> {
+        let (name, number, is_end) = match (stream, all) {
+            (Some(start), _) => (name_of(start.stream)?, start.revision, start.end.is_some()),
+            (None, Some(start)) => {
+                (Source::ALL.to_owned(), start.position.map(|at| at.commit), start.end.is_some())
+            }
+            (None, None) => return Err(missing("stream")),
+        };
+        let begin = match number {
+            Some(number) if number >= i64::MAX as u64 => Self::End,
+            Some(0) if !matches!(Source::of(&name), Source::Stream(_)) => Self::Start,
+            Some(number) => Self::At(number),
+            None if is_end => Self::End,
+            None => Self::Start,
+        };
+        Ok((name, begin))
+    }
+}
+
+/// Events of a stream that are beyond its limits. Leaders delete them only some seconds later.
+#[derive(Default)]
+struct Overdue {
+    too_many: Context,
+    until_ms: u64,
+}
+
+impl Overdue {
+    fn has(&self, event: &v1::RecordedEvent) -> bool {
+        let imported_ms = || {
+            event
+                .metadata
+                .get(IMPORTED_FROM)
+                .and_then(|_| parse_time(event.metadata.get(TIME_KEY)?))
+        };
+        (self.until_ms > 0 && imported_ms().unwrap_or(event.unix_ms) <= self.until_ms)
+            || (!self.too_many.is_empty()
+                && dot_in(event).is_some_and(|dot| self.too_many.covers_dot(&dot)))
+    }
+}
+
+/// Message for the client. An event is shown only when its turn comes, because its link may lead to a large one.
+#[allow(clippy::large_enum_variant)]
+enum Due {
+    Event(v1::RecordedEvent),
+    Ready(Content),
+    /// The end of the read.
+    Failed(Status),
+}
+
+/// A read in progress.
+struct Reading {
+    show: Show,
+    frames: Frames,
+    /// Messages of the last frame that are not sent yet.
+    due: std::vec::IntoIter<Due>,
+    /// True if an event was counted, and then deleted before its turn.
+    is_short: bool,
+    way: Way,
+    filter: Arc<Filter>,
+    overdue: Overdue,
+    /// Number of events that may still be sent.
+    left: u64,
+    /// Payload for the next event, which stands for the newest settings of a stream.
+    settings: Option<Bytes>,
+    /// Number of events between two checkpoints, and the number that were looked at since the last one.
+    checkpoints: Option<(u64, u64)>,
+    /// Revision and position of the last event that was looked at.
+    last: Option<(u64, u64)>,
+    /// Last message of the read. It is not sent if it says "not found" after an event.
+    ending: Option<Content>,
+}
+
+impl KurrentDb {
+    pub(super) async fn handle_read(
+        &self,
+        pass: Arc<Pass>,
+        options: Options,
+    ) -> Result<Responses, Status> {
+        let (source, begin) = Begin::of(options.stream, options.all.as_ref())?;
+        let way = match (options.subscription, options.backwards) {
+            (Some(_), _) => Way::Following,
+            (None, true) => Way::Backwards,
+            (None, false) => Way::Forwards,
+        };
+        let left = options.count.unwrap_or(u64::MAX);
+        let not_found = Content::StreamNotFound(wire::AboutStream { stream: named(&*source) });
+        let mut request = self.request(&pass, Source::of(&source), begin, way).await?;
+        let mut overdue = Overdue::default();
+        let mut settings = None;
+        let mut ending = (Source::of(&source).has_links() && !matches!(begin, Begin::At(_)))
+            .then(|| not_found.clone());
+        if let Source::Stream(stream) = Source::of(&source) {
+            match self.readable(&pass, stream).await? {
+                State::At(last) => {
+                    ending = options
+                        .control
+                        .filter(|control| control.compatibility > 0)
+                        .map(|_| Content::LastRevision(last))
+                }
+                _ if way != Way::Following => {
+                    return Ok(stream::iter([Ok(response(not_found))]).boxed());
+                }
+                _ => {}
+            }
+            overdue = self.overdue(stream).await?;
+            if let Some(of) =
+                settings_of(stream).filter(|_| way == Way::Backwards && begin == Begin::End)
+            {
+                settings = Some(self.shown_settings(of).await?);
+            }
+        }
+        let every = |filter: &wire::Filter| {
+            u64::from(filter.window.unwrap_or(WINDOW).max(1))
+                * u64::from(filter.windows_per_checkpoint.max(1))
+        };
+        let checkpoints = options
+            .filter
+            .as_ref()
+            .filter(|_| way == Way::Following)
+            .map(|filter| (every(filter), 0));
+        let filter = match options.filter {
+            Some(filter) => pass.account.long_work(move |_| Filter::new(filter.into())).await?,
+            None => {
+                let sends_all = matches!(Source::of(&source), Source::All | Source::Stream(_))
+                    && overdue.until_ms == 0
+                    && overdue.too_many.is_empty();
+                request.max_events = if sends_all { left } else { 0 };
+                Filter::default()
+            }
+        };
+        let frames = self.frames(&pass, request).await?;
+        let uuids = Uuids::asked(options.uuids);
+        let mark = match (begin, Source::of(&source)) {
+            (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.mark()?,
+            (Begin::At(position), _) => self.mark_after(position)?,
+        };
+        let show = Show {
+            door: self.clone(),
+            pass,
+            source,
+            resolves_links: options.resolve_links,
+            uuids,
+            mark,
+        };
+        let reading = Reading {
+            show,
+            frames: frames.fuse().boxed(),
+            due: Vec::new().into_iter(),
+            is_short: false,
+            way,
+            filter: filter.into(),
+            overdue,
+            left,
+            settings,
+            checkpoints,
+            last: None,
+            ending,
+        };
+        let confirmation = (way == Way::Following)
+            .then(|| Ok(response(Content::Confirmation(self.confirmation()))));
+        Ok(stream::iter(confirmation).chain(reading.responses()).boxed())
+    }
+
+    pub(super) fn confirmation(&self) -> wire::Confirmation {
+        wire::Confirmation {
+            subscription: anabranch_core::EventId(self.gateway().seeds().next_u128().to_be_bytes())
+                .to_string(),
+        }
+    }
+
+    /// Begins a read of our own API.
+    pub(super) async fn frames(
+        &self,
+        pass: &Arc<Pass>,
+        request: v1::ReadRequest,
+    ) -> Result<Frames, Status> {
+        Ok(Events::read(&self.api, on_behalf(pass, request))
+            .await
+            .map_err(plain)?
+            .into_inner()
+            .map_err(plain)
+            .boxed())
+    }
+
+    /// Returns the state of a stream that the caller may read, and that is not closed for good.
+    async fn readable(&self, pass: &Pass, stream: &str) -> Result<State, Status> {
+        pass.check_on(Verb::Read, stream).map_err(refused)?;
+        let of = settings_of(stream).unwrap_or(stream);
+        if self.state().region(|region| region.retention().deleted().is_tombstoned(of)) {
+            return Err(deleted(stream));
+        }
+        let state = self.state_of(stream).await?;
+        if state == State::Absent
+            && ["$idx-", "$bc-", "$category-", "$streams"]
+                .iter()
+                .any(|prefix| stream.starts_with(prefix))
+        {
+            return Err(Status::unimplemented(format!(
+                "Anabranch does not have {stream:.80}; its built-in streams are $all, $ce-… and $et-…"
+            )));
+        }
+        Ok(state)
+    }
+
+    async fn overdue(&self, stream: &str) -> Result<Overdue, Status> {
+        let rule = self.state().region(|region| {
+            if region.has_aggregates(category(stream)) {
+                Rule::default()
+            } else {
+                region.retention().rule(&Scope::Stream(stream.to_owned()))
+            }
+        });
+        // By age alone, the winner of a conflict could be hidden before its loser. The leader deletes them together.
+        let policies = Declaration::stream_of(category(stream));
+        let until_ms = rule
+            .max_age_ms
+            .filter(|_| self.state().region(|region| region.stream(&policies).is_none()))
+            .map_or(0, |age| self.gateway().clock().unix_ms().saturating_sub(age.get()));
+        let Some(most) = rule.max_events else {
+            return Ok(Overdue { too_many: Context::new(), until_ms });
+        };
+        let state = Arc::clone(self.state());
+        let stream = stream.to_owned();
+        let cut =
+            blocking(move || too_many(&*state, &stream, most.get())).await.map_err(unreadable)?;
+        Ok(Overdue { too_many: cut.unwrap_or_default(), until_ms })
+    }
+
+    /// Returns the read of our own API that finds all wanted events.
+    async fn request(
+        &self,
+        pass: &Pass,
+        source: Source<'_>,
+        begin: Begin,
+        way: Way,
+    ) -> Result<v1::ReadRequest, Status> {
+        let mut order =
+            if let Source::Stream(_) = source { ReadOrder::Regional } else { self.order() };
+        let from = match (begin, source) {
+            (Begin::Start, Source::Stream(_)) => From::Revision(0),
+            (Begin::Start, _) => From::Start(Start {}),
+            (Begin::End, _) => From::End(End {}),
+            (Begin::At(revision), Source::Stream(_)) => {
+                From::Revision(revision + u64::from(way == Way::Following))
+            }
+            (Begin::At(position), _) => {
+                // A subscription begins after the event. A backward read includes it in a stream, but not in `$all`.
+                let is_after =
+                    way == Way::Following || (way == Way::Backwards && source.has_links());
+                let place =
+                    self.place(position, if is_after { Side::After } else { Side::Before }).await?;
+                if place.log == Log::Global {
+                    order = ReadOrder::Global;
+                }
+                self.start_at(pass, place, order, way).await?
+            }
+        };
+        let (target, types) = match source {
+            Source::All => (Target::All(All {}), Vec::new()),
+            Source::Category(name) => (Target::Category(name.to_owned()), Vec::new()),
+            Source::Type(name) => (Target::All(All {}), vec![name.to_owned()]),
+            Source::Stream(name) => (Target::Stream(name.to_owned()), Vec::new()),
+        };
+        Ok(v1::ReadRequest {
+            target: Some(target),
+            order: v1::Order::from(order).into(),
+            direction: if way == Way::Backwards {
+                v1::Direction::Backwards
+            } else {
+                v1::Direction::Forwards
+            }
+            .into(),
+            from: Some(from),
+            follow: way == Way::Following,
+            filter: Some(v1::Filter { types, ..Default::default() }),
+            ..Default::default()
+        })
+    }
+
+    async fn start_at(
+        &self,
+        pass: &Pass,
+        place: Place,
+        order: ReadOrder,
+        way: Way,
+    ) -> Result<From, Status> {
+        let is_same_order =
+            matches!((&place.log, order), (Log::Own, ReadOrder::Regional) | (Log::Global, _));
+        match (is_same_order, way) {
+            (true, Way::Backwards) => {
+                Ok(place.events.checked_sub(1).map_or(From::Start(Start {}), From::Position))
+            }
+            (true, _) => Ok(From::Position(place.events)),
+            (false, Way::Backwards) => Err(Status::invalid_argument(
+                "a position of another region, or of another order, is only for reading forwards",
+            )),
+            (false, _) => {
+                Ok(From::Cursor(Cursor { order, context: self.cut(pass, place).await? }.encode()))
+            }
+        }
+    }
+}
+
+impl Reading {
+    fn responses(self) -> impl futures_util::Stream<Item = Result<wire::ReadResponse, Status>> {
+        stream::try_unfold(self, |mut reading| async move {
+            Ok(reading.next().await?.map(|content| (response(content), reading)))
+        })
+    }
+
+    /// Returns the next message, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Content>, Status> {
+        loop {
+            match self.due.next() {
+                Some(Due::Event(event)) if self.show.door.is_deleted_by_now(&event) => {
+                    self.is_short = true
+                }
+                Some(Due::Event(event)) => {
+                    return Ok(Some(Content::Event(self.show.event(event).await?)));
+                }
+                Some(Due::Ready(content)) => return Ok(Some(content)),
+                Some(Due::Failed(status)) => return Err(status),
+                // The client would take a short page for the last one.
+                None if self.left == 0 && self.is_short => {
+                    return Err(Status::unavailable(
+                        "events were deleted during this read; read again",
+                    ));
+                }
+                None => {
+                    let frame = if self.left == 0 { None } else { self.frames.try_next().await? };
+                    let Some(frame) = frame else { return Ok(self.ending.take()) };
+                    self.due = self.step(frame.frame).await?.into_iter();
+                }
+            }
+        }
+    }
+
+    /// Returns the messages for one frame.
+    async fn step(&mut self, frame: Option<Frame>) -> Result<Vec<Due>, Status> {
+        let events = match frame {
+            Some(Frame::Batch(batch)) => batch.events,
+            Some(Frame::CaughtUp(_)) => {
+                return Ok(self
+                    .checkpoint()
+                    .into_iter()
+                    .chain([Content::CaughtUp(self.progress())])
+                    .map(Due::Ready)
+                    .collect());
+            }
+            Some(Frame::FellBehind(_)) => {
+                return Ok(vec![Due::Ready(Content::FellBehind(self.progress()))]);
+            }
+            Some(Frame::Heartbeat(_)) | None => return Ok(Vec::new()),
+        };
+        let mut messages = Vec::with_capacity(events.len());
+        for (mut event, passes) in sift(&self.filter, &self.show.pass.account, events).await? {
+            let source = Source::of(&self.show.source);
+            if self.left == 0 {
+                break;
+            }
+            if self.way == Way::Following
+                && event.r#type == TOMBSTONED
+                && matches!(source, Source::Stream(_))
+            {
+                messages.push(Due::Failed(deleted(&event.stream)));
+                break;
+            }
+            let position = self.show.position_of(&event);
+            self.last =
+                Some((if source.has_links() { position } else { event.revision }, position));
+            if passes && source.has(&event) && !self.overdue.has(&event) {
+                event.payload = self.settings.take().unwrap_or(event.payload);
+                messages.push(Due::Event(event));
+                self.left -= 1;
+                self.ending.take_if(|ending| matches!(ending, Content::StreamNotFound(_)));
+            }
+            if let Some((every, since)) = &mut self.checkpoints {
+                *since += 1;
+                if since >= every {
+                    messages.extend(self.checkpoint().map(Due::Ready));
+                }
+            }
+        }
+        Ok(messages)
+    }
+
+    /// Returns a checkpoint, if events were looked at since the last one.
+    fn checkpoint(&mut self) -> Option<Content> {
+        let since = std::mem::take(&mut self.checkpoints.as_mut()?.1);
+        let (_, position) = self.last.filter(|_| since > 0)?;
+        Some(Content::Checkpoint(Checkpoint {
+            commit: position,
+            prepare: position,
+            time: self.now(),
+        }))
+    }
+
+    fn progress(&self) -> Progress {
+        let is_all = self.show.source == Source::ALL;
+        Progress {
+            time: self.now(),
+            revision: self.last.filter(|_| !is_all).map(|(revision, _)| revision.cast_signed()),
+            position: self.last.filter(|_| is_all).map(|(_, at)| position(at)),
+        }
+    }
+
+    fn now(&self) -> Option<Timestamp> {
+        let unix_ms = self.show.door.gateway().clock().unix_ms();
+        Some(Timestamp {
+            seconds: (unix_ms / 1_000).cast_signed(),
+            nanos: (unix_ms % 1_000 * 1_000_000) as i32,
+        })
+    }
+}
+
+/// Says for each event if it passes the filter. A pattern may be slow, so it runs in the caller's turn.
+pub(super) async fn sift(
+    filter: &Arc<Filter>,
+    account: &Arc<Account>,
+    events: Vec<v1::RecordedEvent>,
+) -> Result<Vec<(v1::RecordedEvent, bool)>, Status> {
+    let has_pattern = filter.has_pattern() && !events.is_empty();
+    let filter = Arc::clone(filter);
+    let work = move || {
+        events
+            .into_iter()
+            .map(|event| filter.passes(&event).map(|passes| (event, passes)))
+            .collect()
+    };
+    if !has_pattern {
+        return work();
+    }
+    let _turn = account.step().await.map_err(|full| plain(full.into()))?;
+    blocking(work).await
+}
+
+fn response(content: Content) -> wire::ReadResponse {
+    wire::ReadResponse { content: Some(content) }
+}

@@ -1,0 +1,148 @@
+//! Events as a reader gets them, with their links.
+
+use std::sync::Arc;
+
+use anabranch_core::EventId;
+use anabranch_core::atlas::access::Verb;
+use anabranch_engine::gateway::Pass;
+use anabranch_proto::v1::read_request::{From, Target};
+use anabranch_proto::v1::read_response::Frame;
+use anabranch_proto::{kurrentdb as wire, v1};
+use futures_util::TryStreamExt;
+use tonic::{Code, Status};
+
+use super::KurrentDb;
+use super::error::unreadable;
+use super::event::{BINARY, LINK, Uuids, id_in, named, recorded, system};
+use super::filter::Source;
+use super::link::{GONE, PIN, pin_of, search, target_in};
+use super::position::Mark;
+
+/// The way in which one reader gets its events.
+pub(super) struct Show {
+    pub(super) door: KurrentDb,
+    pub(super) pass: Arc<Pass>,
+    /// Name of the [`Source`].
+    pub(super) source: String,
+    pub(super) resolves_links: bool,
+    pub(super) uuids: Uuids,
+    /// Mark of this region's log.
+    pub(super) mark: Mark,
+}
+
+/// Returns the id of the link to an event, in `$ce-` or `$et-`. It is the same in every region.
+pub(super) fn link_id(event: &v1::RecordedEvent) -> EventId {
+    let hash = blake3::Hasher::new().update(&event.id).update(event.stream.as_bytes()).finalize();
+    EventId(hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes"))
+}
+
+impl Show {
+    pub(super) fn position_of(&self, event: &v1::RecordedEvent) -> u64 {
+        event
+            .global_position
+            .map_or(self.mark.position(event.position), |before| Mark::GLOBAL.position(before))
+    }
+
+    pub(super) async fn event(
+        &self,
+        mut event: v1::RecordedEvent,
+    ) -> Result<wire::ReadEvent, Status> {
+        self.door.redact(&mut event);
+        let position = self.position_of(&event);
+        let (event, link) = if Source::of(&self.source).has_links() {
+            let link = self.link_to(&event, position);
+            if self.resolves_links {
+                (Some(recorded(event, position, self.uuids)), Some(link))
+            } else {
+                (Some(link), None)
+            }
+        } else if self.resolves_links && event.r#type == LINK {
+            (self.target_of(&event).await?, Some(recorded(event, position, self.uuids)))
+        } else {
+            (Some(recorded(event, position, self.uuids)), None)
+        };
+        Ok(wire::ReadEvent { event, link, position: Some(position), retries: None })
+    }
+
+    /// Makes up the link in a stream of links. Its revision is the position, because clients resume from it.
+    fn link_to(&self, event: &v1::RecordedEvent, position: u64) -> wire::RecordedEvent {
+        let cause =
+            format!(r#"{{"$c":{position},"$p":{position},"$causedBy":"{}"}}"#, id_in(event));
+        wire::RecordedEvent {
+            id: self.uuids.write(link_id(event)),
+            stream: named(&*self.source),
+            revision: position,
+            prepare: position,
+            commit: position,
+            system: system(LINK.to_owned(), BINARY.to_owned(), event.unix_ms),
+            metadata: cause.into(),
+            data: format!("{}@{}", event.revision, event.stream).into(),
+        }
+    }
+
+    /// Returns the event that a link points to, if it is there and the reader may read it.
+    async fn target_of(
+        &self,
+        link: &v1::RecordedEvent,
+    ) -> Result<Option<wire::RecordedEvent>, Status> {
+        let pin = link.metadata.get(PIN);
+        let target =
+            target_in(&link.r#type, &link.payload).filter(|_| pin.is_none_or(|pin| pin != GONE));
+        let Some((revision, stream)) = target else { return Ok(None) };
+        let mut found = self.event_at(stream, revision).await?;
+        if let Some(pin) = pin
+            && found.as_ref().is_none_or(|event| pin_of(id_in(event)) != *pin)
+        {
+            found = self.pinned(stream, revision, pin.clone()).await?;
+        }
+        Ok(found.map(|event| {
+            let position = self.position_of(&event);
+            recorded(event, position, self.uuids)
+        }))
+    }
+
+    /// Finds the event of a link that has another revision in this region.
+    async fn pinned(
+        &self,
+        stream: &str,
+        near: u64,
+        pin: String,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        if self.pass.check_on(Verb::Read, stream).is_err() {
+            return Ok(None);
+        }
+        let state = Arc::clone(self.door.state());
+        let name = stream.to_owned();
+        let found = self.pass.account.long_work(move |_| search(&*state, &name, near, &pin)).await;
+        let Some(revision) = found.map_err(unreadable)? else { return Ok(None) };
+        self.event_at(stream, revision).await
+    }
+
+    async fn event_at(
+        &self,
+        stream: &str,
+        revision: u64,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        let target = Some(Target::Stream(stream.to_owned()));
+        let request = v1::ReadRequest {
+            target,
+            from: Some(From::Revision(revision)),
+            max_events: 1,
+            ..Default::default()
+        };
+        let mut frames = match self.door.frames(&self.pass, request).await {
+            Err(status)
+                if matches!(status.code(), Code::PermissionDenied | Code::InvalidArgument) =>
+            {
+                return Ok(None);
+            }
+            frames => frames?,
+        };
+        while let Some(frame) = frames.try_next().await? {
+            if let Some(Frame::Batch(batch)) = frame.frame {
+                return Ok(batch.events.into_iter().find(|event| event.revision == revision));
+            }
+        }
+        Ok(None)
+    }
+}

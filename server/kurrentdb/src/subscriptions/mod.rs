@@ -1,0 +1,430 @@
+//! Persistent subscriptions. Each is a consumer group, so its progress and its parked events are the same in all regions.
+
+mod hub;
+mod share;
+mod terms;
+
+pub(super) use hub::Hubs;
+
+use std::sync::Arc;
+
+use anabranch_base::env::{Remote, blocking};
+use anabranch_core::atlas::access::{Rule, of_group};
+use anabranch_core::groups::{Change, FILTER_BYTES, Group, Record, Why};
+use anabranch_core::region::Region;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::{Context, Event, Refusal};
+use anabranch_engine::gateway::validate::{at_most, check_name};
+use anabranch_engine::gateway::{AppendError, Call, Pass};
+use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptions;
+use anabranch_proto::kurrentdb::{self as wire, Empty};
+use anabranch_views::read::{Snapshot, first_uncovered, newest, revisions_in};
+use anabranch_views::retention::before_revision;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use super::error::{exception, missing, plain, refused, unreadable};
+use super::event::{Uuids, name_of};
+use super::filter::{Filter, Source};
+use super::position::Side;
+use super::read::Begin;
+use super::show::Show;
+use super::{KurrentDb, Port};
+use hub::Joining;
+use terms::{Terms, group_name, position_text, updates_of};
+
+type Done = Result<Response<Empty>, Status>;
+
+/// A persistent subscription as this node knows it.
+struct Subscription {
+    /// Name of its consumer group.
+    name: String,
+    terms: Terms,
+    /// Start of the group, and the number of its updates.
+    version: (u64, u64),
+}
+
+impl Subscription {
+    fn version_in(region: &Region, name: &str) -> Option<(u64, u64)> {
+        let group = region.groups().named(name).ok()?;
+        Some((
+            group.start(),
+            region.stream(&updates_of(group)).map_or(0, |head| head.next_revision),
+        ))
+    }
+}
+
+#[tonic::async_trait]
+impl PersistentSubscriptions for KurrentDb {
+    type ReadStream = BoxStream<'static, Result<wire::ConsumeResponse, Status>>;
+
+    async fn create(&self, mut request: Request<wire::ConfigureRequest>) -> Done {
+        let call = self.enter_at_leader(&mut request).await?;
+        let (mut terms, begin) =
+            Terms::asked(request.into_inner().options.ok_or_else(|| missing("options"))?)?;
+        let name = self.check_terms(&call.pass, &terms).await?;
+        let after = self.left_out(&call.pass, &mut terms, begin).await?;
+        let exists =
+            || about(Code::AlreadyExists, "exists", &terms.source, &terms.group, "exists already");
+        let number = self.state().region(|region| {
+            region.groups().named(&name).is_err().then(|| region.groups().next_number(&name))
+        });
+        let home = self.gateway().identity().region().clone();
+        let record = Record::Started {
+            number: number.ok_or_else(exists)?,
+            settings: terms.of_group(),
+            home,
+            after,
+        };
+        self.record(call, record.event(&name))
+            .await?
+            .then_some(Response::new(Empty {}))
+            .ok_or_else(exists)
+    }
+
+    async fn update(&self, mut request: Request<wire::ConfigureRequest>) -> Done {
+        let call = self.enter_at_leader(&mut request).await?;
+        let (terms, _) =
+            Terms::asked(request.into_inner().options.ok_or_else(|| missing("options"))?)?;
+        let (name, group) = self.group(&call.pass, &terms.source, &terms.group)?;
+        let payload =
+            serde_json::to_vec(&terms.settings).expect("settings have a JSON form").into();
+        let event = Event {
+            stream: updates_of(&group),
+            id: None,
+            kind: "SubscriptionUpdated".to_owned(),
+            metadata: Default::default(),
+            payload,
+        };
+        let pass = Arc::clone(&call.pass);
+        self.gateway()
+            .audited(&pass, &format!("update group {name}"), self.change(call.checked(), event))
+            .await
+    }
+
+    async fn delete(&self, mut request: Request<wire::DeleteGroupRequest>) -> Done {
+        let call = self.enter_at_leader(&mut request).await?;
+        let options = request.into_inner().options.unwrap_or_default();
+        let (name, _) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        let number = self.state().region(|region| region.groups().next_number(&name));
+        self.change(call, Record::Deleted { number }.event(&name)).await
+    }
+
+    async fn replay_parked(&self, mut request: Request<wire::ReplayRequest>) -> Done {
+        let call = self.enter_at_leader(&mut request).await?;
+        let options = request.into_inner().options.unwrap_or_default();
+        let (name, group) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        let mut parked =
+            Vec::from_iter(group.parked().map(|(dot, failed)| (failed.stamp, dot.clone())));
+        parked.sort();
+        let most = options
+            .stop_at
+            .and_then(|most| most.try_into().ok())
+            .unwrap_or(usize::MAX)
+            .min(anabranch_core::groups::PARKED_MAX);
+        let change = Change::Replay(parked.into_iter().take(most).map(|(_, dot)| dot).collect());
+        self.change(call, Record::Changed { start: group.start(), change }.event(&name)).await
+    }
+
+    async fn get_info(
+        &self,
+        mut request: Request<wire::InfoRequest>,
+    ) -> Result<Response<wire::Infos>, Status> {
+        let call = self.enter_at_leader(&mut request).await?;
+        let options = request.into_inner().options.unwrap_or_default();
+        let (name, group) = self.group(&call.pass, &source_of(options.stream)?, &options.group)?;
+        Ok(Response::new(wire::Infos { infos: vec![self.info(name, group).await?] }))
+    }
+
+    async fn list(
+        &self,
+        mut request: Request<wire::ListRequest>,
+    ) -> Result<Response<wire::Infos>, Status> {
+        let pass = self.enter_at_leader(&mut request).await.map_err(not_for_lists)?.pass;
+        let only = request
+            .into_inner()
+            .options
+            .and_then(|options| options.only)
+            .map(|only| source_of(only.stream))
+            .transpose()?;
+        let names: Vec<_> = self
+            .state()
+            .region(|region| region.groups().iter().map(|(name, _)| name.clone()).collect());
+        let mut infos = Vec::new();
+        for name in names {
+            let Ok(group) = self.state().region(|region| region.groups().named(&name).cloned())
+            else {
+                continue;
+            };
+            let is_wanted = Terms::of(&group)
+                .is_some_and(|terms| only.as_ref().is_none_or(|only| *only == terms.source));
+            if is_wanted
+                && (pass.may(&Rule::OPERATE)
+                    || of_group(group.settings()).iter().all(|rule| pass.may(rule)))
+            {
+                infos.push(self.info(name, group).await?);
+            }
+        }
+        match only {
+            Some(source) if infos.is_empty() => Err(unknown(&source, "")),
+            _ => Ok(Response::new(wire::Infos { infos })),
+        }
+    }
+
+    /// Does nothing: a subscription has no state that a restart would mend.
+    async fn restart_subsystem(&self, mut request: Request<Empty>) -> Done {
+        self.enter(&mut request).await?.pass.check(&Rule::OPERATE).map_err(refused)?;
+        Ok(Response::new(Empty {}))
+    }
+
+    async fn read(
+        &self,
+        mut request: Request<Streaming<wire::ConsumeRequest>>,
+    ) -> Result<Response<Self::ReadStream>, Status> {
+        let pass = self.enter_at_leader(&mut request).await?.pass;
+        let info = wire::info::Connection {
+            from: Remote::of(request.extensions()).address.to_string(),
+            user: pass.permissions().map_or("", |_| pass.name()).to_owned(),
+            name: request
+                .metadata()
+                .get("connection-name")
+                .and_then(|name| name.to_str().ok())
+                .map(|name| format!("{name:.100}"))
+                .unwrap_or_default(),
+            ..Default::default()
+        };
+        let mut settlements = request.into_inner();
+        let join = settlements
+            .message()
+            .await?
+            .and_then(|first| first.join)
+            .ok_or_else(|| missing("options"))?;
+        let (name, group) = self.group(&pass, &source_of(join.stream)?, &join.group)?;
+        let quotas = pass.subscription().map_err(refused)?;
+        let subscription = self.subscription(name, &group).await?;
+        let Terms { source, group, filter, settings, .. } = subscription.terms.clone();
+        let filter = pass.account.long_work(move |_| Filter::new(filter)).await?;
+        let confirmation = Some(wire::Confirmation { subscription: format!("{source}::{group}") });
+        let uuids = Uuids::asked(join.uuids);
+        let show = Arc::new(Show {
+            door: self.clone(),
+            pass: Arc::clone(&pass),
+            source,
+            resolves_links: settings.resolves_links,
+            uuids,
+            mark: self.mark()?,
+        });
+        let sent = self.hubs.join(
+            self,
+            subscription,
+            filter,
+            Joining {
+                account: Arc::clone(&pass.account),
+                slots: join.slots.try_into().unwrap_or(1),
+                info,
+                settlements,
+            },
+        )?;
+        let events = sent.and_then(move |(counted, attempt)| {
+            let show = Arc::clone(&show);
+            async move {
+                let retries = Some(i32::try_from(attempt - 1).unwrap_or(i32::MAX));
+                let event = wire::ReadEvent { retries, ..show.event(counted.event.clone()).await? };
+                Ok(wire::ConsumeResponse { event: Some(event), confirmation: None })
+            }
+        });
+        let all =
+            stream::iter([Ok(wire::ConsumeResponse { event: None, confirmation })]).chain(events);
+        let reworded =
+            |status: Status| if status.details().is_empty() { status } else { plain(status) };
+        Ok(Response::new(self.api.while_allowed(pass, quotas, all).map_err(reworded).boxed()))
+    }
+}
+
+impl KurrentDb {
+    /// Sends every client to the leader, as KurrentDB does. So one node knows all connections of a region.
+    async fn enter_at_leader<T>(&self, request: &mut Request<T>) -> Result<Call, Status> {
+        let call = self.enter(request).await?;
+        if self.port != Port::Api {
+            return Err(Status::failed_precondition(
+                "persistent subscriptions are not served at the global address; use the address of the API",
+            ));
+        }
+        self.check_leader().await.map(|()| call)
+    }
+
+    /// Checks the terms of a new subscription, and returns the name of its group.
+    async fn check_terms(&self, pass: &Pass, terms: &Terms) -> Result<String, Status> {
+        let settings = terms.of_group();
+        of_group(&settings).iter().try_for_each(|rule| pass.check(rule)).map_err(refused)?;
+        check_name("group", terms.group.clone(), &self.gateway().settings().limits)
+            .map_err(refused)?;
+        at_most("the subscription with its filter", "bytes", FILTER_BYTES, settings.filter_bytes())
+            .map_err(refused)?;
+        if matches!(Source::of(&terms.source), Source::Stream(name) if name.starts_with('$')) {
+            return Err(failed(
+                &terms.source,
+                &terms.group,
+                "of the streams that begin with '$', only $all, $ce-… and $et-… can be its source",
+            ));
+        }
+        let filter = terms.filter.clone();
+        pass.account.long_work(move |_| Filter::new(filter)).await?;
+        Ok(group_name(&terms.source, &terms.group))
+    }
+
+    /// Returns the events before the place where a subscription begins.
+    async fn left_out(
+        &self,
+        pass: &Pass,
+        terms: &mut Terms,
+        begin: Begin,
+    ) -> Result<Context, Status> {
+        match (begin, Source::of(&terms.source)) {
+            (Begin::Start, _) => Ok(Context::new()),
+            (Begin::End, _) => Ok(self.state().frontier()),
+            (Begin::At(revision), Source::Stream(stream)) => {
+                let end = self
+                    .state()
+                    .region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+                let state = Arc::clone(self.state());
+                let stream = stream.to_owned();
+                terms.first_revision = if revision > end { revision } else { 0 };
+                blocking(move || before_revision(&*state, &stream, revision.min(end)))
+                    .await
+                    .map_err(unreadable)
+            }
+            (Begin::At(position), _) => Ok(self
+                .cut(pass, self.place(position, Side::Before).await?)
+                .await?
+                .meet(&self.state().frontier())),
+        }
+    }
+
+    /// Returns the consumer group of a subscription with its name, if the caller may consume its events.
+    fn group(&self, pass: &Pass, source: &str, group: &str) -> Result<(String, Group), Status> {
+        let name = group_name(source, group);
+        let found = self.state().region(|region| region.groups().named(&name).ok().cloned());
+        let found = found
+            .filter(|found| {
+                Terms::of(found).is_some_and(|terms| terms.source == source && terms.group == group)
+            })
+            .ok_or_else(|| unknown(source, group))?;
+        of_group(found.settings()).iter().try_for_each(|rule| pass.check(rule)).map_err(refused)?;
+        Ok((name, found))
+    }
+
+    /// Returns a subscription with its newest settings. Of two updates at the same time, the later one counts everywhere.
+    async fn subscription(&self, name: String, group: &Group) -> Result<Subscription, Status> {
+        let mut terms = Terms::of(group).expect("only such groups are looked up");
+        let stream = updates_of(group);
+        let updates = self
+            .state()
+            .region(|region| region.stream(&stream).map_or(0, |head| head.next_revision));
+        if updates > 0 {
+            let store = self.state().store().clone();
+            let payload = blocking(move || newest(&store, &stream)).await.map_err(unreadable)?;
+            terms.settings = payload
+                .and_then(|payload| serde_json::from_slice(&payload).ok())
+                .unwrap_or(terms.settings);
+        }
+        Ok(Subscription { name, terms, version: (group.start(), updates) })
+    }
+
+    async fn info(&self, name: String, group: Group) -> Result<wire::Info, Status> {
+        let Subscription { name, terms, .. } = self.subscription(name, &group).await?;
+        let mut info = wire::Info { parked: group.parked().count() as i64, ..terms.info() };
+        self.hubs.describe(&name, &mut info);
+        let state = Arc::clone(self.state());
+        let mark = self.mark()?;
+        let passed = group.skip(&Context::new());
+        let described = blocking(move || {
+            let snapshot = Snapshot::of(&*state);
+            let counts = match Source::of(&info.source) {
+                Source::Stream(stream) => {
+                    let end = state.region(|region| {
+                        region.stream(stream).map_or(0, |head| head.next_revision)
+                    });
+                    [revisions_in(&*state, stream, &passed, end), end]
+                }
+                _ => [first_uncovered(state.store(), &snapshot, &passed)?, snapshot.position],
+            };
+            let text = |last: u64| match Source::of(&info.source) {
+                Source::All => position_text(mark.position(last).cast_signed()),
+                Source::Category(_) | Source::Type(_) => mark.position(last).to_string(),
+                Source::Stream(_) => last.to_string(),
+            };
+            [info.checkpoint, info.last_known] =
+                counts.map(|count| count.checked_sub(1).map(text).unwrap_or_default());
+            Ok(info)
+        });
+        described.await.map_err(unreadable)
+    }
+
+    /// Appends a record about a subscription, and waits until this node holds it. Returns false if the group has changed
+    /// since the record was made.
+    async fn record(&self, call: Call, event: Event) -> Result<bool, Status> {
+        let deadline = self.deadline(&call);
+        match self.gateway().append(call, Submission::from(event).into()).await {
+            Ok(appended) => {
+                self.await_written(&appended.token.context, deadline).await.map(|()| true)
+            }
+            Err(failed) if matches!(&*failed.error, AppendError::Refused(Refusal::Group(refused)) if refused.why == Why::Outdated) => {
+                Ok(false)
+            }
+            Err(failed) => Err(plain(failed.into())),
+        }
+    }
+
+    async fn change(&self, call: Call, event: Event) -> Done {
+        let is_written = self.record(call, event).await?;
+        is_written
+            .then_some(Response::new(Empty {}))
+            .ok_or_else(|| Status::unavailable("the subscription has just changed; call again"))
+    }
+}
+
+/// Gives the refusal of a follower another code. For the Python client, NOT_FOUND would mean an empty list.
+fn not_for_lists(status: Status) -> Status {
+    if status.code() != Code::NotFound {
+        return status;
+    }
+    Status::with_metadata(Code::Unavailable, "Server Is Not Ready", status.metadata().clone())
+}
+
+fn source_of(stream: Option<wire::StreamName>) -> Result<String, Status> {
+    stream.map_or(Ok(Source::ALL.to_owned()), |stream| name_of(Some(stream)))
+}
+
+/// Returns the error `persistent-subscription-KIND`.
+fn about(code: Code, kind: &str, source: &str, group: &str, what: &str) -> Status {
+    let source = format!("{source:.512}");
+    let group = format!("{group:.512}");
+    let message = format!("Subscription group {group} on stream {source} {what}.");
+    let facts = [("stream-name", &*source), ("group-name", &group), ("reason", what)];
+    exception(code, &message, &format!("persistent-subscription-{kind}"), &facts)
+}
+
+fn unknown(source: &str, group: &str) -> Status {
+    about(Code::NotFound, "does-not-exist", source, group, "does not exist")
+}
+
+fn failed(source: &str, group: &str, problem: &str) -> Status {
+    about(Code::Internal, "failed", source, group, &format!("is not valid: {problem}"))
+}
+
+fn dropped(terms: &Terms, why: &str) -> Status {
+    about(Code::Cancelled, "dropped", &terms.source, &terms.group, &format!("was dropped: {why}"))
+}
+
+fn too_many_subscribers(Terms { source, group, .. }: &Terms) -> Status {
+    let message =
+        format!("Maximum subscriptions reached for subscription group {group} on stream {source}");
+    exception(
+        Code::FailedPrecondition,
+        &message,
+        "maximum-subscribers-reached",
+        &[("stream-name", source), ("group-name", group)],
+    )
+}

@@ -1,0 +1,496 @@
+//! Appends with KurrentDB's expectations.
+//!
+//! The sequencer decides each append, in the home of its streams if they have one. KurrentDB accepts more than it does: a
+//! deleted stream counts as no stream, and events that already stand where they were expected count as written. So after
+//! a refusal, this node waits for the events that the sequencer has seen, and looks at the stream itself.
+
+use std::sync::Arc;
+
+use anabranch_api::{is_repeat, outcome_of};
+use anabranch_base::admission::{Held, Method, Outcome};
+use anabranch_base::env::blocking;
+use anabranch_core::event::ContentHash;
+use anabranch_core::region::{Known, RequestKey};
+use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
+use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Pass};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_views::read::groups::by_dots;
+use anabranch_views::read::{View, is_deleted};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::error::{keeps_changing, plain, unreadable};
+use super::event::LINK;
+use super::settings::{is_soft_deleted, last_kept};
+use super::{KurrentDb, link, subject};
+
+/// Number of events at the end of a stream in which a retry without an expected revision is looked for.
+const SEARCHED: u64 = 10_000;
+/// Bytes of memory that an event takes besides its texts.
+const EVENT_WEIGHT: usize = 1024;
+
+/// State of a stream, as KurrentDB has them. The numbers are the last revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Absent,
+    At(u64),
+    Deleted(u64),
+    Tombstoned(u64),
+}
+
+impl State {
+    pub(super) fn revision(self) -> Option<u64> {
+        match self {
+            Self::Absent => None,
+            Self::At(last) | Self::Deleted(last) | Self::Tombstoned(last) => Some(last),
+        }
+    }
+
+    /// Returns the expectation that holds until the stream gets another event.
+    pub(super) fn exactly(self) -> Expected {
+        self.revision().map_or(Expected::NoStream, Expected::Revision)
+    }
+
+    pub(super) fn meets(self, expected: Expected) -> bool {
+        match (expected, self) {
+            (Expected::Revision(revision), Self::At(last) | Self::Deleted(last)) => {
+                revision == last
+            }
+            (Expected::NoStream, state) => !matches!(state, Self::At(_)),
+            (Expected::Any, _) | (Expected::Exists, Self::At(_)) => true,
+            (Expected::Revision(_) | Expected::Exists, _) => false,
+        }
+    }
+}
+
+/// Expectation that does not hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Violation {
+    pub(super) stream: String,
+    pub(super) expected: Expected,
+    pub(super) actual: State,
+}
+
+impl Violation {
+    /// Returns true if clients must hear that the stream is deleted, and not that its revision is another one.
+    pub(super) fn is_of_deleted(&self) -> bool {
+        matches!(
+            (self.actual, self.expected),
+            (State::Tombstoned(_), _) | (State::Deleted(_), Expected::Exists)
+        )
+    }
+}
+
+/// Reason why an append was not acknowledged.
+#[derive(Debug)]
+pub(super) enum Fault {
+    /// At least one expectation does not hold.
+    Wrong(Vec<Violation>),
+    /// A stream to write to is closed for good.
+    Tombstoned(String),
+    Other(Status),
+}
+
+impl From<Status> for Fault {
+    fn from(status: Status) -> Self {
+        Self::Other(status)
+    }
+}
+
+/// An append that this node holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Written {
+    /// Last revision of each stream, in the order in which the append names them.
+    pub(super) revisions: Vec<(String, u64)>,
+    /// Position of the last event; `None` if the append has no events.
+    pub(super) position: Option<u64>,
+    /// True if this very call has written the events, one right after the other.
+    pub(super) is_new: bool,
+}
+
+/// Events of one append, which arrive in several messages. They count on the caller's account.
+pub(super) struct Gathered {
+    pub(super) events: Vec<Event>,
+    /// Size of all events that were offered. Beyond the limits, they are only counted.
+    pub(super) bytes: usize,
+    pub(super) is_too_large: bool,
+    held: Held,
+}
+
+impl KurrentDb {
+    pub(super) fn gather(&self, pass: &Pass) -> Gathered {
+        Gathered { events: Vec::new(), bytes: 0, is_too_large: false, held: pass.account.count(0) }
+    }
+
+    /// Adds an event to an append.
+    pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
+        subject::lift(&event.kind, &mut event.metadata);
+        let limits = &self.gateway().settings().limits;
+        let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());
+        to.bytes +=
+            event.stream.len() + event.kind.len() + event.payload.len() + texts.sum::<usize>();
+        to.is_too_large |=
+            to.bytes > limits.append_bytes || to.events.len() >= limits.append_events;
+        if !to.is_too_large {
+            to.held
+                .try_set(to.bytes + EVENT_WEIGHT * to.events.len())
+                .map_err(|full| plain(full.into()))?;
+            // The payload shares the memory of its whole message, which may be much larger.
+            to.events.push(Event { payload: event.payload.to_vec().into(), ..event });
+        }
+        Ok(())
+    }
+
+    /// Returns the state of a stream at this node.
+    pub(super) async fn state_of(&self, stream: &str) -> Result<State, Status> {
+        let (head, is_tombstoned, has_settings) = self.state().region(|region| {
+            let has_settings = region.stream(&[SETTINGS_PREFIX, stream].concat()).is_some();
+            (
+                region.stream(stream),
+                region.retention().deleted().is_tombstoned(stream),
+                has_settings,
+            )
+        });
+        let Some(last) = head.map(|head| head.next_revision - 1) else { return Ok(State::Absent) };
+        if is_tombstoned {
+            return Ok(State::Tombstoned(last));
+        }
+        if !has_settings {
+            return Ok(State::At(last));
+        }
+        let state = Arc::clone(self.state());
+        let stream = stream.to_owned();
+        let is_deleted =
+            blocking(move || is_soft_deleted(&*state, &stream, last)).await.map_err(unreadable)?;
+        Ok(if is_deleted { State::Deleted(last) } else { State::At(last) })
+    }
+
+    /// Appends what a client has sent. `checks` are about any streams.
+    pub(super) async fn append_events(
+        &self,
+        call: &Call,
+        events: Vec<Event>,
+        checks: Vec<Expectation>,
+    ) -> Result<Written, Fault> {
+        let began = Instant::now();
+        let result = self.route(call, events, checks).await;
+        let outcome = match &result {
+            Ok(_) => Outcome::Ok,
+            Err(Fault::Other(status)) => outcome_of(status),
+            Err(_) => Outcome::Refused,
+        };
+        call.pass.account.calls().count(Method::APPEND, outcome, began.elapsed());
+        result
+    }
+
+    async fn route(
+        &self,
+        call: &Call,
+        events: Vec<Event>,
+        checks: Vec<Expectation>,
+    ) -> Result<Written, Fault> {
+        let deadline = self.deadline(call);
+        match (events.iter().find(|event| event.stream.starts_with('$')), &checks[..]) {
+            (None, [check]) if events.is_empty() => self.append_nothing(call, check).await,
+            (None, _) => {
+                let events = self.pin_links(&call.pass, events, &checks).await?;
+                self.write(call, deadline, events, checks).await
+            }
+            (Some(own), [check]) if settings_of(&check.stream).is_some() && own.stream == check.stream => {
+                self.write_settings(call, deadline, events, check).await
+            }
+            (Some(own), _) => Err(Status::invalid_argument(format!(
+                "{:.80} belongs to the store; of the streams that begin with '$', clients append only to `$$STREAM`, by itself",
+                own.stream
+            ))
+            .into()),
+        }
+    }
+
+    async fn pin_links(
+        &self,
+        pass: &Pass,
+        events: Vec<Event>,
+        checks: &[Expectation],
+    ) -> Result<Vec<Event>, Status> {
+        if events.iter().all(|event| event.kind != LINK) {
+            return Ok(events);
+        }
+        let state = Arc::clone(self.state());
+        let checks = checks.to_vec();
+        pass.account
+            .append_work(move |_| link::pin_all(&*state, events, &checks))
+            .await
+            .map_err(unreadable)
+    }
+
+    async fn append_nothing(&self, call: &Call, check: &Expectation) -> Result<Written, Fault> {
+        let Expectation { stream, expected } = check.clone();
+        call.pass
+            .check_on(anabranch_core::atlas::access::Verb::Append, &stream)
+            .map_err(super::error::refused)?;
+        let actual = self.state_of(&stream).await?;
+        if !actual.meets(expected) || matches!(actual, State::Tombstoned(_)) {
+            return Err(Fault::Wrong(vec![Violation { stream, expected, actual }]));
+        }
+        Ok(Written {
+            revisions: Vec::from_iter(actual.revision().map(|last| (stream, last))),
+            position: None,
+            is_new: false,
+        })
+    }
+
+    /// Appends events if all checks hold, and waits until this node holds them.
+    pub(super) async fn write(
+        &self,
+        call: &Call,
+        deadline: Instant,
+        events: Vec<Event>,
+        checks: Vec<Expectation>,
+    ) -> Result<Written, Fault> {
+        let mut expectations = self.first_expectations(&checks).await?;
+        loop {
+            let request = Request { producer: None, events: events.clone() };
+            let submission = Submission { request, expectations, first_sent: None };
+            let within = Some(deadline.saturating_duration_since(Instant::now()));
+            let failed = match self
+                .gateway()
+                .append(Call { within, ..call.clone() }, Append::from(submission))
+                .await
+            {
+                Ok(appended) => {
+                    return self.acknowledge(appended, deadline, &events, &checks).await;
+                }
+                Err(failed) => failed,
+            };
+            let is_reused = is_repeat(&failed.error);
+            match &*failed.error {
+                AppendError::Refused(Refusal::Tombstoned { stream }) => {
+                    return Err(Fault::Tombstoned(stream.clone()));
+                }
+                AppendError::Refused(Refusal::WrongRevision { found, .. }) => {
+                    for wrong in found {
+                        self.await_revision(&wrong.expectation.stream, wrong.actual, deadline)
+                            .await?;
+                    }
+                }
+                _ if is_reused => self.await_ids(&events, deadline).await?,
+                _ => return Err(plain(failed.into()).into()),
+            }
+            if let Some(written) = self.find_written(&events, &checks).await? {
+                return Ok(written);
+            }
+            expectations = self.judge(&checks).await?;
+            if is_reused {
+                return Err(plain(failed.into()).into());
+            }
+            if Instant::now() >= deadline {
+                return Err(keeps_changing().into());
+            }
+        }
+    }
+
+    /// Returns the expectations for the sequencer. It would take a deleted stream for one that exists. So such a stream
+    /// is expected to be absent: either that fails, and the checks are judged here, or it has no events.
+    async fn first_expectations(&self, checks: &[Expectation]) -> Result<Vec<Expectation>, Status> {
+        let mut expectations = checks.to_vec();
+        for on in expectations.iter_mut().filter(|on| on.expected == Expected::Exists) {
+            if matches!(self.state_of(&on.stream).await?, State::Deleted(_) | State::Tombstoned(_))
+            {
+                on.expected = Expected::NoStream;
+            }
+        }
+        Ok(expectations)
+    }
+
+    /// Judges the checks by what this node holds. If all hold, returns expectations that hold as long as that is so.
+    async fn judge(&self, checks: &[Expectation]) -> Result<Vec<Expectation>, Fault> {
+        let mut expectations = Vec::new();
+        let mut wrong = Vec::new();
+        for Expectation { stream, expected } in checks.iter().cloned() {
+            let actual = self.state_of(&stream).await?;
+            let has_read_all = self.is_last_shown(&stream, expected, actual).await?;
+            match expected {
+                _ if has_read_all => {
+                    expectations.push(Expectation { stream, expected: actual.exactly() })
+                }
+                _ if !actual.meets(expected) => wrong.push(Violation { stream, expected, actual }),
+                Expected::NoStream => {
+                    expectations.push(Expectation { stream, expected: actual.exactly() })
+                }
+                _ => expectations.push(Expectation { stream, expected }),
+            }
+        }
+        if wrong.is_empty() { Ok(expectations) } else { Err(Fault::Wrong(wrong)) }
+    }
+
+    /// Returns true if only deleted events follow the expected one. A client cannot read their revisions.
+    async fn is_last_shown(
+        &self,
+        stream: &str,
+        expected: Expected,
+        actual: State,
+    ) -> Result<bool, Status> {
+        let (Expected::Revision(revision), State::At(last)) = (expected, actual) else {
+            return Ok(false);
+        };
+        if self.state().region(|region| region.retention().deleted().of_stream(stream).is_empty()) {
+            return Ok(false);
+        }
+        let state = Arc::clone(self.state());
+        let stream = stream.to_owned();
+        let kept = blocking(move || last_kept(&*state, &stream, last)).await.map_err(unreadable)?;
+        Ok(kept == Some(revision))
+    }
+
+    /// Waits for the event that has made an append fail. A client reads the stream next, and must find it.
+    async fn await_revision(
+        &self,
+        stream: &str,
+        last: Option<u64>,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        if self
+            .await_state(deadline, |region| {
+                region.stream(stream).map(|head| head.next_revision - 1) >= last
+            })
+            .await
+        {
+            return Ok(());
+        }
+        Err(Status::unavailable(format!(
+            "{stream:.80} has events that have not reached this node yet; nothing was written"
+        )))
+    }
+
+    /// Waits for an earlier event with one of these ids. The home may have written it a moment ago.
+    async fn await_ids(&self, events: &[Event], deadline: Instant) -> Result<(), Status> {
+        let ids = Vec::from_iter(
+            events.iter().filter_map(|event| Some((event.stream.as_str(), event.id?))),
+        );
+        let key = RequestKey {
+            producer: None,
+            ids: &ids,
+            content: ContentHash(0),
+            first_sent: Stamp::MAX,
+        };
+        if self.await_state(deadline, |region| region.known(&key) != Known::New).await {
+            return Ok(());
+        }
+        Err(Status::unavailable(
+            "events with these ids were written, but have not reached this node yet",
+        ))
+    }
+
+    async fn acknowledge(
+        &self,
+        appended: Appended,
+        deadline: Instant,
+        events: &[Event],
+        checks: &[Expectation],
+    ) -> Result<Written, Fault> {
+        let Appended { first, events: count, position, revisions, repeated, .. } = appended;
+        let last = Dot { seq: first.seq.plus(u64::from(count) - 1), ..first };
+        self.await_written(&Context::from_iter([(last.origin.clone(), last.seq)]), deadline)
+            .await?;
+        // The sequencer knows a retry by its events alone. With another expected revision, it is a different append.
+        if repeated
+            && let [Expectation { stream, expected: Expected::Revision(_) }] = checks
+            && only_to(stream, events)
+        {
+            if let Some(written) = self.find_written(events, checks).await? {
+                return Ok(written);
+            }
+            self.judge(checks).await?;
+            return Err(Status::invalid_argument(format!(
+                "{stream:.80} already has events with these ids, at other revisions"
+            ))
+            .into());
+        }
+        let before =
+            if !repeated && self.state().region(|region| region.origin() == Some(&last.origin)) {
+                Some(position + u64::from(count) - 1)
+            } else {
+                let store = self.state().store().clone();
+                blocking(move || by_dots(&store, vec![last], |one| one.position))
+                    .await
+                    .map_err(unreadable)?
+                    .into_values()
+                    .next()
+            };
+        let mark = self.mark()?;
+        Ok(Written {
+            revisions,
+            position: before.map(|before| mark.position(before)),
+            is_new: !repeated,
+        })
+    }
+
+    /// Returns the result of earlier appends that have written these very events, in whichever grouping.
+    pub(super) async fn find_written(
+        &self,
+        events: &[Event],
+        checks: &[Expectation],
+    ) -> Result<Option<Written>, Status> {
+        let [Expectation { stream, expected }] = checks else { return Ok(None) };
+        let ids: Option<Vec<_>> = events.iter().map(|event| event.id).collect();
+        let Some(ids) = ids.filter(|_| only_to(stream, events)) else { return Ok(None) };
+        let end = self
+            .state()
+            .region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+        let count = ids.len() as u64;
+        let revisions = match *expected {
+            Expected::NoStream => 0..count,
+            Expected::Revision(last) => last.saturating_add(1)..last.saturating_add(1 + count),
+            Expected::Any | Expected::Exists => end.saturating_sub(SEARCHED + count)..end,
+        };
+        if revisions.end > end {
+            return Ok(None);
+        }
+        let state = Arc::clone(self.state());
+        let name = stream.clone();
+        let last =
+            blocking(move || find(&*state, &name, revisions, &ids)).await.map_err(unreadable)?;
+        let mark = self.mark()?;
+        Ok(last.map(|last| Written {
+            revisions: vec![(stream.clone(), last.revision)],
+            position: Some(mark.position(last.position)),
+            is_new: false,
+        }))
+    }
+}
+
+fn only_to(stream: &str, events: &[Event]) -> bool {
+    events.iter().all(|event| event.stream == stream)
+}
+
+/// Returns the last of the events with these ids, if all of them are within `revisions`, in this order. Deleted
+/// events in the middle of the stream do not count as revisions.
+fn find(
+    view: &impl View,
+    stream: &str,
+    mut revisions: std::ops::Range<u64>,
+    mut ids: &[EventId],
+) -> Result<Option<PlacedEvent>, StoreError> {
+    let store = view.store();
+    let is_in_the_middle = revisions.start > 0;
+    let end = view.region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+    while revisions.start < revisions.end.min(end) {
+        let events = (revisions.end - revisions.start).min(256) as usize;
+        let page =
+            store.read_applied(stream, revisions.start, Direction::Forward, events, 1024 * 1024)?;
+        revisions.start += page.len() as u64;
+        for one in page {
+            match ids {
+                [only] if one.event.id == Some(*only) => return Ok(Some(one)),
+                [next, rest @ ..] if one.event.id == Some(*next) => ids = rest,
+                _ if is_in_the_middle && is_deleted(view, &one) => revisions.end += 1,
+                _ => {}
+            }
+        }
+    }
+    Ok(None)
+}

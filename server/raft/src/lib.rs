@@ -1,0 +1,57 @@
+//! Raft, within a region: one group for each shard. Its log is the event log.
+//!
+//! Only this folder uses openraft. [`RaftGroup`] is the handle for the rest of the server: it proposes
+//! commands, and knows the leader and the members. The files below it:
+//!
+//! - storage.rs connects openraft's log to ours, and machine.rs applies committed entries.
+//! - network.rs and pipeline.rs send messages to the other nodes, and service.rs receives them.
+//! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
+//! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
+//! - vacancy.rs replaces a leader whose process has ended.
+//! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
+//!
+//! Two decisions shape all of this. The log is never purged, so there are no Raft snapshots: a node that is
+//! far behind, or empty, catches up by replication. And the bytes of a command are final when it is proposed;
+//! nothing here reads them.
+
+mod caller;
+mod commit_mark;
+mod config;
+mod encoding;
+mod fatal;
+mod group;
+mod healing;
+mod history;
+mod identity;
+mod link;
+mod listen;
+mod machine;
+mod members;
+mod memory;
+mod network;
+mod passage;
+mod pipeline;
+mod propose;
+pub mod restore;
+mod roll_call;
+mod service;
+mod status;
+mod storage;
+mod terms;
+mod types;
+mod vacancy;
+mod wire;
+
+pub use config::{GroupConfig, InvalidTimings, Timings};
+pub use group::{RaftGroup, StartError};
+pub use history::Diverged;
+pub use identity::{Identity, Misdirected};
+pub use listen::{serve, serve_beside};
+pub use machine::{Machine, MachineFailed, Resume};
+pub use members::{MembershipError, TransferError};
+pub use passage::Passage;
+pub use propose::{ProposeError, Proposed, ReadIndexError};
+pub use service::RaftService;
+pub use status::{FollowerStatus, GroupStatus, Leadership, Role};
+pub use types::Node;
+pub use wire::is_message;

@@ -1,0 +1,53 @@
+//! Notices of a commit: appends without entries.
+//!
+//! openraft sends one after each commit. It costs both nodes nearly as much as a small entry, and competes with the
+//! next append for their cores. But the next entry brings the same news. So while entries follow closely, a notice waits
+//! for the next one, and is then dropped. To Raft, that is a lost message.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::types::AppendRequest;
+
+/// Longest time that a notice waits. Readers of a follower may see an event that much later.
+const WAIT: Duration = Duration::from_millis(2);
+
+/// Decides which appends to one node are sent at once.
+#[derive(Default)]
+pub(super) struct Notices {
+    /// End of the wait that began with the first notice after the last entries.
+    until: Option<Instant>,
+    /// True if entries came in time for the last such wait.
+    is_worth_waiting: bool,
+    waiting: Option<AppendRequest>,
+}
+
+impl Notices {
+    /// Returns `request` if it is to be sent now. It takes the place of a notice that waits.
+    pub(super) fn pass(&mut self, now: Instant, request: AppendRequest) -> Option<AppendRequest> {
+        self.waiting = None;
+        if request.entries.is_empty() {
+            let until = *self.until.get_or_insert(now + WAIT);
+            // If entries are not committed yet, their commit may need the answer to this notice.
+            let commits_all = request.leader_commit >= request.prev_log_id;
+            if commits_all && self.is_worth_waiting && now < until {
+                self.waiting = Some(request);
+                return None;
+            }
+        } else if let Some(until) = self.until.take() {
+            self.is_worth_waiting = now < until;
+        }
+        Some(request)
+    }
+
+    /// Returns the time at which the notice that waits has to be sent.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.waiting.as_ref().and(self.until)
+    }
+
+    /// Takes the notice that waits.
+    pub(super) fn take(&mut self) -> Option<AppendRequest> {
+        self.waiting.take()
+    }
+}

@@ -1,0 +1,189 @@
+//! Folds that leave out deleted events.
+//!
+//! A deletion cannot simply empty a state, because concurrent events stay. So each state remembers the size of the cut
+//! that it leaves out. If the stream's cut has another size when the state is next used, it is folded again.
+//!
+//! Events of forgotten subjects are left out in the same way: each destroyed key of the stream adds one to that size.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use anabranch_base::keys::{Plain, plain};
+use anabranch_core::aggregate::{BadEvent, Definition, Input, Kind, Ordered, Origins, State};
+use anabranch_core::subject::ENCRYPTED;
+use anabranch_core::{Context, Dot, retention, rights};
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
+
+use super::in_order::in_order;
+use super::seen::{Seen, placed};
+use super::{READ_BYTES, READ_EVENTS};
+use crate::read::{View, revisions_in};
+
+/// Bit of a size that marks a stream with encrypted payloads. Its state must not reach the disk.
+pub(super) const PRIVATE: u64 = 1 << 63;
+
+/// A stream, with the cut that was deleted of it at one moment.
+pub(super) struct Without<'a, V> {
+    view: &'a V,
+    pub(super) stream: &'a str,
+    cut: Context,
+    /// Number of its keys that were destroyed, if it ever had any.
+    graves: Option<u64>,
+    /// Error of an event that was left out because its key is missing.
+    failure: Cell<Option<StoreError>>,
+}
+
+impl<'a, V: View> Without<'a, V> {
+    pub(super) fn of(view: &'a V, stream: &'a str) -> Self {
+        Self {
+            view,
+            stream,
+            cut: view.region(|region| region.retention().deleted().of_stream(stream)),
+            graves: view.keys().and_then(|keys| keys.graves_of(stream)),
+            failure: Cell::new(None),
+        }
+    }
+
+    /// Returns the size of the cut. The cut only grows, so equal sizes mean equal cuts.
+    pub(super) fn size(&self) -> u64 {
+        self.cut.events() + self.graves.map_or(0, |graves| PRIVATE + graves)
+    }
+
+    /// Returns false for an event that is deleted, or deletes.
+    fn counts(&self, seen: &Seen) -> bool {
+        !(seen.event.is_stub()
+            || retention::is_marker(&seen.event.kind)
+            || self.cut.covers_dot(&seen.dot))
+    }
+
+    /// Calls `apply` with the event in plain text, unless the event is left out.
+    fn with_input<T>(&self, seen: &Seen, apply: impl FnOnce(&Input<'_>) -> T) -> Option<T> {
+        if !self.counts(seen) {
+            return None;
+        }
+        match plain(self.view.keys(), &seen.event) {
+            Ok(Plain::AsStored) => Some(apply(&seen.input())),
+            Ok(Plain::Decrypted(payload)) => {
+                Some(apply(&Input { payload: &payload, ..seen.input() }))
+            }
+            Ok(Plain::Forgotten) => None,
+            Err(error) => {
+                self.failure.set(Some(error));
+                None
+            }
+        }
+    }
+
+    /// Fails if a fold has met an event whose key is missing. The result of that fold must be dropped.
+    pub(super) fn check_folded(&self) -> Result<(), StoreError> {
+        self.failure.take().map_or(Ok(()), Err)
+    }
+
+    /// Fails if the key of the event is missing. Call it before a state that is kept takes the event.
+    pub(super) fn check_key(&self, seen: &Seen) -> Result<(), StoreError> {
+        if seen.event.payload.starts_with(ENCRYPTED) {
+            self.with_input(seen, |_| ());
+        }
+        self.check_folded()
+    }
+
+    /// Does as [`State::apply`].
+    pub(super) fn merge(
+        &self,
+        state: &mut State,
+        definition: &Definition,
+        seen: &Seen,
+        stable: &Context,
+        origins: &mut Origins,
+    ) -> Option<BadEvent> {
+        let mut apply = |input: &Input<'_>| state.apply(definition, input, stable, origins).err();
+        if *seen.event.kind == *rights::EVENT_TYPE && has_rights(definition) {
+            return apply(&seen.input());
+        }
+        if let Some(bad) = self.with_input(seen, apply) {
+            return bad;
+        }
+        state.skip(1);
+        None
+    }
+
+    /// Does as [`Ordered::apply`].
+    pub(super) fn order(
+        &self,
+        state: &mut Ordered,
+        definition: &Definition,
+        seen: &Seen,
+        stable: &Context,
+        origins: &mut Origins,
+    ) -> Option<BadEvent> {
+        if let Some(applied) =
+            self.with_input(seen, |input| state.apply(definition, input, stable, origins))
+        {
+            return applied.err();
+        }
+        state.skip(1);
+        None
+    }
+
+    /// Folds the merged fields from the stream's first `events` events.
+    pub(super) fn merged(
+        &self,
+        definition: &Definition,
+        events: u64,
+        origins: &mut Origins,
+    ) -> Result<State, StoreError> {
+        let mut state = State::new(definition);
+        if !has_rights(definition) {
+            state.skip(revisions_in(self.view, self.stream, &self.cut, events));
+        }
+        while state.events() < events {
+            let left = READ_EVENTS.min((events - state.events()) as usize);
+            let page = self.view.store().read_applied(
+                self.stream,
+                state.events(),
+                Direction::Forward,
+                left,
+                READ_BYTES,
+            )?;
+            for seen in placed(&page) {
+                self.merge(&mut state, definition, &seen, &Context::new(), origins);
+            }
+        }
+        Ok(state)
+    }
+
+    /// Folds the ordered fields from the stream's events in `cut`.
+    pub(super) fn ordered(
+        &self,
+        definition: &Definition,
+        cut: &Context,
+        origins: &mut Origins,
+    ) -> Result<Ordered, StoreError> {
+        let mut state = Ordered::new(definition);
+        let events = self
+            .view
+            .region(|region| region.stream(self.stream).map_or(0, |head| head.next_revision));
+        state.skip(revisions_in(self.view, self.stream, &self.cut.meet(cut), events));
+        let places = self.view.region(|region| region.membership().places().clone());
+        let of: BTreeSet<_> = cut.iter().map(|(origin, _)| origin.clone()).collect();
+        in_order(
+            self.view.store(),
+            self.stream,
+            state.events()..events,
+            &of,
+            &places,
+            |dot: &Dot| cut.covers_dot(dot),
+            |seen| {
+                self.order(&mut state, definition, seen, &Context::new(), origins);
+                true
+            },
+        )?;
+        Ok(state)
+    }
+}
+
+/// Returns true if the definition has a bounded counter. Its events are never deleted.
+fn has_rights(definition: &Definition) -> bool {
+    definition.fields.values().any(|kind| *kind == Kind::BoundedCounter)
+}

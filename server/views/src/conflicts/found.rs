@@ -1,0 +1,55 @@
+//! The conflicts of one order that readers see before they are on disk.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_core::conflict::{Declaration, Resolved};
+use anabranch_core::declared::Declarations;
+use anabranch_core::{Context, Stamp};
+
+use super::rows::Row;
+use crate::board::Board;
+
+/// Number of conflicts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Count {
+    /// Number of conflicts as they are listed: one for each bundle and stream.
+    pub conflicts: u64,
+    /// Number of pairs of concurrent events in them. Both orders have the same number over the same events.
+    pub pairs: u64,
+}
+
+/// The conflicts that are not on disk yet, and the policies and counts of all conflicts.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Found {
+    /// Events that were searched.
+    pub(super) walked: Context,
+    pub(super) policies: Declarations<Declaration>,
+    /// Counts by category.
+    pub(super) counts: BTreeMap<String, Count>,
+    pub(super) rows: BTreeMap<u64, Arc<Row>>,
+    pub(super) of_stream: BTreeMap<(String, u64), Arc<Row>>,
+    pub(super) resolved: BTreeMap<(String, Stamp, u64), Arc<Resolved>>,
+    /// Number that rises whenever all conflicts are given up.
+    pub(super) life: u64,
+    /// Value of [`SharedStates::removals`](crate::states::SharedStates::removals) when the search
+    /// began with the states on disk.
+    pub(super) removals: u64,
+}
+
+impl Board<Found> {
+    /// Replaces the content with `kept`, which was read when the states had been removed `removals` times.
+    pub(super) fn begin(&self, kept: Found, removals: u64) {
+        self.publish(None);
+        self.change(|found| *found = Found { life: found.life + 1, removals, ..kept });
+        self.take_reported();
+    }
+    /// Returns true if the states have not been removed since they were read.
+    pub(super) fn is_of(&self, removals: u64) -> bool {
+        self.look(|found| found.removals == removals)
+    }
+    /// Returns a number that rises whenever all conflicts are given up.
+    pub(super) fn life(&self) -> u64 {
+        self.look(|found| found.life)
+    }
+}

@@ -1,0 +1,455 @@
+//! Conflicts: concurrent events of a stream. They are found in the background, listed, and shown with events
+//! that are read.
+//!
+//! Two followers ([`follow`]) go through a shard's events, one in regional and one in global order, with the
+//! same detector ([`anabranch_core::conflict`]). Each conflict becomes a row ([`rows`]). Rows are written to
+//! disk every few seconds, together with the progress; until then, readers see them in memory ([`found`]).
+//! Events that may still be concurrent with a later one are remembered ([`recents`]) until the process ends.
+//! After a start, the follower therefore goes back to the oldest of them ([`rewind`]).
+//!
+//! Policies and resolutions are events, so every region has the same ones. A row does not say which event
+//! won: that is decided when a reader asks ([`standing`]).
+
+mod error;
+mod follow;
+mod found;
+mod recents;
+mod rewind;
+mod rows;
+mod standing;
+#[cfg(test)]
+mod tests;
+mod way;
+
+pub use error::ConflictError;
+pub use found::Count;
+pub use standing::{Asked, Concurrency};
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_base::env::blocking;
+use anabranch_core::conflict::{Conflict, Declaration, Policy, Standing};
+use anabranch_core::declared::Declared;
+use anabranch_core::event::category;
+use anabranch_core::{Context, Cursor, Dot, ReadOrder, ShardId};
+use anabranch_log::derived::states::StateError;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::board::Board;
+use crate::follow::run;
+use crate::read::{NotCovered, Snapshot, Target, View, await_covered, first_uncovered};
+use crate::states::SharedStates;
+use follow::Follower;
+use found::Found;
+use rows::{Keys, Row};
+
+/// Largest number of rows that are looked at for one page.
+const LOOKED_AT_MAX: usize = if cfg!(test) { 7 } else { 4096 };
+
+/// Conflicts that a caller asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query {
+    /// Streams that they belong to.
+    pub target: Target,
+    /// Order in which they are listed.
+    pub order: ReadOrder,
+    /// Cursor that they follow. None begins with the first conflict.
+    pub after: Option<Cursor>,
+    /// Position to continue from, as the page before returned it; otherwise the cursor is looked up. While
+    /// the list passes events that another region's cursor covers, the position moves on and the cursor does
+    /// not.
+    pub from: Option<u64>,
+    /// True if the cursor may be one of another region's regional order.
+    pub of_any_region: bool,
+    /// True if only undecided conflicts are wanted.
+    pub open_only: bool,
+    /// Largest number of conflicts on a page.
+    pub limit: usize,
+    /// Events that this node must hold before it answers. In regional order, the answer includes their
+    /// conflicts.
+    pub session: Context,
+}
+
+/// A conflict as readers see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Shown {
+    /// The conflict.
+    pub conflict: Conflict,
+    /// Position of its first event in the order.
+    pub position: u64,
+    /// Policy that decides it.
+    pub policy: Policy,
+    /// Standing of its events in this conflict.
+    pub standing: Standing,
+    /// Event that won, if one did.
+    pub winner: Option<Dot>,
+    /// Event that resolved the conflict, if one did.
+    pub resolved_by: Option<Dot>,
+    /// Cursor after this conflict.
+    pub cursor: Cursor,
+}
+
+/// Conflicts in the order asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    /// The conflicts.
+    pub shown: Vec<Shown>,
+    /// Cursor after them, and after all events that were passed over.
+    pub cursor: Cursor,
+    /// True if there may be more conflicts now.
+    pub more: bool,
+    /// Position to continue from, in this region.
+    pub next: u64,
+}
+
+/// The policies and counts of one order, up to the position that was searched.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Overview {
+    /// Policies by category. A category without one keeps all events.
+    pub policies: Vec<Declared<Declaration>>,
+    /// Counts by category. Beyond 4096 categories, the others share one count, under the empty name.
+    pub counts: BTreeMap<String, Count>,
+    /// Number of events that were searched.
+    pub position: u64,
+}
+
+/// The conflicts of one shard on this node.
+pub struct Conflicts<V> {
+    view: Arc<V>,
+    regional: Side,
+    global: Side,
+}
+
+/// The conflicts of one order.
+struct Side {
+    order: ReadOrder,
+    board: Arc<Board<Found>>,
+    states: Arc<SharedStates>,
+    keys: Keys,
+}
+
+impl<V: View> Conflicts<V> {
+    /// Opens the conflicts that `states` keeps. Returns them and their background task.
+    ///
+    /// The caller must run the task; it ends after `stop`.
+    pub fn open(
+        view: Arc<V>,
+        shard: ShardId,
+        states: &Arc<SharedStates>,
+        stop: &watch::Receiver<bool>,
+    ) -> (Self, impl Future<Output = ()> + Send + use<V>) {
+        let side = |order| Side {
+            order,
+            board: Arc::new(Board::new()),
+            states: Arc::clone(states),
+            keys: Keys::new(shard, order),
+        };
+        let regional = side(ReadOrder::Regional);
+        let global = side(ReadOrder::Global);
+        let follow = |side: &Side| {
+            let board = Arc::clone(&side.board);
+            let follower =
+                Follower::open(Arc::clone(&view), shard, side.order, Arc::clone(states), board);
+            run(follower, view.applied(), stop.clone())
+        };
+        let both = (follow(&regional), follow(&global));
+        let following = async move {
+            tokio::join!(both.0, both.1);
+        };
+        (Self { view, regional, global }, following)
+    }
+
+    fn side(&self, order: ReadOrder) -> &Side {
+        match order {
+            ReadOrder::Regional => &self.regional,
+            ReadOrder::Global => &self.global,
+        }
+    }
+
+    /// Returns a watch that moves whenever conflicts of an order may have been found.
+    pub fn moved(&self, order: ReadOrder) -> watch::Receiver<Option<u64>> {
+        self.side(order).board.next()
+    }
+
+    /// Returns the policies and counts of an order at once.
+    pub fn overview(&self, order: ReadOrder) -> Overview {
+        self.side(order).board.look(|found| Overview {
+            policies: found.policies.iter().cloned().collect(),
+            counts: found.counts.clone(),
+            position: found.walked.events(),
+        })
+    }
+
+    /// Returns the policies and counts of an order, once the search has reached everything that this node
+    /// holds now (in global order: everything that is final now).
+    ///
+    /// # Errors
+    /// [`ConflictError::Behind`] at the deadline.
+    pub async fn overview_now(
+        &self,
+        order: ReadOrder,
+        deadline: Instant,
+    ) -> Result<Overview, ConflictError> {
+        self.await_walked(order, self.end(order), deadline).await?;
+        Ok(self.overview(order))
+    }
+
+    /// Returns a cursor that lets only conflicts through that are found from now on.
+    pub async fn now(&self, order: ReadOrder) -> Cursor {
+        self.side(order).board.catch_up(self.end(order)).await;
+        let context = self.side(order).board.look(|found| found.walked.clone());
+        Cursor { order, context }
+    }
+
+    /// Returns a page of conflicts.
+    ///
+    /// Unless it is cut short, it includes all conflicts of the events that this node held at the time of the
+    /// call (in global order: of those that were final).
+    ///
+    /// # Errors
+    /// [`ConflictError`] at the deadline, or at once if waiting cannot help.
+    pub async fn page(&self, query: &Query, deadline: Instant) -> Result<Page, ConflictError> {
+        let after = query.after.as_ref().map(|cursor| cursor.context.clone()).unwrap_or_default();
+        let mut wanted = query.session.clone();
+        wanted.merge(&after);
+        match await_covered(&*self.view, &wanted, deadline).await {
+            Ok(()) => {}
+            Err(NotCovered::Closed) => return Err(ConflictError::Closed),
+            Err(NotCovered::Missing(missing)) => {
+                return Err(ConflictError::NotCaughtUp { missing });
+            }
+        }
+        let order = query.order;
+        // The cursor may come from a region that is further in the global order.
+        let end = match order {
+            ReadOrder::Regional => self.end(order),
+            ReadOrder::Global => self.end(order).max(after.events()),
+        };
+        let view = Arc::clone(&self.view);
+        let query = query.clone();
+        let page = move |side: &Side| {
+            let from = match (query.from, order) {
+                (Some(from), _) => from,
+                (None, ReadOrder::Global) => after.events(),
+                (None, ReadOrder::Regional) if after.is_empty() => 0,
+                (None, ReadOrder::Regional) => {
+                    let from = first_uncovered(view.store(), &Snapshot::of(&*view), &after)?;
+                    if from != after.events() && !query.of_any_region {
+                        return Err(ConflictError::OfAnotherRegion);
+                    }
+                    from
+                }
+            };
+            Ok(side.page(&query, &after, from)?)
+        };
+        self.read(order, end, deadline, page).await
+    }
+
+    /// Returns the events that each of `events` is concurrent with, as far as this node holds them.
+    ///
+    /// Shape: one item for each of `events`, in the same order; none for an event without a conflict.
+    /// # Errors
+    /// As [`page`](Self::page).
+    pub async fn concurrency(
+        &self,
+        order: ReadOrder,
+        events: Vec<Asked>,
+        deadline: Instant,
+    ) -> Result<Vec<Option<Concurrency>>, ConflictError> {
+        let end = events.iter().map(|event| event.position + 1).max().unwrap_or_default();
+        let read = move |side: &Side| Ok(standing::of_events(side, &events)?);
+        self.read(order, end, deadline, read).await
+    }
+
+    /// Reads once every event before `end` was searched. Reads again if all conflicts were given up in the
+    /// meantime.
+    async fn read<T: Send + 'static>(
+        &self,
+        order: ReadOrder,
+        end: u64,
+        deadline: Instant,
+        read: impl Fn(&Side) -> Result<T, ConflictError> + Send + Sync + 'static,
+    ) -> Result<T, ConflictError> {
+        let read = Arc::new(read);
+        loop {
+            let side = self.side(order).clone();
+            let read = Arc::clone(&read);
+            let mut next = side.board.next();
+            let life = side.life();
+            self.await_walked(order, end, deadline).await?;
+            if !side.board.is_of(side.states.removals()) {
+                // Another follower has removed the states. This order's follower will notice that soon.
+                match timeout_at(deadline, next.changed()).await {
+                    Ok(Ok(())) => continue,
+                    Ok(Err(_)) => return Err(ConflictError::Closed),
+                    Err(_) => return Err(ConflictError::Behind { done: 0, of: end }),
+                }
+            }
+            let (side, found) = blocking(move || {
+                let found = read(&side);
+                (side, found)
+            })
+            .await;
+            if side.life() != life {
+                continue;
+            }
+            if let Err(ConflictError::States(error)) = &found {
+                side.board.report(error.clone());
+            }
+            return found;
+        }
+    }
+
+    /// Returns the current end of the order.
+    fn end(&self, order: ReadOrder) -> u64 {
+        match order {
+            ReadOrder::Regional => self.view.region(|region| region.position()),
+            ReadOrder::Global => self.view.final_position(),
+        }
+    }
+
+    async fn await_walked(
+        &self,
+        order: ReadOrder,
+        wanted: u64,
+        deadline: Instant,
+    ) -> Result<(), ConflictError> {
+        let mut next = self.side(order).board.next();
+        let waited = timeout_at(deadline, next.wait_for(|next| *next >= Some(wanted))).await;
+        match waited {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ConflictError::Closed),
+            Err(_) => {
+                let done = (*self.side(order).board.next().borrow()).unwrap_or_default();
+                Err(ConflictError::Behind { done, of: wanted })
+            }
+        }
+    }
+}
+
+impl Clone for Side {
+    fn clone(&self) -> Self {
+        let Self { order, board, states, keys } = self;
+        let board = Arc::clone(board);
+        let states = Arc::clone(states);
+        Self { order: *order, board, states, keys: keys.clone() }
+    }
+}
+
+impl Side {
+    /// Returns a value that changes whenever all conflicts are given up.
+    fn life(&self) -> (u64, u64) {
+        (self.board.life(), self.states.removals())
+    }
+
+    /// Returns up to `limit` rows from `position` on, of one stream or of all, and the events that were
+    /// searched.
+    fn rows(
+        &self,
+        stream: Option<&str>,
+        position: u64,
+        limit: usize,
+    ) -> Result<(Vec<Arc<Row>>, Context), StateError> {
+        // Rows in memory come first: one that is written in the meantime is then seen twice, not missed.
+        let (fresh, walked) = self.board.look(|found| {
+            let fresh: Vec<_> = match stream {
+                None => found.rows.range(position..).map(|(_, row)| Arc::clone(row)).collect(),
+                Some(stream) => {
+                    let of = (stream.to_owned(), position)..=(stream.to_owned(), u64::MAX);
+                    found.of_stream.range(of).map(|(_, row)| Arc::clone(row)).collect()
+                }
+            };
+            (fresh, found.walked.clone())
+        });
+        let mut rows = rows::read(&*self.states, &self.keys, stream, position, limit)?;
+        let next = rows.last().map_or(position, |row| row.position + 1);
+        if rows.len() < limit {
+            rows.extend(fresh.into_iter().filter(|row| row.position >= next));
+        }
+        // Rows that were found since then lie beyond the cut that is returned.
+        let end = walked.events();
+        rows.retain(|row| row.position < end);
+        rows.truncate(limit);
+        Ok((rows, walked))
+    }
+
+    /// Returns the rows from position `from` on, except those whose events are all in `after`.
+    fn page(&self, query: &Query, after: &Context, from: u64) -> Result<Page, StateError> {
+        let stream = match &query.target {
+            Target::Stream(stream) => Some(stream.as_str()),
+            Target::Category(_) | Target::All => None,
+        };
+        let (rows, walked) = self.rows(stream, from, LOOKED_AT_MAX)?;
+        let mut more = rows.len() == LOOKED_AT_MAX;
+        let mut shown = Vec::new();
+        let mut looked_at = None;
+        for row in rows {
+            if shown.len() == query.limit {
+                more = true;
+                break;
+            }
+            if self.is_wanted(query, after, &row) {
+                let row = self.show(&row, row.cursor(query.order))?;
+                if !query.open_only || row.standing == Standing::Open {
+                    shown.push(row);
+                }
+            }
+            looked_at = Some(row);
+        }
+        let (cut, next) = match looked_at {
+            Some(row) if more => (row.cursor(query.order).context, row.position + 1),
+            _ => {
+                let next = walked.events();
+                (walked, next)
+            }
+        };
+        // Another region's cursor stays the same until everything that it covers was passed here. Only then
+        // is it certain that the caller was told every pair among these events.
+        let context = if cut.covers(after) { cut } else { after.clone() };
+        Ok(Page { shown, cursor: Cursor { order: query.order, context }, more, next })
+    }
+
+    fn is_wanted(&self, query: &Query, after: &Context, row: &Row) -> bool {
+        let told = |run: &anabranch_core::conflict::Run| after.covers_dot(&run.newest());
+        let of = match &query.target {
+            Target::Category(name) => category(&row.conflict.stream) == name,
+            Target::Stream(_) | Target::All => true,
+        };
+        of && !(told(&row.conflict.events) && row.conflict.against.iter().all(told))
+    }
+
+    fn policy(&self, stream: &str) -> Policy {
+        self.board.look(|found| {
+            let declared = found.policies.of(category(stream));
+            declared.map(|declared| declared.declaration.policy.clone()).unwrap_or_default()
+        })
+    }
+
+    fn show(&self, row: &Row, cursor: Cursor) -> Result<Shown, StateError> {
+        let conflict = &row.conflict;
+        let policy = self.policy(&conflict.stream);
+        let dot = conflict.events.newest();
+        let stamp = conflict.events.last_stamp;
+        let resolved = match policy {
+            Policy::Resolver => {
+                standing::resolution(self, &conflict.stream, &dot, stamp, &conflict.against)?
+            }
+            _ => None,
+        };
+        let named = resolved.as_ref().map(|resolved| &resolved.winner);
+        // If one of several events in a bundle wins, it stands for all of them.
+        let own = named.filter(|dot| conflict.events.holds(&dot.origin, dot.seq));
+        let asked = own.unwrap_or(&dot);
+        Ok(Shown {
+            standing: policy.standing(asked, stamp, &conflict.against, named),
+            winner: policy.winner(conflict, named),
+            resolved_by: resolved.as_ref().map(|resolved| resolved.by.clone()),
+            conflict: conflict.clone(),
+            position: row.position,
+            policy,
+            cursor,
+        })
+    }
+}

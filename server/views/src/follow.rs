@@ -1,0 +1,245 @@
+//! The loop that keeps a view up to date with a shard's log.
+//!
+//! A view brings a [`Handler`]. The loop decides when the handler looks at the log, when it writes what it
+//! keeps, and when it tries again after a failure. A new view needs no loop of its own.
+
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_log::derived::states::StateError;
+use anabranch_log::store::StoreError;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::sync::watch::error::RecvError;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::pace::Pace;
+
+/// Number of events that one pass looks at, roughly. Readers then see progress, and other tasks get a turn.
+pub(super) const PASS_EVENTS: u64 = 8192;
+/// Shortest time from the start of one pass to the start of the next.
+const GAP: Duration = Duration::from_millis(5);
+/// Longest time that new events wait for a pass, while no reader waits for the view. Each pass wakes a thread.
+const UNWATCHED_GAP: Duration = Duration::from_millis(50);
+/// Time between two flushes.
+const FLUSH_EVERY: Duration = Duration::from_secs(2);
+/// Pause after a failure, before the next pass.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Reason why a pass or a flush failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PassError {
+    #[error("read the log")]
+    Store(#[from] StoreError),
+    #[error("read or write the states on disk")]
+    States(#[from] StateError),
+}
+
+/// Result of a pass that did not fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// The view holds everything that the log has for it now.
+    Done,
+    /// The log has more. The next pass begins without waiting for new events.
+    More,
+}
+
+/// The part of a follower that differs from view to view. All methods may wait for the disk.
+pub(super) trait Handler: Send + 'static {
+    /// Returns the name of the view for log messages.
+    fn name(&self) -> String;
+    /// Returns a future that ends once a reader waits for the view.
+    fn watched(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+    /// Takes in what is new in the log, about [`PASS_EVENTS`] events at most.
+    fn pass(&mut self) -> Result<Pass, PassError>;
+    /// Writes what has changed. Called every two seconds, and once more at the stop.
+    fn flush(&mut self) -> Result<(), PassError>;
+    /// Gives up the states on disk after they failed; everything in them can be built again from the log.
+    ///
+    /// Returns [`Pass::More`] to begin again at once, or the error to begin again after a pause.
+    fn recover(&mut self, error: StateError) -> Result<Pass, PassError>;
+}
+
+/// Runs `handler` whenever `applied` has moved, until `stop` is true or one of the two senders is gone.
+///
+/// At a stop, the handler gets one last pass and a flush.
+pub(super) async fn run<A>(
+    mut handler: impl Handler,
+    mut applied: watch::Receiver<A>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut pace = Pace::new(GAP);
+    let mut flush_at = Instant::now() + FLUSH_EVERY;
+    loop {
+        pace.turn().await;
+        applied.borrow_and_update();
+        let stopping = *stop.borrow_and_update();
+        let watched = handler.watched();
+        let flush = stopping || Instant::now() >= flush_at;
+        let (back, passed) = blocking(move || {
+            let passed = pass(&mut handler, flush);
+            (handler, passed)
+        })
+        .await;
+        handler = back;
+        if flush {
+            flush_at = Instant::now() + FLUSH_EVERY;
+        }
+        if stopping {
+            return;
+        }
+        match passed {
+            Ok(Pass::More) => tokio::task::consume_budget().await,
+            Ok(Pass::Done) => tokio::select! {
+                biased;
+                changed = stop.changed() => if changed.is_err() { return },
+                changed = next_due(&mut applied, watched) => if changed.is_err() { return },
+                () = sleep_until(flush_at) => {}
+            },
+            Err(error) => {
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::warn!(
+                    view = handler.name(),
+                    error,
+                    "cannot update a view; retrying in 1 s"
+                );
+                tokio::select! {
+                    biased;
+                    changed = stop.changed() => if changed.is_err() { return },
+                    () = sleep(RETRY_AFTER) => {}
+                }
+            }
+        }
+    }
+}
+
+/// Waits until the log has moved, and the next pass is due.
+async fn next_due<A>(
+    applied: &mut watch::Receiver<A>,
+    watched: BoxFuture<'_, ()>,
+) -> Result<(), RecvError> {
+    applied.changed().await?;
+    let _ = timeout(UNWATCHED_GAP, watched).await;
+    Ok(())
+}
+
+fn pass(handler: &mut impl Handler, flush: bool) -> Result<Pass, PassError> {
+    let mut passed = handler.pass();
+    if flush && passed.is_ok() {
+        passed = handler.flush().and(passed);
+    }
+    match passed {
+        Err(PassError::States(error)) => handler.recover(error),
+        passed => passed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// A handler whose passes end as the script says, and [`Pass::Done`] after its end.
+    struct Scripted {
+        script: VecDeque<Result<Pass, PassError>>,
+        calls: Arc<Mutex<Vec<&'static str>>>,
+    }
+
+    impl Handler for Scripted {
+        fn name(&self) -> String {
+            "scripted".into()
+        }
+        fn pass(&mut self) -> Result<Pass, PassError> {
+            self.calls.lock().push("pass");
+            self.script.pop_front().unwrap_or(Ok(Pass::Done))
+        }
+        fn flush(&mut self) -> Result<(), PassError> {
+            self.calls.lock().push("flush");
+            Ok(())
+        }
+        fn recover(&mut self, error: StateError) -> Result<Pass, PassError> {
+            self.calls.lock().push("recover");
+            if error == StateError::OutOfUse { Err(error.into()) } else { Ok(Pass::More) }
+        }
+    }
+
+    /// A follower at work, and all that it hears from outside.
+    struct Following {
+        calls: Arc<Mutex<Vec<&'static str>>>,
+        applied: watch::Sender<u64>,
+        stop: watch::Sender<bool>,
+        task: tokio::task::JoinHandle<()>,
+    }
+
+    impl Following {
+        fn of(script: impl IntoIterator<Item = Result<Pass, PassError>>) -> Self {
+            let calls = Arc::default();
+            let applied = watch::Sender::new(0);
+            let stop = watch::Sender::new(false);
+            let handler =
+                Scripted { script: script.into_iter().collect(), calls: Arc::clone(&calls) };
+            let task = tokio::spawn(run(handler, applied.subscribe(), stop.subscribe()));
+            Self { calls, applied, stop, task }
+        }
+        /// Waits for `count` calls, and returns them all.
+        async fn calls(&self, count: usize) -> Vec<&'static str> {
+            while self.calls.lock().len() < count {
+                sleep(Duration::from_millis(1)).await;
+            }
+            self.calls.lock().clone()
+        }
+    }
+
+    #[tokio::test]
+    async fn passes_until_nothing_is_left_and_again_when_the_log_has_grown() {
+        let following = Following::of([Ok(Pass::More), Ok(Pass::More)]);
+        assert_eq!(following.calls(3).await, ["pass"; 3]);
+        sleep(GAP * 4).await;
+        assert_eq!(following.calls(3).await, ["pass"; 3], "it waits for the log");
+        following.applied.send_replace(1);
+        assert_eq!(following.calls(4).await, ["pass"; 4]);
+    }
+
+    #[tokio::test]
+    async fn a_failed_pass_is_retried_after_a_pause() {
+        let failed = StoreError::NoCommand { entry: 7 };
+        let following = Following::of([Err(failed.into())]);
+        let begin = Instant::now();
+        assert_eq!(following.calls(2).await, ["pass", "pass"]);
+        assert!(begin.elapsed() >= RETRY_AFTER, "{:?}", begin.elapsed());
+    }
+
+    #[tokio::test]
+    async fn the_handler_decides_how_soon_it_recovers_from_failed_states() {
+        let damaged = StateError::Damaged { key: vec![1] };
+        let following = Following::of([Err(damaged.into()), Err(StateError::OutOfUse.into())]);
+        let begin = Instant::now();
+        assert_eq!(following.calls(4).await, ["pass", "recover", "pass", "recover"]);
+        assert!(begin.elapsed() < RETRY_AFTER, "{:?}", begin.elapsed());
+        following.calls(5).await;
+        assert!(begin.elapsed() >= RETRY_AFTER, "{:?}", begin.elapsed());
+    }
+
+    #[tokio::test]
+    async fn a_stop_brings_one_last_pass_and_a_flush() {
+        let following = Following::of([]);
+        following.calls(1).await;
+        following.stop.send_replace(true);
+        following.task.await.unwrap();
+        assert_eq!(*following.calls.lock(), ["pass", "pass", "flush"]);
+    }
+
+    #[tokio::test]
+    async fn ends_when_the_log_is_gone() {
+        let Following { applied, stop, task, .. } = Following::of([]);
+        drop(applied);
+        task.await.unwrap();
+        drop(stop);
+    }
+}

@@ -1,0 +1,17 @@
+//! Views: everything that is folded from a shard's log and never writes to it. Readers, aggregates,
+//! conflicts.
+//!
+//! A view brings a handler, which [`follow`] runs; the handler shows its results on a [`board`].
+
+pub mod aggregates;
+mod board;
+pub mod conflicts;
+mod follow;
+pub mod moved;
+pub mod offsets;
+pub mod pace;
+pub mod read;
+pub mod retention;
+pub mod schemas;
+mod stability;
+pub mod states;

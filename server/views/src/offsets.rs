@@ -1,0 +1,505 @@
+//! Dense numbers for the events of a category, the same in every region.
+//!
+//! A category has [`PARTITIONS`] partitions, and a hash puts each stream into one. The *offset* of an event is the number of
+//! events of its partition that come before it in the global order. This view keeps the regional position for each offset:
+//! the newest ones in memory, the others on disk in *runs*.
+//!
+//! A declaration before the first event gives a category another number of partitions. At most [`PARTITIONS`] of them get events.
+
+mod pending;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::event::{category, part_of};
+use anabranch_core::kafka::kind::{is_topic_stream, read_declaration};
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::{Context, kafka};
+use anabranch_log::derived::states::{CHANGES_MAX, Change, StateError, States};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{BundleSlice, StoreError};
+use bytes::Bytes;
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError};
+use super::read::{Order, View};
+use super::states::SharedStates;
+
+/// Number of partitions of a category that declares none. Another number would change all offsets.
+pub const PARTITIONS: usize = 8;
+/// Largest number of positions in a run.
+const RUN: usize = 1024;
+/// Numbers of categories and of events in memory at which they are written.
+const RECENT_CATEGORIES: usize = 1000;
+const RECENT_EVENTS: usize = 64 * RUN;
+const _: () = assert!(RECENT_CATEGORIES * (PARTITIONS + 1) + RECENT_EVENTS / RUN < CHANGES_MAX);
+
+/// Beginning of all keys, and the bytes that follow it. The progress sorts first, so it is removed first.
+const PREFIX: &[u8] = b"offsets";
+const PROGRESS: u8 = 0;
+const ENDS: u8 = 1;
+const RUNS: u8 = 2;
+/// Name of the progress. A node that finds none under this name counts again.
+const FORMAT: &str = "2";
+
+/// Offset that the next event of each partition gets.
+pub type Ends = [u64; PARTITIONS];
+
+/// The view cannot answer now, because it is being built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NotBuilt;
+
+/// Offsets of all categories of a shard.
+pub struct Offsets {
+    states: Arc<SharedStates>,
+    recent: RwLock<Recent>,
+    /// Global position up to which events have their offsets.
+    walked: watch::Sender<u64>,
+    /// A key that a reader could not read.
+    damaged: parking_lot::Mutex<Option<StateError>>,
+    pending: parking_lot::Mutex<pending::Pending>,
+}
+
+/// Positions that are not on disk yet.
+#[derive(Default)]
+struct Recent {
+    /// Value of [`SharedStates::removals`] for which the disk continues into these. `None` until the follower has looked.
+    removals: Option<u64>,
+    categories: BTreeMap<String, Topic>,
+    events: usize,
+    /// Events that have their offsets, here or on disk.
+    counted: Context,
+}
+
+/// Newest positions of a category.
+struct Topic {
+    /// Number of partitions, once the first event or a declaration has decided it.
+    partitions: Option<u32>,
+    runs: [Run; PARTITIONS],
+}
+
+/// Returns the partition of a stream. The events that created a topic come before its declaration, and do not depend on it.
+fn partition_of(stream: &str, partitions: Option<u32>) -> usize {
+    let declared = partitions.filter(|_| !is_topic_stream(stream));
+    part_of(stream, declared.unwrap_or(u32::MAX).min(PARTITIONS as u32) as u16).into()
+}
+
+/// Positions of the events from an offset on.
+#[derive(Default)]
+struct Run {
+    first: u64,
+    positions: Vec<u64>,
+}
+
+impl Run {
+    fn end(&self) -> u64 {
+        self.first + self.positions.len() as u64
+    }
+    fn from(&self, offset: u64) -> Option<&[u64]> {
+        self.positions.get(usize::try_from(offset.checked_sub(self.first)?).ok()?..)
+    }
+}
+
+impl Offsets {
+    /// Returns the view and its task. The caller must run the task; it ends after `stop`.
+    pub fn open<V: View>(
+        view: Arc<V>,
+        states: Arc<SharedStates>,
+        stop: watch::Receiver<bool>,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let applied = view.applied();
+        let follower = Follower::new(view, states);
+        (Arc::clone(&follower.offsets), follow::run(follower, applied, stop))
+    }
+
+    /// Returns a watch on the global position up to which events have their offsets.
+    pub fn walked(&self) -> watch::Receiver<u64> {
+        self.walked.subscribe()
+    }
+
+    /// Returns the ends of a category's partitions. May wait for the disk, like the other questions.
+    pub fn ends(&self, category: &str) -> Result<Ends, NotBuilt> {
+        self.look(|recent| Ok(self.counts(recent, category)?.0))
+    }
+
+    /// Returns true if all these events have their offsets.
+    pub fn has_counted(&self, events: &Context) -> bool {
+        self.recent.read().counted.covers(events)
+    }
+
+    /// Returns the positions of the events from an offset on: some, but not all. The result is empty only at the end.
+    pub fn positions(
+        &self,
+        category: &str,
+        partition: usize,
+        offset: u64,
+    ) -> Result<Vec<u64>, NotBuilt> {
+        self.look(|recent| {
+            if let Some(positions) =
+                recent.categories.get(category).and_then(|topic| topic.runs[partition].from(offset))
+            {
+                return Ok(positions[..positions.len().min(RUN)].to_vec());
+            }
+            let found = self.states.scan(
+                &runs_key(category, partition),
+                Some(&run_key(category, partition, offset)),
+                1,
+            )?;
+            let Some((key, value)) = found.into_iter().next() else { return Ok(Vec::new()) };
+            let run = decode_run(value).ok();
+            run.as_ref()
+                .and_then(|run| run.from(offset))
+                .map(<[u64]>::to_vec)
+                .ok_or(StateError::Damaged { key })
+        })
+    }
+
+    /// Returns categories that have events: all, or at least `limit`.
+    pub fn categories(&self, limit: usize) -> Result<Vec<String>, NotBuilt> {
+        self.look(|recent| {
+            let prefix = key(ENDS, "");
+            let stored = self.states.scan(&prefix, None, limit)?.into_iter();
+            let stored =
+                stored.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned());
+            Ok(stored.chain(recent.categories.keys().cloned()).collect())
+        })
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&Recent) -> Result<T, StateError>) -> Result<T, NotBuilt> {
+        let recent = self.recent.read();
+        let found = look(&recent);
+        if recent.removals != Some(self.states.removals()) {
+            return Err(NotBuilt);
+        }
+        found.map_err(|error| {
+            *self.damaged.lock() = Some(error);
+            NotBuilt
+        })
+    }
+
+    /// Returns the ends of a category, and its number of partitions if that is decided.
+    fn counts(&self, recent: &Recent, category: &str) -> Result<(Ends, Option<u32>), StateError> {
+        if let Some(topic) = recent.categories.get(category) {
+            return Ok((topic.runs.each_ref().map(Run::end), topic.partitions));
+        }
+        let key = key(ENDS, category);
+        let Some(stored) = self.states.get(&key)? else { return Ok(Default::default()) };
+        let stored = numbers(stored).unwrap_or_default();
+        let (ends, rest) = stored.split_first_chunk().ok_or(StateError::Damaged { key })?;
+        Ok((*ends, rest.first().map(|partitions| *partitions as u32)))
+    }
+}
+
+fn key(kind: u8, category: &str) -> Vec<u8> {
+    [PREFIX, &[kind], category.as_bytes()].concat()
+}
+
+fn runs_key(category: &str, partition: usize) -> Vec<u8> {
+    [key(RUNS, category), vec![0, partition as u8]].concat()
+}
+
+/// Returns the key of the run that ends before an offset.
+fn run_key(category: &str, partition: usize, end: u64) -> Vec<u8> {
+    [runs_key(category, partition), end.to_be_bytes().to_vec()].concat()
+}
+
+fn encode(numbers: impl IntoIterator<Item = u64>) -> Option<Bytes> {
+    let mut out = Vec::new();
+    numbers.into_iter().for_each(|number| out.put_varint(number));
+    Some(out.into())
+}
+
+fn numbers(bytes: Bytes) -> Result<Vec<u64>, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    std::iter::from_fn(|| (!reader.is_empty()).then(|| reader.varint("number"))).collect()
+}
+
+fn decode_run(bytes: Bytes) -> Result<Run, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    Ok(Run { first: reader.varint("first offset")?, positions: numbers(reader.rest())? })
+}
+
+/// Position and stamp of an event. They tell one log from another.
+type Witness = (u64, u64);
+
+struct Follower<V> {
+    view: Arc<V>,
+    offsets: Arc<Offsets>,
+    order: Order,
+    /// Last event that was counted, unless it is on disk already.
+    last: Option<Witness>,
+}
+
+impl<V: View> Follower<V> {
+    fn new(view: Arc<V>, states: Arc<SharedStates>) -> Self {
+        let offsets = Arc::new(Offsets {
+            states,
+            recent: RwLock::default(),
+            walked: watch::Sender::new(0),
+            damaged: Default::default(),
+            pending: Default::default(),
+        });
+        Self { view, offsets, order: Order::after(Context::new()), last: None }
+    }
+
+    /// Continues from the disk. Returns false if the log is not applied that far yet.
+    fn resume(&mut self, removals: u64) -> Result<bool, PassError> {
+        let key = key(PROGRESS, FORMAT);
+        let decode = |mut reader: Reader| {
+            Ok::<_, DecodeError>((
+                reader.varint("position")?,
+                reader.varint("stamp")?,
+                Context::decode(&mut reader)?,
+            ))
+        };
+        let stored =
+            self.offsets.states.get(&key)?.and_then(|bytes| decode(Reader::new(bytes)).ok());
+        let mut counted = Context::new();
+        if let Some((position, stamp, cut)) = stored {
+            if self.view.region(|region| region.position()) <= position {
+                return Ok(false);
+            }
+            if self.slice_at(position, 1)?.is_some_and(|slice| slice.bundle().stamp().0 == stamp) {
+                counted = cut;
+            }
+        }
+        if counted.is_empty() {
+            self.offsets.states.remove_all(PREFIX)?;
+        }
+        self.order = Order::after(counted.clone());
+        self.last = None;
+        self.offsets.walked.send_replace(counted.events());
+        *self.offsets.recent.write() =
+            Recent { removals: Some(removals), counted, ..Recent::default() };
+        Ok(true)
+    }
+
+    fn slice_at(&self, position: u64, events: usize) -> Result<Option<BundleSlice>, StoreError> {
+        Ok(self
+            .view
+            .store()
+            .read_positions(position, Direction::Forward, events, 1)?
+            .into_iter()
+            .next())
+    }
+
+    /// Counts the events of the next bundle, and returns false if none is final.
+    fn count_bundle(&mut self) -> Result<bool, PassError> {
+        let Some(next) = self.order.next(self.view.store(), &self.view.finality())? else {
+            return Ok(false);
+        };
+        let slice = if planted::is(Bug::KafkaOffsetsByRegion) {
+            self.slice_at(next.position, usize::MAX)?
+        } else {
+            None
+        };
+        let slice = slice.unwrap_or(next.bundle.item);
+        let requests = slice.bundle().look();
+        let events = requests
+            .iter()
+            .flat_map(|request| &request.events)
+            .filter(|event| slice.seqs().contains(&event.seq));
+        let offsets = Arc::clone(&self.offsets);
+        let mut recent = offsets.recent.write();
+        for (event, position) in events
+            .zip(slice.positions())
+            .filter(|(event, _)| event.seq >= next.first || planted::is(Bug::KafkaOffsetsByRegion))
+        {
+            let declared = read_declaration(event.stream, event.payload);
+            let name = declared.map_or_else(|| category(event.stream), |(name, _)| name);
+            if !recent.categories.contains_key(name) && kafka::has_topic(name) {
+                let (ends, partitions) = offsets.counts(&recent, name)?;
+                let runs = ends.map(|first| Run { first, positions: Vec::new() });
+                recent.categories.insert(name.to_owned(), Topic { partitions, runs });
+            }
+            match (recent.categories.get_mut(name), declared) {
+                (Some(topic), Some((_, count))) => {
+                    topic.partitions = topic.partitions.or(Some(count))
+                }
+                (Some(Topic { partitions, runs }), None) => {
+                    if partitions.is_none() && !is_topic_stream(event.stream) {
+                        *partitions = Some(PARTITIONS as u32);
+                    }
+                    runs[partition_of(event.stream, *partitions)].positions.push(position);
+                    recent.events += 1;
+                }
+                (None, _) => {}
+            }
+            self.last = Some((position, slice.bundle().stamp().0));
+            if recent.categories.len() >= RECENT_CATEGORIES || recent.events >= RECENT_EVENTS {
+                recent.counted.advance(&next.origin, event.seq);
+                self.write(&mut recent)?;
+            }
+        }
+        recent.counted.advance(&next.origin, next.bundle.last);
+        Ok(true)
+    }
+
+    fn write(&mut self, recent: &mut Recent) -> Result<(), StateError> {
+        let Some((position, stamp)) = self.last.take() else { return Ok(()) };
+        let mut progress = Vec::new();
+        progress.put_varint(position);
+        progress.put_varint(stamp);
+        recent.counted.encode(&mut progress);
+        let mut changes: Vec<Change> = vec![(key(PROGRESS, FORMAT), Some(progress.into()))];
+        for (category, Topic { partitions, runs }) in &recent.categories {
+            let counts = runs.iter().map(Run::end).chain(partitions.map(u64::from));
+            changes.push((key(ENDS, category), encode(counts)));
+            for (partition, run) in runs.iter().enumerate() {
+                for (positions, first) in run.positions.chunks(RUN).zip((run.first..).step_by(RUN))
+                {
+                    let key = run_key(category, partition, first + positions.len() as u64);
+                    changes
+                        .push((key, encode([first].into_iter().chain(positions.iter().copied()))));
+                }
+            }
+        }
+        let states = &self.offsets.states;
+        states.write(&changes)?;
+        if recent.removals != Some(states.removals()) {
+            // Another view has removed what this progress rests on.
+            return states.remove_all(PREFIX);
+        }
+        recent.categories.clear();
+        recent.events = 0;
+        Ok(())
+    }
+}
+
+impl<V: View> Handler for Follower<V> {
+    fn name(&self) -> String {
+        "offsets of Kafka's topics".to_owned()
+    }
+
+    fn pass(&mut self) -> Result<Pass, PassError> {
+        if let Some(error) = self.offsets.damaged.lock().take() {
+            return Err(error.into());
+        }
+        let removals = self.offsets.states.removals();
+        if self.offsets.recent.read().removals != Some(removals) && !self.resume(removals)? {
+            return Ok(Pass::Done);
+        }
+        let end = self.order.position() + PASS_EVENTS;
+        while self.order.position() < end && self.count_bundle()? {}
+        let walked = self.order.position();
+        self.offsets.walked.send_if_modified(|known| std::mem::replace(known, walked) != walked);
+        Ok(if walked < end { Pass::Done } else { Pass::More })
+    }
+
+    fn flush(&mut self) -> Result<(), PassError> {
+        let offsets = Arc::clone(&self.offsets);
+        Ok(self.write(&mut offsets.recent.write())?)
+    }
+
+    fn recover(&mut self, error: StateError) -> Result<Pass, PassError> {
+        *self.offsets.recent.write() = Recent::default();
+        self.last = None;
+        if self.offsets.states.remove_all(PREFIX).is_err() {
+            self.offsets.states.remove_all(&[])?;
+        }
+        Err(error.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_core::Dot;
+    use anabranch_log::derived::states::MemoryStates;
+
+    use super::*;
+    use crate::read::testing::{Site, event, global, settle, world};
+
+    fn follower(site: &Arc<Site>, states: &Arc<SharedStates>) -> Follower<Site> {
+        Follower::new(Arc::clone(site), Arc::clone(states))
+    }
+
+    fn empty() -> Arc<SharedStates> {
+        Arc::new(SharedStates::over(Arc::new(MemoryStates::new())))
+    }
+
+    /// Catches up, and compares all partitions of a category with the global order.
+    fn check(follower: &mut Follower<Site>, name: &str) {
+        while follower.pass().unwrap() == Pass::More {}
+        let known = follower.view.known();
+        let order = global(&follower.view);
+        for (partition, end) in follower.offsets.ends(name).unwrap().into_iter().enumerate() {
+            let mut found: Vec<&Dot> = Vec::new();
+            while (found.len() as u64) < end {
+                let positions =
+                    follower.offsets.positions(name, partition, found.len() as u64).unwrap();
+                assert!(!positions.is_empty(), "{name} has a hole at {}", found.len());
+                found.extend(positions.into_iter().map(|position| &known[position as usize].dot));
+            }
+            let wanted = order.iter().filter(|one| {
+                category(&one.stream) == name && usize::from(part_of(&one.stream, 8)) == partition
+            });
+            assert!(wanted.map(|one| &one.dot).eq(found), "partition {partition} of {name}");
+            assert_eq!(follower.offsets.positions(name, partition, end), Ok(Vec::new()));
+        }
+    }
+
+    #[test]
+    fn offsets_follow_the_global_order_in_every_region_and_over_a_restart() {
+        let sites = world(1, 200);
+        let states = sites.iter().map(|_| empty()).collect::<Vec<_>>();
+        for round in 0..3 {
+            for (site, states) in sites.iter().zip(&states) {
+                let mut follower = follower(site, states);
+                check(&mut follower, "cart");
+                // The second round ends like a crash.
+                if round != 1 {
+                    follower.flush().unwrap();
+                }
+                check(&mut follower, "plain");
+            }
+            for site in sites.iter().rev() {
+                site.append(
+                    10_000 * (round + 1),
+                    vec![vec![event("cart-1", "Added", 1), event("plain", "Added", 1)]],
+                );
+            }
+            settle(&sites, 10_000 * (round + 1) + 1);
+        }
+    }
+
+    #[test]
+    fn a_write_in_the_middle_of_a_bundle_is_continued() {
+        let site = Site::new("eu", &["eu"], 1024);
+        let pair = |nth| [event(&format!("c{nth}"), "Added", 0), event("cart-1", "Added", 0)];
+        site.append(1_000, vec![(0..RECENT_CATEGORIES + RUN).flat_map(pair).collect()]);
+        settle(std::slice::from_ref(&site), 2_000);
+        let states = empty();
+        check(&mut follower(&site, &states), "cart");
+        let mut restarted = follower(&site, &states);
+        assert!(restarted.resume(0).unwrap());
+        assert!((1..site.frontier().events()).contains(&restarted.order.position()));
+        check(&mut restarted, "cart");
+    }
+
+    #[test]
+    fn offsets_that_are_lost_damaged_or_of_another_log_are_counted_again() {
+        let site = &world(2, 200)[0];
+        let states = empty();
+        let mut other = follower(&world(3, 50)[1], &states);
+        check(&mut other, "cart");
+        other.flush().unwrap();
+        let mut follower = follower(site, &states);
+        check(&mut follower, "cart");
+
+        follower.flush().unwrap();
+        states.remove_all(&[]).unwrap();
+        assert_eq!(follower.offsets.ends("cart"), Err(NotBuilt));
+        check(&mut follower, "cart");
+
+        follower.flush().unwrap();
+        states.write(&[(key(ENDS, "cart"), encode([1]))]).unwrap();
+        assert_eq!(follower.offsets.ends("cart"), Err(NotBuilt));
+        let Err(PassError::States(damage)) = follower.pass() else {
+            panic!("the damage is not noticed")
+        };
+        follower.recover(damage).unwrap_err();
+        check(&mut follower, "cart");
+    }
+}

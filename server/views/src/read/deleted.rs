@@ -1,0 +1,101 @@
+//! Deleted events, which every read passes over. The store still has their places, and often their bytes.
+
+use anabranch_core::event::category;
+use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
+use anabranch_log::index::Direction;
+use anabranch_log::store::PlacedEvent;
+
+use super::view::View;
+
+/// Returns true if the event is deleted. A node that catches up can get a stub before the deletion.
+///
+/// Events of bounded counters are never deleted: regions keep their rights, and an export must be able to explain them.
+pub fn is_deleted(view: &impl View, one: &PlacedEvent) -> bool {
+    one.event.is_stub() || is_cut(view, one.origin(), one.seq(), &one.event.stream, &one.event.kind)
+}
+
+/// Does the same as [`is_deleted`], for an event that is only looked at.
+pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) -> bool {
+    event.is_stub() || is_cut(view, bundle.origin(), event.seq, event.stream, event.kind)
+}
+
+fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
+    view.region(|region| {
+        let deleted = region.retention().deleted();
+        !deleted.is_empty()
+            && deleted.has(stream, origin, seq)
+            && !(kind == rights::EVENT_TYPE && region.has_aggregates(category(stream)))
+    })
+}
+
+/// Returns true if any event of the bundle is deleted.
+pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
+    if bundle.is_compacted() || view.region(|region| region.retention().deleted().is_empty()) {
+        return bundle.is_compacted();
+    }
+    let requests = bundle.look();
+    let mut events = requests.iter().flat_map(|request| &request.events);
+    view.region(|region| {
+        events
+            .any(|event| region.retention().deleted().has(event.stream, bundle.origin(), event.seq))
+    })
+}
+
+/// Returns a revision before which all events of a stream are deleted. It is at most `end`.
+pub fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
+    let cut = view.region(|region| region.retention().deleted().of_stream(stream));
+    if cut.is_empty() || view.region(|region| region.has_aggregates(category(stream))) {
+        return 0;
+    }
+    revisions_in(view, stream, &cut, end)
+}
+
+/// Returns a revision before which all events of a stream are in `cut`. It is at most `end`.
+pub fn revisions_in(view: &impl View, stream: &str, cut: &Context, end: u64) -> u64 {
+    // Backwards, another stream with the same hash can only make the entry later.
+    let entry = |revision| {
+        view.store()
+            .index()
+            .stream_places(stream, revision, Direction::Backward, 1)
+            .ok()?
+            .pop()
+            .map(|place| place.entry)
+    };
+    count_in(view, cut, end, entry)
+}
+
+/// Returns a position before which all events of a category are deleted.
+pub fn first_kept_in(view: &impl View, category: &str) -> u64 {
+    let (cut, end) = view
+        .region(|region| (region.retention().deleted().of_category(category), region.position()));
+    count_in(view, &cut, end, |position| Some(view.store().index().entry_of(position).ok()??.entry))
+}
+
+/// Returns how many of `events` events come before the first entry that `cut` does not hold whole. `entry` finds each one.
+///
+/// This only saves work. So it asks the index alone, never the archive, and returns less if the index fails.
+fn count_in(
+    view: &impl View,
+    cut: &Context,
+    events: u64,
+    entry: impl Fn(u64) -> Option<u64>,
+) -> u64 {
+    if cut.is_empty() {
+        return 0;
+    }
+    let beyond = view.region(|region| region.frontier().beyond(cut));
+    let next = |(origin, _)| {
+        Some(view.store().index().bundles_of(origin, cut.seq(origin).next(), 1).ok()?.pop()?.entry)
+    };
+    let end = beyond.iter().map(next).min().unwrap_or(Some(u64::MAX));
+    let mut open = 0..events;
+    while !open.is_empty() {
+        let middle = open.start.midpoint(open.end);
+        open = if entry(middle).is_some_and(|entry| Some(entry) < end) {
+            middle + 1..open.end
+        } else {
+            open.start..middle
+        };
+    }
+    open.start
+}

@@ -1,0 +1,49 @@
+//! Reading events: bounded reads and subscriptions, in both orders.
+//!
+//! A [`Reader`] makes one frame at a time, when the consumer asks for it. Nothing is queued for a slow
+//! consumer: events that it has not read yet stay in the log.
+//!
+//! A reader knows which events are *covered*: those that it delivered or passed over, and those in the cursor
+//! that it began with. It delivers an event if the event matches and is not covered yet. This rule alone lets
+//! a cursor from any region continue here, whether the reader walks by position, by revision or in global
+//! order. The walk begins at or before the first event that is not covered ([`place`]), and passes over
+//! events that it meets a second time.
+
+mod abroad;
+mod deleted;
+mod error;
+mod filter;
+mod global;
+mod global_back;
+pub mod groups;
+mod interleave;
+mod place;
+mod reader;
+mod regional;
+mod runs;
+mod span;
+mod spec;
+mod stream;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod view;
+mod walk;
+
+pub use deleted::{first_kept, first_kept_in, revisions_in};
+pub use global::Order;
+pub use place::{Snapshot, cut_at, cut_before, first_uncovered};
+pub use reader::oldest;
+pub use stream::revisions;
+
+pub use abroad::cut_abroad;
+pub use deleted::{is_deleted, is_deleted_in};
+pub use error::ReadError;
+pub use filter::Filter;
+pub use reader::{Content, Frame, Reader};
+pub use span::Span;
+pub use spec::{Direction, From, Spec, Target, Tuning};
+pub use stream::newest;
+pub use view::{NotCovered, View, await_covered};
+pub use walk::{Delivered, Run};

@@ -1,0 +1,243 @@
+//! The place where a walk begins, and the events that are covered there.
+//!
+//! In the log, the events of each origin are in the order of their seqs. So the cut at a position is found by
+//! a binary search among the bundles of each origin. The events in between are not read.
+
+use anabranch_core::order::Finality;
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::{Context, Origin, Seq, Stamp};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{Store, StoreError};
+
+use super::span::Span;
+use super::view::View;
+
+/// The log at one moment.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    /// Position of the next event.
+    pub position: u64,
+    /// Events before `position`.
+    pub frontier: Context,
+}
+
+impl Snapshot {
+    pub fn of(view: &impl View) -> Self {
+        view.region(|region| Self {
+            position: region.position(),
+            frontier: region.frontier().clone(),
+        })
+    }
+}
+
+/// A bundle as the index knows it.
+pub(super) struct BundleAt {
+    entry: u64,
+    first: Seq,
+    pub(super) last: Seq,
+    pub(super) stamp: Stamp,
+}
+
+/// Returns the bundle of `origin` that holds `seq`.
+pub(super) fn bundle_at(
+    store: &Store,
+    origin: &Origin,
+    seq: Seq,
+) -> Result<Option<BundleAt>, StoreError> {
+    if let Ok(places) = store.index().bundles_of(origin, seq, 1) {
+        return Ok(places.first().map(|place| BundleAt {
+            entry: place.entry,
+            first: place.first,
+            last: place.last,
+            stamp: place.stamp,
+        }));
+    }
+    // Reading the log repairs a damaged index file, or returns the reason why it cannot.
+    let slices = store.read_origin(origin, seq, 1)?;
+    Ok(slices.first().map(|slice| BundleAt {
+        entry: slice.source.entry,
+        first: slice.bundle().first(),
+        last: slice.bundle().last(),
+        stamp: slice.bundle().stamp(),
+    }))
+}
+
+/// Returns the last seq of `origin`, up to `held`, whose bundle passes the test `before`. The test must hold
+/// for a first part of the bundles, and for no other.
+fn last_before(
+    store: &Store,
+    origin: &Origin,
+    held: Seq,
+    before: impl Fn(&BundleAt) -> bool,
+) -> Result<Seq, StoreError> {
+    last_between(store, origin, Seq(0), held, before)
+}
+
+/// Does the same, if the test is known to hold up to `known`.
+pub(super) fn last_between(
+    store: &Store,
+    origin: &Origin,
+    known: Seq,
+    held: Seq,
+    before: impl Fn(&BundleAt) -> bool,
+) -> Result<Seq, StoreError> {
+    let mut low = known.0;
+    let mut high = held.0;
+    while low < high {
+        let middle = low + (high - low).div_ceil(2);
+        match bundle_at(store, origin, Seq(middle))? {
+            Some(bundle) if before(&bundle) => low = bundle.last.0,
+            Some(bundle) => high = bundle.first.0 - 1,
+            None => high = middle - 1,
+        }
+    }
+    Ok(Seq(low.min(held.0)))
+}
+
+/// Returns the cut with exactly the events before `position`, but no more than `snapshot` holds.
+pub fn cut_at(store: &Store, snapshot: &Snapshot, position: u64) -> Result<Context, StoreError> {
+    if position == 0 {
+        return Ok(Context::new());
+    }
+    if position >= snapshot.position {
+        return Ok(snapshot.frontier.clone());
+    }
+    let slices = store.read_positions(position, Direction::Forward, 1, 1)?;
+    let Some(slice) = slices.first() else { return Ok(snapshot.frontier.clone()) };
+    let entry = slice.source.entry;
+    let command = &slice.source.command;
+    let mut cut = Context::new();
+    for (origin, held) in snapshot.frontier.iter() {
+        cut.advance(origin, last_before(store, origin, held, |bundle| bundle.entry < entry)?);
+    }
+    let mut at = command.position().unwrap_or(position);
+    for placed in command.bundles() {
+        let bundle = &placed.bundle;
+        let before = position.saturating_sub(at).min(bundle.header().events.into());
+        if before == 0 {
+            break;
+        }
+        cut.advance(bundle.origin(), bundle.first().plus(before - 1));
+        at += u64::from(bundle.header().events);
+    }
+    Ok(cut)
+}
+
+/// Returns the events whose bundles pass the test `before`. It gets their stamp and origin, and must hold up to some
+/// stamp only.
+pub fn cut_before(
+    store: &Store,
+    snapshot: &Snapshot,
+    before: impl Fn(Stamp, &Origin) -> bool,
+) -> Result<Context, StoreError> {
+    let last = |(origin, held): (&Origin, Seq)| {
+        Ok((
+            origin.clone(),
+            last_before(store, origin, held, |bundle| before(bundle.stamp, origin))?,
+        ))
+    };
+    snapshot.frontier.iter().map(last).collect()
+}
+
+/// Returns the position of the first event that is not in `covered`, or the end if there is none.
+pub fn first_uncovered(
+    store: &Store,
+    snapshot: &Snapshot,
+    covered: &Context,
+) -> Result<u64, StoreError> {
+    if planted::is(Bug::CursorByPosition) && !covered.is_empty() {
+        return Ok(covered.events().min(snapshot.position));
+    }
+    let mut first = snapshot.position;
+    for (origin, held) in snapshot.frontier.iter() {
+        let next = covered.seq(origin).next();
+        if held < next {
+            continue;
+        }
+        let slices = store.read_origin(origin, next, 1)?;
+        if let Some(slice) = slices.first() {
+            first = first.min(slice.source.position + next.0 - slice.bundle().first().0);
+        }
+    }
+    if planted::is(Bug::ResumesOneLate) && !covered.is_empty() {
+        first = (first + 1).min(snapshot.position);
+    }
+    Ok(first)
+}
+
+/// Returns the position of the first event stamped at or after `unix_ms`, or the end if there is none.
+pub(super) fn first_at_time(
+    store: &Store,
+    snapshot: &Snapshot,
+    unix_ms: u64,
+) -> Result<u64, StoreError> {
+    let time = Stamp::from_unix_ms(unix_ms);
+    let mut at = store.position_at_time(unix_ms)?;
+    // This passes the bundles of one entry at most.
+    while at < snapshot.position {
+        let slices = store.read_positions(at, Direction::Forward, 1, 1)?;
+        let Some(slice) = slices.first() else { break };
+        if slice.bundle().stamp() >= time {
+            return Ok(at);
+        }
+        at = slice.source.end_position();
+    }
+    Ok(at.min(snapshot.position))
+}
+
+/// Returns the greatest cut of the global order in which every event is covered.
+///
+/// A client's cursor may cover an event and not an earlier one, where a filter passed events over. Up to
+/// `watermark`, this node holds every event of every region. So a cut of the global order consists of the
+/// events that are covered, stamped at or below `watermark`, and before the first event that is not covered.
+pub(super) fn order_prefix(
+    span: &Span<impl View>,
+    finality: &Finality,
+    covered: &Context,
+) -> Result<Context, StoreError> {
+    let frontier = finality.frontier();
+    let key = |bundle: &BundleAt, origin: &Origin| {
+        let place = finality.place_of(origin, bundle.last, bundle.stamp);
+        (place, bundle.stamp, origin.clone())
+    };
+    let mut first: Option<(Stamp, Stamp, Origin)> = None;
+    for (origin, held) in frontier.iter() {
+        let next = covered.seq(origin).next();
+        if next <= held
+            && let Some(bundle) = bundle_at(span.store(origin), origin, next)?
+        {
+            let key = key(&bundle, origin);
+            first = Some(first.map_or(key.clone(), |known| known.min(key)));
+        }
+    }
+    let mut prefix = Context::new();
+    for (origin, held) in covered.meet(frontier).iter() {
+        let before = |bundle: &BundleAt| {
+            let key = key(bundle, origin);
+            // `<=` and not `<`: the first bundle with an event that is not covered may be covered in part.
+            key.0 <= finality.watermark && first.as_ref().is_none_or(|first| key <= *first)
+        };
+        prefix.advance(origin, last_before(span.store(origin), origin, held, before)?);
+    }
+    Ok(prefix)
+}
+
+/// Returns the first revision of `stream` at or after `position`. The stream has `revisions` events.
+pub(super) fn first_revision_from(
+    store: &Store,
+    stream: &str,
+    revisions: u64,
+    position: u64,
+) -> Result<u64, StoreError> {
+    let mut low = 0;
+    let mut high = revisions;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let found = store.read_applied(stream, middle, Direction::Forward, 1, 1)?;
+        match found.first() {
+            Some(event) if event.position < position => low = middle + 1,
+            Some(_) | None => high = middle,
+        }
+    }
+    Ok(low)
+}

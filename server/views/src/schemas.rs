@@ -1,0 +1,68 @@
+//! Schemas of categories. Each is read from the log when it is first needed, and again when its stream has grown.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anabranch_base::env::blocking;
+use anabranch_core::ShardId;
+use anabranch_log::store::StoreError;
+use anabranch_schema::{STREAM_PREFIX, Schema};
+use parking_lot::Mutex;
+
+use super::read::{View, newest};
+
+/// Most schemas that a node keeps in memory.
+const KEPT_MAX: usize = 1_024;
+
+/// Schema that applies to a category.
+#[derive(Clone, Default)]
+pub struct Current {
+    /// Number of events that its stream had.
+    pub events: u64,
+    /// The schema, if there is a valid one.
+    pub schema: Option<Arc<Schema>>,
+}
+
+/// Schemas that were needed so far, by their shards and streams.
+#[derive(Default)]
+pub struct Schemas {
+    kept: Mutex<BTreeMap<(Option<ShardId>, String), Current>>,
+    /// Held while a schema is read, so that the appends that wait for it do not each compile it.
+    loading: tokio::sync::Mutex<()>,
+}
+
+impl Schemas {
+    /// Returns the schema of a category, as this node has applied it.
+    pub async fn of<V: View>(&self, view: &V, category: &str) -> Result<Current, StoreError> {
+        let stream = [STREAM_PREFIX, category].concat();
+        let Some(head) = view.region(|region| region.stream(&stream)) else {
+            return Ok(Current::default());
+        };
+        let events = head.next_revision;
+        let key = (view.region(|region| region.origin().map(|own| own.shard)), stream);
+        let known = || self.kept.lock().get(&key).filter(|known| known.events >= events).cloned();
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        let _loading = self.loading.lock().await;
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        let store = view.store().clone();
+        let name = key.1.clone();
+        let parsed = blocking(move || {
+            newest(&store, &name).map(|text| Schema::parse(&text.unwrap_or_default()))
+        })
+        .await?;
+        let parsed = parsed.inspect_err(|broken| {
+            tracing::error!(category, %broken, "the schema is not valid, so appends are not checked; set a new one");
+        });
+        let current = Current { events, schema: parsed.ok().map(Arc::new) };
+        let mut kept = self.kept.lock();
+        if kept.len() >= KEPT_MAX {
+            kept.pop_first();
+        }
+        kept.insert(key, current.clone());
+        Ok(current)
+    }
+}
