@@ -68,6 +68,16 @@ pub async fn serve(
     beside: Beside,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), tonic::transport::Error> {
+    serve_until(listener, api, beside, &mut Box::pin(stop)).await
+}
+
+#[anabranch_base::boxed]
+async fn serve_until(
+    listener: Box<dyn Listener>,
+    api: Api,
+    beside: Beside,
+    stop: &mut (dyn Future<Output = ()> + Send + Unpin),
+) -> Result<(), tonic::transport::Error> {
     let settings = api.gateway.settings();
     let bytes_max = settings.limits.message_bytes();
     let events = EventsServer::new(api.clone())

@@ -6,3 +6,7 @@ pub mod hex;
 pub mod keys;
 pub mod traces;
 pub mod utc;
+
+/// Makes an `async fn` return a boxed future. Without it, each crate that awaits the function compiles it again,
+/// with everything that it awaits, and at that crate's level of optimisation (ADR 0038).
+pub use async_recursion::async_recursion as boxed;

@@ -86,7 +86,20 @@ impl Kafka {
 }
 
 /// Serves Kafka's clients until `stop` is done, and then closes their connections.
-pub async fn serve(listener: Box<dyn Listener>, parts: Parts, stop: impl Future<Output = ()>) {
+pub async fn serve(
+    listener: Box<dyn Listener>,
+    parts: Parts,
+    stop: impl Future<Output = ()> + Send,
+) {
+    serve_until(listener, parts, &mut Box::pin(stop)).await;
+}
+
+#[anabranch_base::boxed]
+async fn serve_until(
+    listener: Box<dyn Listener>,
+    parts: Parts,
+    stop: &mut (dyn Future<Output = ()> + Send + Unpin),
+) {
     let Parts { api, states, cluster, distance } = parts;
     let stopping = watch::Sender::new(false);
     let (offsets, counting) = Offsets::open(

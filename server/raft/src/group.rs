@@ -120,6 +120,7 @@ impl RaftGroup {
     /// The caller drives the log's writer, and closes the log after [`shutdown`](Self::shutdown).
     /// # Errors
     /// [`StartError`]; nothing keeps running then.
+    #[anabranch_base::boxed]
     pub async fn start(
         config: GroupConfig,
         log: Log,
@@ -334,6 +335,7 @@ impl RaftGroup {
     /// Leaves the group: this node no longer votes or writes. The outcome of proposals without an answer is
     /// unknown to their callers. The log stays open, but no longer waits for space on a full disk, because
     /// Raft would wait with it. May be called more than once.
+    #[anabranch_base::boxed]
     pub async fn shutdown(&self) {
         if self.inner.log.room() == Room::None {
             self.inner.fatal.ending();

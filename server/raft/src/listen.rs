@@ -29,7 +29,7 @@ pub async fn serve(
     listener: Box<dyn Listener>,
     service: RaftService,
     tls: Option<&LiveTls>,
-    stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()> + Send,
 ) -> Result<(), tonic::transport::Error> {
     serve_beside(listener, service, Routes::default(), tls, stop).await
 }
@@ -44,7 +44,18 @@ pub async fn serve_beside(
     service: RaftService,
     others: Routes,
     tls: Option<&LiveTls>,
-    stop: impl Future<Output = ()>,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(), tonic::transport::Error> {
+    serve_until(listener, service, others, tls, &mut Box::pin(stop)).await
+}
+
+#[anabranch_base::boxed]
+async fn serve_until(
+    listener: Box<dyn Listener>,
+    service: RaftService,
+    others: Routes,
+    tls: Option<&LiveTls>,
+    stop: &mut (dyn Future<Output = ()> + Send + Unpin),
 ) -> Result<(), tonic::transport::Error> {
     let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)

@@ -129,6 +129,7 @@ impl RaftGroup {
     /// may be given again with another address.
     /// # Errors
     /// [`MembershipError`]; after [`MembershipError::Unknown`] the change may still happen.
+    #[anabranch_base::boxed]
     pub async fn change_membership(
         &self,
         voters: BTreeMap<u64, Node>,
@@ -169,6 +170,7 @@ impl RaftGroup {
     ///
     /// # Errors
     /// [`TransferError`]; a failed try does no harm.
+    #[anabranch_base::boxed]
     pub async fn transfer_leadership(
         &self,
         to: Option<u64>,

@@ -30,6 +30,7 @@ impl RaftGroup {
     ///
     /// # Errors
     /// Those of [`initialize`](Self::initialize).
+    #[anabranch_base::boxed]
     pub async fn found(&self, voters: BTreeMap<u64, Node>) -> Result<(), MembershipError> {
         let peers = self.peers();
         let region = peers.identity.region();

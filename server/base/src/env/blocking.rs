@@ -1,5 +1,6 @@
 //! Runs work that may wait for the disk, away from the threads that drive tasks.
 
+use std::any::Any;
 use std::sync::{Arc, Weak};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -12,13 +13,23 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => work(),
-        _ => match tokio::task::spawn_blocking(work).await {
-            Ok(done) => done,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down, and this task ends at this very await.
-                Err(_) => std::future::pending().await,
-            },
+        _ => {
+            let result = on_pool(Box::new(|| Box::new(work()))).await;
+            *result.downcast().expect("it is the result of this work")
+        }
+    }
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+/// Takes boxes, because tokio's code for a task is compiled again for each type of work and of result.
+async fn on_pool(work: Box<dyn FnOnce() -> AnyResult + Send>) -> AnyResult {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and this task ends at this very await.
+            Err(_) => std::future::pending().await,
         },
     }
 }

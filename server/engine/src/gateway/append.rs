@@ -148,6 +148,7 @@ impl Gateway {
     /// Dropped half-way, the outcome is unknown to the caller and certain in the log.
     /// # Errors
     /// [`Failed`]; [`AppendError`] tells whether something was written.
+    #[anabranch_base::boxed]
     pub async fn append(&self, call: Call, append: Append) -> Result<Appended, Failed> {
         let span = self.traces().begin("append", append.trace);
         let result = match destination(&append.submission, call.shard, self.shards().count()) {

@@ -73,6 +73,7 @@ impl Gateway {
     /// next time.
     /// # Errors
     /// The home's own; or one that says that the append was never sent, or that its outcome is unknown.
+    #[anabranch_base::boxed]
     pub async fn append_in_region(
         &self,
         shard: &Shard,

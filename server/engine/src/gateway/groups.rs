@@ -86,6 +86,7 @@ impl Gateway {
     ///
     /// # Errors
     /// [`ClaimError`].
+    #[anabranch_base::boxed]
     pub async fn claim(
         &self,
         shard: &Shard,
@@ -130,6 +131,7 @@ impl Gateway {
     ///
     /// # Errors
     /// [`ClaimError`].
+    #[anabranch_base::boxed]
     pub async fn seize(
         &self,
         shard: &Shard,
@@ -218,6 +220,7 @@ impl Gateway {
     ///
     /// # Errors
     /// As [`append`](Self::append). Some of the attempts may have ended all the same.
+    #[anabranch_base::boxed]
     pub async fn settle(
         &self,
         shard: &Shard,

@@ -62,6 +62,7 @@ impl Gateway {
     }
 
     /// Checks the payloads of events, apart from the store's own.
+    #[anabranch_base::boxed]
     pub async fn check_payloads(
         &self,
         shard: &Shard,

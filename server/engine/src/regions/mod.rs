@@ -104,6 +104,7 @@ fn listed<'a>(regions: impl IntoIterator<Item = &'a RegionName>) -> String {
 ///
 /// # Errors
 /// [`ChangeError`]. Steps that were done before it stay done.
+#[anabranch_base::boxed]
 pub async fn change(
     shard: &Shard,
     gossip: &Gossip,

@@ -164,6 +164,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`OpenError`]. No task runs then.
+    #[anabranch_base::boxed]
     pub async fn open(config: ShardConfig, parts: ShardParts) -> Result<Self, OpenError> {
         let shard = config.shard;
         let log_dir = config.dir.join("log");

@@ -22,6 +22,7 @@ impl Shard {
     /// Deletes what the rules no longer keep, while this node leads. Never returns.
     ///
     /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
+    #[anabranch_base::boxed]
     pub async fn enforce_retention(self, first: Shard) {
         let mut sweeper = Sweeper::default();
         let mut parked = BTreeMap::new();

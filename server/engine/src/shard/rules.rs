@@ -32,6 +32,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
 
 /// Keeps the rules of a node's shards equal. `shards` are in the order of their numbers. Never returns.
+#[anabranch_base::boxed]
 pub async fn converge_rules(shards: Vec<Shard>) {
     let mut catalogs: Vec<_> = shards.iter().map(Catalog::of).collect();
     let mut due_since = BTreeMap::new();

@@ -136,6 +136,7 @@ impl Gateway {
     }
 
     /// Does the same as [`log_in`](Self::log_in), but does not count the connection for quotas.
+    #[anabranch_base::boxed]
     pub async fn identify(
         &self,
         credentials: Credentials,

@@ -65,6 +65,7 @@ impl Gateway {
     }
 
     /// Writes the audit log and the heartbeats. Returns only if access control is off.
+    #[anabranch_base::boxed]
     pub async fn keep_door(self) {
         if let Some(settings) = &self.settings().access {
             tokio::join!(self.keep_audit(), self.keep_in_touch(settings.cut_off_limit));
