@@ -53,6 +53,7 @@ pub mod shard;
 pub mod signing;
 pub mod stamp;
 pub mod subject;
+pub mod system;
 
 pub use bundle::{Bundle, Chain};
 pub use codec::DecodeError;

@@ -45,22 +45,23 @@ use std::sync::Arc;
 
 use crate::aggregate::Definition;
 use crate::atlas::access::{self, Access};
-use crate::atlas::members::{Members, STREAM, Vote};
+use crate::atlas::members::{Members, Vote};
 use crate::bundle::{Bundle, Chain};
-use crate::class::{Change, Declared, Homes, is_of_classes};
+use crate::class::{Change, Declared, Homes};
 use crate::codec::DecodeError;
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::declared::{Declare, Versions};
 use crate::digest::Digest;
 use crate::event::{EventRef, Request, RequestRef};
-use crate::groups::{self, Groups, Record};
+use crate::groups::{Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::retention::{self, Retention};
 use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
+use crate::system::SystemStream;
 use fingerprint::Buckets;
 use requests::{Ids, Requests};
 use signatures::Signatures;
@@ -469,27 +470,40 @@ impl Region {
 
     /// Applies an event that changes homes, rights, versions of declarations, members, access, groups or retention.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
-        if is_of_classes(event.stream) {
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            if let Ok(change) = Change::read(event.stream, event.kind, event.payload) {
-                self.homes.take(&change, &dot, bundle.stamp());
+        use SystemStream::*;
+        let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+        match SystemStream::of(event.stream) {
+            Some(Home(_)) => {
+                if let Ok(change) = Change::read(event.stream, event.kind, event.payload) {
+                    self.homes.take(&change, &dot, bundle.stamp());
+                }
             }
-        } else if let Some(name) = groups::name_in(event.stream) {
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            if let Ok(record) = Record::read(event.kind, event.payload) {
-                self.groups.take(name, record, &dot, bundle.stamp());
+            Some(Group(name)) => {
+                if let Ok(record) = Record::read(event.kind, event.payload) {
+                    self.groups.take(name, record, &dot, bundle.stamp());
+                }
             }
-        } else if event.stream == STREAM {
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
-                self.take_vote(&dot, bundle.stamp(), vote);
+            Some(Regions) => {
+                if let Ok(vote) = Vote::read(event.kind, event.payload, bundle.stamp()) {
+                    self.take_vote(&dot, bundle.stamp(), vote);
+                }
             }
-        } else if event.stream == access::STREAM {
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            if let Ok(change) = access::Change::read(event.payload) {
-                self.access.take(bundle.stamp(), dot, change);
+            Some(Access) => {
+                if let Ok(change) = access::Change::read(event.payload) {
+                    self.access.take(bundle.stamp(), dot, change);
+                }
             }
-        } else if event.stream.starts_with(retention::PREFIX) || retention::is_marker(event.kind) {
+            Some(Retention) => self.retention.take(bundle, event),
+            None
+            | Some(
+                Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata
+                | Forgotten | Savepoint | Prepared | ProtocolState | Unknown,
+            ) => self.take_in_by_type(bundle, event),
+        }
+    }
+
+    fn take_in_by_type(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
+        if retention::is_marker(event.kind) {
             self.retention.take(bundle, event);
         } else if *event.kind == *rights::EVENT_TYPE {
             self.rights.take(&bundle.origin().region, event.stream, event.payload);

@@ -5,20 +5,16 @@
 //!
 //! Source: docs/adr/0034-shards.md.
 
-use crate::aggregate::Definition;
-use crate::conflict::Declaration;
-use crate::declared::Declare;
-use crate::event::{category, part_of};
-use crate::groups::{self, Record};
+use crate::event::part_of;
+use crate::groups::Record;
 use crate::id::ShardId;
 use crate::refusal::Invalid;
 use crate::sequencer::Submission;
-use crate::{Event, class, prepared, retention};
+use crate::system::SystemStream;
+use crate::{Event, prepared};
 
 /// Largest number of shards. A session token names each shard of each region.
 pub const SHARDS_MAX: u16 = 16;
-/// Category of the streams that hold schemas.
-const SCHEMAS: &str = "$schema";
 
 /// Returns the shard of a stream, in a region with `shards` shards.
 ///
@@ -37,10 +33,14 @@ pub fn shard_of(stream: &str, shards: u16) -> ShardId {
 
 /// Returns true if every shard has a copy of this stream.
 pub fn is_of_rules(stream: &str) -> bool {
-    let categories = [Definition::CATEGORY, Declaration::CATEGORY, class::CATEGORY, SCHEMAS];
-    categories.contains(&category(stream))
-        || stream.starts_with(retention::PREFIX)
-        || groups::name_in(stream).is_some()
+    use SystemStream::*;
+    SystemStream::of(stream).is_some_and(|system| match system {
+        Definition(_) | Policy(_) | Home(_) | Schema(_) | Retention | Group(_) => true,
+        Regions | Access | Audit | Heartbeat | Topic(_) | Metadata | Forgotten | Savepoint
+        | Prepared | ProtocolState => false,
+        // These declare nothing, but stored logs can have a copy in each shard.
+        Unknown => ["$definition", "$conflicts", "$class", "$schema"].contains(&stream),
+    })
 }
 
 /// Shards that an append is written to.

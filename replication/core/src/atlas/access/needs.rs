@@ -2,14 +2,13 @@
 //!
 //! Every change in the store is an append. So this one table decides about all changes, by whichever call they come.
 
-use super::rule::DECLARATIONS;
-use super::{Change, Rule, STREAM, Streams, Verb};
+use super::{Change, Rule, Streams, Verb};
 use crate::event::Event;
 use crate::groups::{self, FILTER_BYTES, Settings, Why};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
 use crate::retention::{self, Scope};
-use crate::subject;
+use crate::system::SystemStream;
 
 /// Conditions for appending an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,59 +25,65 @@ impl Need {
     /// # Errors
     /// The event is not valid, or is about a group that this node does not know as it is now.
     pub fn of(region: &Region, event: &Event) -> Result<Self, Refusal> {
+        use SystemStream::*;
         let Event { stream, kind, payload, .. } = event;
         let audited = |rules| Self { rules, audit: Some(format!("{kind} in {stream}")) };
-        if !stream.starts_with('$') {
+        let Some(system) = SystemStream::of(stream) else {
             let streams = Streams::Stream(stream.clone());
             return Ok(if retention::is_marker(kind) {
                 audited(vec![Verb::Delete.on(streams)])
             } else {
                 Self { rules: vec![Verb::Append.on(streams)], audit: None }
             });
-        }
-        Ok(if stream == STREAM {
-            Self { rules: vec![Rule::ADMINISTER], audit: Some(Change::read(payload)?.to_string()) }
-        } else if let Some((_, of)) =
-            stream.split_once('-').filter(|(kind, _)| DECLARATIONS.contains(kind))
-        {
-            audited(vec![Verb::Declare.on(Streams::Category(of.to_owned()))])
-        } else if stream.starts_with(retention::PREFIX) {
-            let record = retention::Record::read(stream, kind, payload)?;
-            let first = record.scope().to_string();
-            let scopes: Vec<_> = match record {
-                retention::Record::Rule(scope, _) => vec![scope],
-                retention::Record::Deleted { cuts, .. } => {
-                    cuts.into_iter().map(|(scope, _)| scope).collect()
+        };
+        Ok(match system {
+            Access => Self {
+                rules: vec![Rule::ADMINISTER],
+                audit: Some(Change::read(payload)?.to_string()),
+            },
+            Definition(of) | Policy(of) | Home(of) | Schema(of) | Topic(of) => {
+                audited(vec![Verb::Declare.on(Streams::Category(of.to_owned()))])
+            }
+            Retention => {
+                let record = retention::Record::read(stream, kind, payload)?;
+                let first = record.scope().to_string();
+                let scopes: Vec<_> = match record {
+                    retention::Record::Rule(scope, _) => vec![scope],
+                    retention::Record::Deleted { cuts, .. } => {
+                        cuts.into_iter().map(|(scope, _)| scope).collect()
+                    }
+                };
+                let audit = Some(match scopes.len() {
+                    1 => format!("{kind} for {first}"),
+                    count => format!("{kind} for {count} streams or categories, named in {stream}"),
+                });
+                Self {
+                    rules: scopes.into_iter().map(|scope| Verb::Delete.on(scope.into())).collect(),
+                    audit,
                 }
-            };
-            let audit = Some(match scopes.len() {
-                1 => format!("{kind} for {first}"),
-                count => format!("{kind} for {count} streams or categories, named in {stream}"),
-            });
-            Self {
-                rules: scopes.into_iter().map(|scope| Verb::Delete.on(scope.into())).collect(),
-                audit,
             }
-        } else if let Some(of) =
-            retention::settings_of(stream).filter(|_| kind == retention::SETTINGS_TYPE)
-        {
-            // The record of retention that goes with it is audited.
-            Self { rules: vec![Verb::Delete.on(Streams::Stream(of.to_owned()))], audit: None }
-        } else if stream.starts_with(subject::STREAM_PREFIX) {
-            // A subject can have events in any stream.
-            audited(vec![Verb::Delete.on(Streams::ALL)])
-        } else if let Some(name) = groups::name_in(stream)
-            && let Ok(record) = groups::Record::read(kind, payload)
-        {
-            check_form(stream, name, &record)?;
-            let rules = of_record(region, name, &record)?;
-            if matches!(record, groups::Record::Settled(_)) {
-                Self { rules, audit: None }
-            } else {
-                audited(rules)
+            Metadata
+                if kind == retention::SETTINGS_TYPE
+                    && let Some(of) = retention::settings_of(stream) =>
+            {
+                // The record of retention that goes with it is audited.
+                Self { rules: vec![Verb::Delete.on(Streams::Stream(of.to_owned()))], audit: None }
             }
-        } else {
-            audited(vec![Rule::ADMINISTER])
+            Forgotten => {
+                // A subject can have events in any stream.
+                audited(vec![Verb::Delete.on(Streams::ALL)])
+            }
+            Group(name) if let Ok(record) = groups::Record::read(kind, payload) => {
+                check_form(stream, name, &record)?;
+                let rules = of_record(region, name, &record)?;
+                if matches!(record, groups::Record::Settled(_)) {
+                    Self { rules, audit: None }
+                } else {
+                    audited(rules)
+                }
+            }
+            Regions | Audit | Heartbeat | Metadata | Group(_) | Savepoint | Prepared
+            | ProtocolState | Unknown => audited(vec![Rule::ADMINISTER]),
         })
     }
 }

@@ -7,22 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::one_of;
 use super::{AUDIT, STREAM};
-use crate::aggregate::Definition;
-use crate::declared::Declare;
 use crate::event::category;
 use crate::limits::Limits;
 use crate::refusal::Invalid;
-use crate::{class, conflict, retention};
-
-/// Categories of the streams that hold declarations. The declared category follows after a `-`.
-pub(super) const DECLARATIONS: [&str; 6] = [
-    Definition::CATEGORY,
-    conflict::Declaration::CATEGORY,
-    class::CATEGORY,
-    "$schema",
-    crate::kafka::kind::DECLARED,
-    crate::kafka::kind::HOMED,
-];
+use crate::retention;
+use crate::system::SystemStream;
 
 /// Kind of action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,9 +198,9 @@ impl Rule {
     fn allows(&self, verb: Verb, stream: &str) -> bool {
         let is_read = verb == Verb::Read;
         let stream = retention::settings_of(stream).filter(|_| is_read).unwrap_or(stream);
-        match stream.split_once('-').filter(|(kind, _)| is_read && DECLARATIONS.contains(kind)) {
+        match SystemStream::of(stream).and_then(SystemStream::declares).filter(|_| is_read) {
             _ if self.verb == Verb::Administer => !is_read || stream != STREAM,
-            Some((_, of)) => self.streams.meets(&Streams::Category(of.to_owned())),
+            Some(of) => self.streams.meets(&Streams::Category(of.to_owned())),
             None => self.verb == verb && self.streams.has(stream),
         }
     }

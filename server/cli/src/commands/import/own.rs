@@ -12,28 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::Entry;
 use anabranch_client::{Classes, Client, Expect, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Definition, Operations};
-use anabranch_core::atlas::{access, members};
-use anabranch_core::class::{Change, Homes, is_of_classes};
+use anabranch_core::class::{Change, Homes};
 use anabranch_core::declared::{Declarations, Declare};
-use anabranch_core::event::category;
 use anabranch_core::shard::is_of_rules;
+use anabranch_core::system::SystemStream;
 use anabranch_core::{
-    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, groups, prepared,
-    retention, rights, subject,
+    Dot, EventId, Incarnation, Origin, RegionName, Seq, ShardId, Stamp, retention, rights, subject,
 };
 
 use super::{Remarks, TIMEOUT};
 use crate::commands::WrongUsage;
-
-/// Categories with the groups and transactions of Kafka's and KurrentDB's clients.
-const FOREIGN_PROGRESS: [&str; 6] = [
-    "$kafka.group",
-    "$kafka.home",
-    "$kafka.transaction",
-    "$kafka.staged",
-    "$kafka.commit",
-    "$subscription",
-];
 
 /// Treatment of an event by the import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,32 +45,30 @@ pub enum Fate {
 
 impl Fate {
     pub fn of(entry: &Entry) -> Self {
-        match entry.stream.as_str() {
-            members::STREAM | access::STREAM => Self::Dropped,
-            stream if [access::AUDIT, access::HEARTBEAT].contains(&category(stream)) => {
-                Self::Dropped
+        use SystemStream::*;
+        // The first shard's copy stands for all.
+        let is_copy = is_of_rules(&entry.stream)
+            && entry.origin().is_some_and(|origin| origin.shard != ShardId(0));
+        match SystemStream::of(&entry.stream) {
+            Some(Home(_)) => Self::Home,
+            Some(_) if is_copy => Self::Dropped,
+            Some(Schema(_)) => Self::Schema,
+            Some(Group(_) | Savepoint | Prepared | ProtocolState) => Self::Progress,
+            Some(Retention) if entry.kind == retention::RULE_SET => Self::Rule,
+            Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten) => Self::Dropped,
+            None | Some(Definition(_) | Policy(_) | Topic(_) | Metadata | Unknown) => {
+                Self::of_event(entry)
             }
-            stream if is_of_classes(stream) => Self::Home,
-            // The first shard's copy stands for all.
-            stream
-                if is_of_rules(stream)
-                    && entry.origin().is_some_and(|origin| origin.shard != ShardId(0)) =>
-            {
-                Self::Dropped
-            }
-            stream if stream.starts_with(anabranch_schema::STREAM_PREFIX) => Self::Schema,
-            stream if stream.starts_with(prepared::PREFIX) => Self::Progress,
-            stream if stream.starts_with(groups::SAVEPOINT_PREFIX) => Self::Progress,
-            stream if FOREIGN_PROGRESS.contains(&category(stream)) => Self::Progress,
-            stream if groups::name_in(stream).is_some() => Self::Progress,
-            stream if stream.starts_with(retention::PREFIX) => {
-                if entry.kind == retention::RULE_SET { Self::Rule } else { Self::Dropped }
-            }
-            stream if stream.starts_with(subject::STREAM_PREFIX) => Self::Dropped,
-            _ if entry.metadata.contains_key(subject::FORGOTTEN) => Self::Dropped,
-            _ if entry.kind == retention::DELETED => Self::Dropped,
-            _ if entry.kind == retention::TOMBSTONED => Self::Tombstone,
-            _ => Self::Appended,
+        }
+    }
+
+    fn of_event(entry: &Entry) -> Self {
+        if entry.metadata.contains_key(subject::FORGOTTEN) || entry.kind == retention::DELETED {
+            Self::Dropped
+        } else if entry.kind == retention::TOMBSTONED {
+            Self::Tombstone
+        } else {
+            Self::Appended
         }
     }
 }
