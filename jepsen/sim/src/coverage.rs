@@ -51,6 +51,18 @@ impl Coverage {
         }
     }
 
+    /// Describes each kind of fault that occurred fewer than `least` times.
+    pub fn rare_faults(&self, least: u32) -> Vec<String> {
+        let describe = |kind: Kind| {
+            let times = self.struck.get(&kind.slug()).copied().unwrap_or_default();
+            let name = kind.name();
+            (times < least).then(|| {
+                format!("the fault '{name}' occurred {times} times, at least {least} are needed")
+            })
+        };
+        Kind::all().filter_map(describe).collect()
+    }
+
     /// Describes everything that was not reached. Returns an empty list if everything was.
     pub fn missing(&self) -> Vec<String> {
         let mut missing = Vec::new();
@@ -63,15 +75,7 @@ impl Coverage {
             let must = SIMULATED_LEAST.as_secs();
             missing.push(format!("only {ran} s were simulated, at least {must} s are needed"));
         }
-        for kind in Kind::all() {
-            let times = self.struck.get(&kind.slug()).copied().unwrap_or_default();
-            if times < STRIKES_LEAST {
-                let name = kind.name();
-                missing.push(format!(
-                    "the fault '{name}' occurred {times} times, at least {STRIKES_LEAST} are needed"
-                ));
-            }
-        }
+        missing.extend(self.rare_faults(STRIKES_LEAST));
         for (law, facts) in &self.facts {
             if *facts == 0 {
                 missing.push(format!("the law '{law}' was not tested"));

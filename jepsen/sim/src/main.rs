@@ -22,6 +22,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Largest number of runs that are made to find out which faults a failure needs.
 const MINIMISING_RUNS: u32 = 60;
+/// Largest number of seeds that `--every-fault` adds.
+const SPARE_SEEDS: u64 = 100;
 
 /// Simulates whole clusters under faults, from seeds, and checks every law.
 ///
@@ -67,6 +69,9 @@ struct Args {
     /// missing.
     #[arg(long)]
     coverage: bool,
+    /// Runs up to 100 further seeds until every kind of fault has occurred, and fails if one has not.
+    #[arg(long)]
+    every_fault: bool,
     /// Puts a known bug back into the code. Can be given several times. Needs the feature planted-bugs.
     #[arg(long)]
     plant: Vec<String>,
@@ -203,6 +208,7 @@ fn campaign(args: &Args, first: Vec<Job>) -> Campaign {
     Campaign {
         first,
         then,
+        spare: if args.every_fault { SPARE_SEEDS } else { 0 },
         like,
         jobs: args.jobs,
         until: args.minutes.map(|minutes| Duration::from_secs(minutes * 60)),
@@ -229,7 +235,13 @@ fn many(args: &Args) -> anyhow::Result<bool> {
             println!("  page with the timeline: {}", page.display());
         }
     }
-    let missing = if args.coverage { tally.coverage.missing() } else { Vec::new() };
+    let missing = if args.coverage {
+        tally.coverage.missing()
+    } else if args.every_fault {
+        tally.coverage.rare_faults(1)
+    } else {
+        Vec::new()
+    };
     for missing in &missing {
         println!("not enough coverage: {missing}");
     }

@@ -25,6 +25,8 @@ pub struct Campaign {
     pub first: Vec<Job>,
     /// Seeds that are run after that, one after the other.
     pub then: std::ops::Range<u64>,
+    /// Largest number of further seeds that are run while some kind of fault has not occurred.
+    pub spare: u64,
     /// Settings that the later runs share: everything except the seed.
     pub like: Job,
     /// Number of runs at the same time.
@@ -130,13 +132,17 @@ impl Shared {
     }
 
     fn next(&self) -> Option<(Job, bool)> {
-        let Campaign { until, first_only, like, .. } = &self.campaign;
+        let Campaign { until, first_only, like, then, spare, .. } = &self.campaign;
         if until.is_some_and(|until| self.began.elapsed() >= until)
             || (*first_only && !self.tally.lock().failures.is_empty())
         {
             return None;
         }
+        let lacks_fault = !self.tally.lock().coverage.rare_faults(1).is_empty();
         let mut queue = self.queue.lock();
+        if lacks_fault && queue.then.is_empty() && queue.then.end - then.end < *spare {
+            queue.then.end += 1;
+        }
         let job = queue
             .waiting
             .pop_front()
