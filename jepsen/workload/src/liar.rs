@@ -60,14 +60,13 @@ impl Source for Liar {
         let lie = self.draw(8);
         for theirs in others {
             let is_settled = self.is_settled(own, theirs);
-            // A region believes a relay about a region that it has never heard.
-            let is_known = theirs.proof.is_some() && is_settled;
+            let is_signed = theirs.proof.is_some();
             match lie {
                 // The other region promises the time of the liar, or has forgotten its events.
-                Some(0) if is_known => {
+                Some(0) if is_signed => {
                     theirs.stamp = Stamp::from_unix_ms(own.stamp.unix_ms() + 400)
                 }
-                Some(1) if is_known => {
+                Some(1) if is_signed => {
                     theirs.stamp = theirs.stamp.max(own.stamp);
                     theirs.frontier = theirs.frontier.without(&theirs.origin);
                 }

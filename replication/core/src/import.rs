@@ -106,6 +106,17 @@ pub enum Held {
         /// Origin whose events were offered.
         origin: Origin,
     },
+    /// Only one neighbour has named the key. This ends when a second one does, or when an operator vouches for the sender.
+    #[error(
+        "only one region names the key of {origin}, and others do not answer; let this region reach a second one, or \
+         trust {via} with `anabranch regions lift {} --from {via}`", origin.region
+    )]
+    KeyUnconfirmed {
+        /// Origin whose events were offered.
+        origin: Origin,
+        /// Region that offered them.
+        via: RegionName,
+    },
     /// The neighbours contradict each other. This ends when the origin or a further witness answers, or when an operator
     /// vouches for a sender.
     #[error(
@@ -175,6 +186,8 @@ pub struct Importer {
     /// Last digest of a region, if it names origins that are not known yet. It never goes into the log.
     early: BTreeMap<Origin, Digest>,
     checks: Option<Checks>,
+    /// Last origin that was refused for lack of a second witness. It has no queue.
+    unconfirmed: Option<(Origin, Held)>,
     /// Logs that the neighbours run now.
     neighbours: BTreeMap<RegionName, Origin>,
     /// Number of changes of the members under which the bundles were taken.
@@ -233,6 +246,7 @@ impl Importer {
             digests,
             early: BTreeMap::new(),
             checks: None,
+            unconfirmed: None,
             neighbours: BTreeMap::new(),
             change: 0,
             served: None,
@@ -267,7 +281,8 @@ impl Importer {
 
     /// Returns the origins that are held back now, with the reasons.
     pub fn held(&self) -> impl Iterator<Item = (&Origin, &Held)> {
-        self.queues.iter().filter_map(|(o, queue)| Some((o, queue.held.as_ref()?)))
+        let queued = self.queues.iter().filter_map(|(o, queue)| Some((o, queue.held.as_ref()?)));
+        queued.chain(self.unconfirmed.iter().map(|(origin, held)| (origin, held)))
     }
 
     /// Takes a bundle that came from its own region. See [`offer_from`](Self::offer_from).
@@ -295,6 +310,11 @@ impl Importer {
         }
         // This comes first, so that a forged bundle cannot pass for a fork.
         let checked = self.check_bundle(region, via, bundle);
+        if let Err(held @ Held::KeyUnconfirmed { .. }) = checked {
+            self.unconfirmed = Some((origin, held.clone()));
+            return Offered::Held(held);
+        }
+        self.unconfirmed.take_if(|(waiting, _)| *waiting == origin);
         if let Err(held @ (Held::KeyUnknown { .. } | Held::KeyDisputed { .. })) = checked {
             // The origin may be invented. Its queue would keep the true log of that region out.
             return Offered::Held(held);
@@ -344,7 +364,8 @@ impl Importer {
     pub fn lift(&mut self, region: &RegionName) -> bool {
         self.digests.retain(|origin, _| origin.region != *region);
         let queues = self.queues.iter_mut().filter(|(origin, _)| origin.region == *region);
-        queues.filter_map(|(_, queue)| queue.held.take()).count() > 0
+        let unconfirmed = self.unconfirmed.take_if(|(origin, _)| origin.region == *region);
+        queues.filter_map(|(_, queue)| queue.held.take()).count() > 0 || unconfirmed.is_some()
     }
 
     /// Notes the log that a neighbour runs. Call it before offering bundles that came from there.

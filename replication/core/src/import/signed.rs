@@ -181,6 +181,9 @@ impl Importer {
             Ok(Some(key)) if !planted::is(Bug::RelayedEventsUnchecked) => key,
             Ok(_) => return Ok(bundle),
             Err(Doubt::Unknown) => return Err(Held::KeyUnknown { origin }),
+            Err(Doubt::Unconfirmed) => {
+                return Err(Held::KeyUnconfirmed { origin, via: via.clone() });
+            }
             Err(Doubt::Disputed) => return Err(Held::KeyDisputed { origin }),
         };
         let via = via.clone();

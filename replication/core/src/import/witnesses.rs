@@ -1,7 +1,8 @@
 //! Keys at second hand, for a region that has not talked to their owners: one that joins, or was rebuilt.
 //!
 //! Such a region asks all its neighbours for a [`Testimony`]. It uses a key that no witness contradicts, or that most
-//! witnesses name. So one liar can delay it, but cannot deceive it while an honest witness answers.
+//! witnesses name. So one liar can delay it, but cannot deceive it while an honest witness answers. The liar may be
+//! the only one that answers, so a guest wants two witnesses while a neighbour is silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,30 +83,43 @@ pub(super) enum Doubt {
     Unknown,
     /// The witnesses contradict each other.
     Disputed,
+    /// Only one witness has named the origin, and a silent neighbour might contradict it.
+    Unconfirmed,
 }
 
 /// Newest answer of each neighbour.
 #[derive(Debug, Clone, Default)]
-pub struct Witnesses(BTreeMap<RegionName, Option<Testimony>>);
+pub struct Witnesses {
+    answers: BTreeMap<RegionName, Option<Testimony>>,
+    awaited: Vec<RegionName>,
+}
 
 impl Witnesses {
+    /// Returns witnesses of which none is believed alone until all of `awaited` have answered.
+    pub fn awaiting(awaited: Vec<RegionName>) -> Self {
+        Self { answers: BTreeMap::new(), awaited }
+    }
+
     /// Notes the answer of a region. `None` stands for an earlier version, which does not know the question.
     pub fn hear(&mut self, region: RegionName, testimony: Option<Testimony>) {
-        self.0.insert(region, testimony);
+        self.answers.insert(region, testimony);
     }
 
     /// Returns true if the region has answered.
     pub fn has(&self, region: &RegionName) -> bool {
-        self.0.contains_key(region)
+        self.answers.contains_key(region)
     }
 
     /// Returns the key of an origin, or `None` if no witness has one.
     pub(super) fn key_of(&self, origin: &Origin) -> Result<Option<Key>, Doubt> {
-        let all = || self.0.values().flatten();
+        let all = || self.answers.values().flatten();
         let named: Vec<_> = all().filter_map(|one| one.keys.get(origin).copied()).collect();
         let denials = all().filter(|one| one.denies(origin)).count();
-        if named.is_empty() && (denials > 0 || self.0.values().all(Option::is_some)) {
+        if named.is_empty() && (denials > 0 || self.answers.values().all(Option::is_some)) {
             return Err(Doubt::Unknown);
+        }
+        if self.lacks_second(origin) {
+            return Err(Doubt::Unconfirmed);
         }
         let keys: Vec<Key> = named.iter().flatten().copied().collect();
         if keys.is_empty() && (denials == 0 || named.len() > denials) {
@@ -116,8 +130,18 @@ impl Witnesses {
         most.map(|key| Some(*key)).ok_or(Doubt::Disputed)
     }
 
+    /// Returns true if an origin needs a further witness. A region needs none for its own earlier logs.
+    fn lacks_second(&self, origin: &Origin) -> bool {
+        let may_know = |answer: &&Option<Testimony>| {
+            answer.as_ref().is_none_or(|one| one.keys.contains_key(origin))
+        };
+        self.awaited.iter().any(|region| !self.has(region))
+            && self.answers.get(&origin.region).filter(may_know).is_none()
+            && self.answers.values().filter(may_know).count() < 2
+    }
+
     /// Returns the regions that any witness takes for members.
     pub(super) fn members(&self) -> BTreeSet<&RegionName> {
-        self.0.values().flatten().flat_map(|one| &one.members).collect()
+        self.answers.values().flatten().flat_map(|one| &one.members).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Takes in what other regions send. The leader's importer keeps it, within a limit on its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ pub(super) struct Inlet {
     pub(super) offered: Notify,
     /// Notified when a neighbour has news of a log that has not told its key.
     pub(super) lacks_key: Notify,
+    /// True if the log that lacks the key has joined, or was renewed.
+    pub(super) began_as_guest: AtomicBool,
     /// Changes when bundles were taken from the importer, and when the importer itself changes.
     taken: watch::Sender<u64>,
     /// Changes with every digest heard. Appends that wait for other regions' receipts then look again.
@@ -100,6 +102,7 @@ impl Inlet {
             importer: Mutex::new(None),
             offered: Notify::new(),
             lacks_key: Notify::new(),
+            began_as_guest: AtomicBool::default(),
             taken: watch::Sender::new(0),
             heard: watch::Sender::new(0),
             about_us: Mutex::default(),
@@ -228,7 +231,17 @@ impl Inlet {
     /// Returns what is wrong with this region itself, if this node leads and knows it.
     pub(super) fn trouble(&self) -> Option<String> {
         let about_us = self.about_us.lock();
-        about_us.forgetful.clone().or_else(|| about_us.trouble.clone())
+        let trouble = about_us.forgetful.clone().or_else(|| about_us.trouble.clone());
+        let own = about_us.own.clone();
+        drop(about_us);
+        trouble.or_else(|| self.unconfirmed(&own?.region))
+    }
+
+    /// Returns the reason if a log of `region` waits for a second witness.
+    fn unconfirmed(&self, region: &RegionName) -> Option<String> {
+        let importer = self.importer.lock();
+        let mut held = importer.as_ref()?.held().filter(|(origin, _)| origin.region == *region);
+        held.find_map(|(_, held)| matches!(held, Held::KeyUnconfirmed { .. }).then(|| told(held)))
     }
 
     pub(super) fn heard(&self, state: &ShardState) -> Vec<Digest> {
@@ -296,6 +309,7 @@ fn told(held: &Held) -> String {
         Held::Forged { .. }
         | Held::Unsigned { .. }
         | Held::KeyUnknown { .. }
+        | Held::KeyUnconfirmed { .. }
         | Held::KeyDisputed { .. } => "signatures",
         Held::Fork { .. }
         | Held::TwoHistories { .. }
@@ -517,6 +531,8 @@ impl Sink for InletSink {
             let mut awaits_key = false;
             let checked = self.inlet.importer.lock().as_mut().map(|importer| {
                 if importer.needs_witnesses(region, via, &digest) {
+                    let is_new = region.origin().is_some_and(|own| own.incarnation.is_of_guest());
+                    self.inlet.began_as_guest.store(is_new, Ordering::Relaxed);
                     self.inlet.lacks_key.notify_one();
                 }
                 awaits_key = !is_direct && importer.awaits_key(region, via, &digest.origin);

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
@@ -26,7 +27,7 @@ const TESTIFY_WITHIN: Duration = Duration::from_secs(3);
 const CONFIRM_WITHIN: Duration = Duration::from_secs(30);
 /// Least time between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(500);
-/// Time after the first answer from which silent neighbours are no longer awaited. They may be gone for good.
+/// Time after the first answer from which the answers so far are used. Silent neighbours may be gone for good.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Asks all neighbours for their keys whenever the importer lacks one.
@@ -35,13 +36,19 @@ pub(super) async fn gather(
     gossip: watch::Receiver<Option<Gossip>>,
     shard: ShardId,
 ) -> Infallible {
-    let mut witnesses = Witnesses::default();
+    let mut witnesses = None;
     let mut first_answer = None;
     let mut has_warned = false;
     loop {
         inlet.lacks_key.notified().await;
         let Some(gossip) = gossip.borrow().clone() else { continue };
         let mut silent: Vec<_> = gossip.links(shard).into_iter().map(|link| link.region).collect();
+        // The first neighbours count, because a liar can add and remove later ones with its votes. Founders await none:
+        // two of them may have to begin with a third one as their only link.
+        let witnesses = witnesses.get_or_insert_with(|| {
+            let is_new = inlet.began_as_guest.load(Ordering::Relaxed);
+            Witnesses::awaiting(if is_new { silent.clone() } else { Vec::new() })
+        });
         let ask = |region| gossip.ask(region, shard, carried::ask_testimony(), TESTIFY_WITHIN);
         let answers = join_all(silent.iter().map(ask)).await;
         for (region, answer) in silent.iter().zip(answers) {
@@ -53,7 +60,7 @@ pub(super) async fn gather(
         silent.retain(|region| !witnesses.has(region));
         if silent.is_empty() || first_answer.is_some_and(|at| at.elapsed() >= PATIENCE) {
             if !silent.is_empty() && !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(%shard, ?silent, "some regions do not answer, so keys are taken on the word of the others (docs/signatures.md)");
+                tracing::warn!(%shard, ?silent, "some regions do not answer, so keys depend on the word of the others (docs/signatures.md)");
             }
             inlet.hear_witnesses(witnesses.clone());
         }

@@ -17,7 +17,10 @@ fn truth() -> Option<Testimony> {
 
 /// Returns eu after these answers. The first one is that of asia.
 fn told<const N: usize>(answers: [Option<Testimony>; N]) -> Eu {
-    let mut witnesses = Witnesses::default();
+    told_to(Witnesses::default(), answers)
+}
+
+fn told_to<const N: usize>(mut witnesses: Witnesses, answers: [Option<Testimony>; N]) -> Eu {
     for (witness, answer) in ["asia", "africa", "arctic"].into_iter().zip(answers) {
         witnesses.hear(name(witness), answer);
     }
@@ -40,6 +43,22 @@ fn nothing_is_taken_from_a_relay_before_the_witnesses_answer() {
     assert!(eu.importer.needs_witnesses(&eu.region, &name("asia"), &boast));
     eu.hear("asia", boast).unwrap();
     assert_eq!(eu.importer.heard().count(), 0);
+}
+
+#[test]
+fn one_witness_is_not_enough_while_a_neighbour_is_silent() {
+    let awaiting = || Witnesses::awaiting(vec![name("asia"), name("arctic")]);
+    let held = Held::KeyUnconfirmed { origin: origin("us"), via: name("asia") };
+    for lie in [says(origin("us"), Some("asia")), says(origin("us"), None), None] {
+        // A witness that knows nothing is no second one.
+        let mut eu = told_to(awaiting(), [lie, Some(Testimony::default())]);
+        assert_eq!(eu.offer("asia", &forgery()), Offered::Held(held.clone()));
+        assert_eq!(eu.importer.held().count(), 1);
+        assert_eq!(eu.offer("us", &history(&["true"])[0]), Offered::Queued);
+        assert_eq!(eu.importer.held().count(), 0);
+    }
+    let mut eu = told_to(awaiting(), [truth(), truth()]);
+    assert_eq!(eu.offer("asia", &history(&["true"])[0]), Offered::Queued);
 }
 
 #[test]
