@@ -187,6 +187,13 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: the certificate of node {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/runbooks/certificates.md
+      - alert: AnabranchCertificateFiles
+        expr: max by (region, node) (anabranch_certificate_files_unusable) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: node {{ $labels.node }} cannot use its certificate files"
+          runbook_url: docs/runbooks/certificates.md
 
       # Half of `access.cut-off-limit` is left, and at most two days.
       - alert: AnabranchUsersCutOff

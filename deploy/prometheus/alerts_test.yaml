@@ -230,6 +230,8 @@ tests:
       # The time of a test begins at 0.
       - {series: 'anabranch_certificate_end_timestamp_seconds{region="eu", node="1"}', values: 87000x30}
       - {series: 'anabranch_certificate_end_timestamp_seconds{region="eu", node="2"}', values: 864600x30}
+      - {series: 'anabranch_certificate_files_unusable{region="eu", node="1"}', values: 0x30}
+      - {series: 'anabranch_certificate_files_unusable{region="eu", node="2"}', values: 1x30}
       - {series: 'anabranch_build_info{region="eu", node="1", version="0.1.0"}', values: 1x30}
       - {series: 'process_open_fds{region="eu", node="1"}', values: 922x30}
       - {series: 'process_max_fds{region="eu", node="1"}', values: 1024x30}
@@ -243,6 +245,11 @@ tests:
             exp_annotations: {summary: "eu: the certificate of node 1 expires in 1d 0h 0m 0s", runbook_url: docs/runbooks/certificates.md}
           - exp_labels: {severity: ticket, region: eu, node: "2"}
             exp_annotations: {summary: "eu: the certificate of node 2 expires in 10d 0h 0m 0s", runbook_url: docs/runbooks/certificates.md}
+      - eval_time: 10m
+        alertname: AnabranchCertificateFiles
+        exp_alerts:
+          - exp_labels: {severity: page, region: eu, node: "2"}
+            exp_annotations: {summary: "eu: node 2 cannot use its certificate files", runbook_url: docs/runbooks/certificates.md}
       - eval_time: 10m
         alertname: AnabranchOpenFiles
         exp_alerts:

@@ -99,14 +99,23 @@ impl Node {
                     }
                     Some(_) if said == now => {}
                     Some(error) => {
-                        tracing::error!(%error, "the certificate files cannot be used; the node keeps what it has read before; {SEE}")
+                        tracing::error!(%error, "the certificate files cannot be used; the node keeps what it has read before, and adds the withdrawals that it can read; {SEE}");
+                        let node = self.clone();
+                        blocking(move || node.keep_certificates()).await;
                     }
                 }
-                if problem.is_none() { in_use = now } else { said = now }
+                (in_use, said) = if problem.is_none() { (now, None) } else { (None, now) };
             }
             seen = now;
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Continues with the certificates in use. A mistake in one file must not keep a stolen key valid.
+    fn keep_certificates(&self) {
+        let Inner { config, tls, .. } = &*self.inner;
+        let withdrawn = config.tls.withdrawn.as_ref().and_then(|file| std::fs::read(file).ok());
+        tls.replace(tls.now().outdated(&withdrawn.unwrap_or_default()));
     }
 
     fn reload_certificates(&self) -> Result<(), ConfigError> {

@@ -49,6 +49,9 @@ impl Page {
     pub(super) fn certificate_end(&mut self, unix_s: Option<u64>) {
         self.gauge("certificate_end_timestamp_seconds", "Time at which the certificate of this node expires, in Unix seconds", unix_s.map(|at| ([], at)))
     }
+    pub(super) fn certificate_files_unusable(&mut self, unusable: bool) {
+        self.gauge("certificate_files_unusable", "1 if the certificate files have changed and cannot be used; otherwise 0", [([], u64::from(unusable))])
+    }
 
     pub(super) fn rpc_durations(&mut self, calls: &Calls) {
         let all = calls.all().map(|(method, outcome, durations)| {

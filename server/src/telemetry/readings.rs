@@ -133,6 +133,7 @@ impl Collector for Readings {
         page.build(env!("CARGO_PKG_VERSION"));
         page.healthy(self.why_not_ready().is_none());
         page.certificate_end(self.0.tls.now().expires_unix_s());
+        page.certificate_files_unusable(self.0.tls.now().is_outdated());
         page.rpc_durations(admission.calls());
         page.events_read(shards.iter().map(|shard| shard.state().tally().events_read()).sum());
         page.admission_bytes(admission.held());

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_core::RegionName;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -47,13 +49,15 @@ pub enum Callers {
 }
 
 /// Checks of the certificates that others show.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Trust {
     nodes: Arc<dyn ClientCertVerifier>,
     clients: Option<Arc<dyn ClientCertVerifier>>,
     /// Authorities of both kinds.
     all: Arc<RootCertStore>,
     withdrawn: Arc<Withdrawn>,
+    /// True if the files have changed, and cannot be used.
+    is_outdated: bool,
 }
 
 impl Trust {
@@ -63,6 +67,7 @@ impl Trust {
             clients: None,
             all: roots.clone(),
             withdrawn: Arc::default(),
+            is_outdated: false,
         })
     }
 
@@ -118,6 +123,38 @@ impl TlsIdentity {
             trust.withdrawn = read_withdrawn(file, &trust.all)?.into();
         }
         Ok(Self { trust, ..self })
+    }
+
+    /// Returns the identity to continue with when its files have changed, and cannot be used. It also refuses all that
+    /// can be read in `withdrawn`, the content of that file, except its own key.
+    pub fn outdated(&self, withdrawn: &[u8]) -> Self {
+        let mut trust = Trust { is_outdated: true, ..self.trust.clone() };
+        if let Ok(now) = self.now() {
+            let text = String::from_utf8_lossy(withdrawn);
+            Arc::make_mut(&mut trust.withdrawn).salvage(&text, &trust.all, &self.chain, now);
+        }
+        Self {
+            chain: self.chain.clone(),
+            key: self.key.clone_key(),
+            roots: self.roots.clone(),
+            trust,
+            time: self.time.clone(),
+        }
+    }
+
+    /// Returns true for an identity from [`outdated`](Self::outdated).
+    pub fn is_outdated(&self) -> bool {
+        self.trust.is_outdated
+    }
+
+    /// Returns the check of a node's certificate, for a command that calls the node.
+    ///
+    /// # Errors
+    /// [`TlsError::Verifier`].
+    pub fn node_verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider()).build()?;
+        Ok(Arc::new(UnlessWithdrawn { verifier, withdrawn: self.trust.withdrawn.clone() }))
     }
 
     fn vouches_for(&self, authority: &CertificateDer<'_>) -> bool {

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Once};
 
-use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -15,17 +16,24 @@ use rustls::{
     SignatureScheme,
 };
 use rustls_pki_types::pem::{PemObject, SectionKind};
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{CertRevocationList, EndEntityCert, OwnedCertRevocationList};
 
 use super::{TlsError, pem_error, provider, read};
 
+/// Start of a section in PEM.
+const BEGIN: &str = "-----BEGIN ";
+
 /// Content of the file `tls.withdrawn`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Withdrawn {
-    lists: Vec<List>,
+    lists: Vec<Arc<List>>,
     /// Public keys of withdrawn certificates. The holder of a certificate can alter its signature, but not its key.
     keys: BTreeSet<Vec<u8>>,
+    /// Lists that would refuse the node itself. Only the certificates that they name are refused.
+    doubtful: Vec<Arc<List>>,
+    /// Public key of the node, which those lists do not withdraw.
+    spared: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -45,17 +53,46 @@ impl Withdrawn {
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         let revoked = CertificateError::Revoked.into();
-        if public_key(own).is_ok_and(|key| self.keys.contains(&key)) {
+        let key = public_key(own).ok();
+        let is_named = |list: &Arc<List>| others.iter().chain([own]).any(|shown| list.names(shown));
+        if key.as_ref().is_some_and(|key| self.keys.contains(key))
+            || (key != self.spared && self.doubtful.iter().any(is_named))
+        {
             return Err(revoked);
         }
         for (number, list) in (1..).zip(&self.lists) {
             match list.verifier.verify_client_cert(own, others, now) {
                 Err(error) if error != revoked => return Err(list.unverifiable(number, &error)),
-                Ok(_) if !others.iter().chain([own]).any(|shown| list.names(shown)) => {}
+                Ok(_) if !is_named(list) => {}
                 _ => return Err(revoked),
             }
         }
         Ok(())
+    }
+
+    /// Adds each readable part of a file that cannot be used as a whole. The node's own `chain` stays valid.
+    pub(super) fn salvage(
+        &mut self,
+        text: &str,
+        roots: &Arc<RootCertStore>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) {
+        let Some((own, others)) = chain.split_first() else { return };
+        self.spared = public_key(own).ok();
+        for section in text.split(BEGIN).skip(1) {
+            let Ok(part) = parse("", &format!("{BEGIN}{section}"), roots) else { continue };
+            self.keys.extend(part.keys.into_iter().filter(|key| Some(key) != self.spared.as_ref()));
+            for list in part.lists {
+                if list.verifier.verify_client_cert(own, others, now).is_ok()
+                    && !chain.iter().any(|shown| list.names(shown))
+                {
+                    self.lists.push(list);
+                } else {
+                    self.doubtful.push(list);
+                }
+            }
+        }
     }
 }
 
@@ -84,12 +121,12 @@ impl List {
 
 /// Verifier that also refuses withdrawn certificates. Its alert tells the caller that no request was read.
 #[derive(Debug)]
-pub(super) struct UnlessWithdrawn {
-    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+pub(super) struct UnlessWithdrawn<V: ?Sized> {
+    pub(super) verifier: Arc<V>,
     pub(super) withdrawn: Arc<Withdrawn>,
 }
 
-impl ClientCertVerifier for UnlessWithdrawn {
+impl ClientCertVerifier for UnlessWithdrawn<dyn ClientCertVerifier> {
     fn verify_client_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -129,16 +166,51 @@ impl ClientCertVerifier for UnlessWithdrawn {
     }
 }
 
+impl ServerCertVerifier for UnlessWithdrawn<WebPkiServerVerifier> {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verified = self.verifier.verify_server_cert(own, others, name, ocsp, now)?;
+        self.withdrawn.check(own, others, now).map(|()| verified)
+    }
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
+    }
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls12_signature(message, certificate, signature)
+    }
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls13_signature(message, certificate, signature)
+    }
+}
+
 /// Reads a file with certificates, and with lists of the authorities `roots` or of their intermediates.
 pub(super) fn read_withdrawn(
     file: &Path,
     roots: &Arc<RootCertStore>,
 ) -> Result<Withdrawn, TlsError> {
-    let name = file.display().to_string();
+    parse(&file.display().to_string(), &read(file)?, roots)
+}
+
+fn parse(name: &str, text: &str, roots: &Arc<RootCertStore>) -> Result<Withdrawn, TlsError> {
     let wrong = |problem: &dyn ToString| {
-        pem_error(&name, "certificate or revocation list", problem.to_string())
+        pem_error(name, "certificate or revocation list", problem.to_string())
     };
-    let text = read(file)?;
     let mut lists = Vec::new();
     let mut keys = BTreeSet::new();
     let mut sections = 0;
@@ -156,7 +228,11 @@ pub(super) fn read_withdrawn(
                 // An authority without a list has withdrawn nothing.
                 let verifier =
                     builder.with_crls([der.into()]).allow_unknown_revocation_status().build()?;
-                lists.push(List { content: content.into(), verifier, logged: Once::new() });
+                lists.push(Arc::new(List {
+                    content: content.into(),
+                    verifier,
+                    logged: Once::new(),
+                }));
             }
             _ => return Err(wrong(&"it holds something else, perhaps a key")),
         }
@@ -165,7 +241,7 @@ pub(super) fn read_withdrawn(
     if sections != text.matches("BEGIN ").count().max((!text.trim().is_empty()).into()) {
         return Err(wrong(&"each one must begin at the start of a line of its own"));
     }
-    Ok(Withdrawn { lists, keys })
+    Ok(Withdrawn { lists, keys, ..Withdrawn::default() })
 }
 
 fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, webpki::Error> {

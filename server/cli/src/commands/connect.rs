@@ -178,13 +178,9 @@ impl Connect {
     }
 }
 
-/// Connects to the cluster service at a URL.
-pub async fn connect(
-    url: &str,
-    tls: Option<ClientTlsConfig>,
-    within: Duration,
-) -> Result<ClusterClient<Channel>> {
-    Ok(cluster_client(Channel::new(channel(url, tls, within).await?, Login::default())))
+/// Returns the cluster service of a node, for a caller that needs no log-in.
+pub fn cluster_at(channel: tonic::transport::Channel) -> ClusterClient<Channel> {
+    cluster_client(Channel::new(channel, Login::default()))
 }
 
 fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
@@ -197,11 +193,21 @@ pub async fn channel(
     tls: Option<ClientTlsConfig>,
     within: Duration,
 ) -> Result<tonic::transport::Channel> {
+    channel_with(url, within, |address| match tls {
+        Some(tls) => Ok(address.tls_config(tls)?),
+        None => Ok(address),
+    })
+    .await
+}
+
+/// Connects like [`channel`], with the TLS that `secure` sets up.
+pub async fn channel_with(
+    url: &str,
+    within: Duration,
+    secure: impl FnOnce(Endpoint) -> Result<Endpoint>,
+) -> Result<tonic::transport::Channel> {
     let address = Endpoint::from_shared(url.to_owned()).with_context(|| url.to_owned())?;
-    let mut address = address.timeout(within + ANSWER_MARGIN);
-    if let Some(tls) = tls {
-        address = address.tls_config(tls)?;
-    }
+    let address = secure(address.timeout(within + ANSWER_MARGIN))?;
     // tonic's own connect timeout does not cover TLS. A node that hangs accepts the connection and then
     // stays silent.
     let connected = timeout(CONNECT_TIMEOUT, address.connect()).await;

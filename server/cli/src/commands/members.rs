@@ -8,15 +8,15 @@ use anabranch_client::Channel;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{ChangeMembershipRequest, Member, StatusResponse};
 use anabranch_core::RegionName;
-use anabranch_gossip::region_server_name;
+use anabranch_gossip::{TlsIdentity, region_server_name};
 use anabranch_server::config::{self, Config};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep};
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+use tonic::transport::{ClientTlsConfig, Identity};
 
 use super::Exit;
-use super::connect::{Connect, answered, channel, connect};
+use super::connect::{Connect, answered, channel_with, cluster_at};
 use super::status;
 
 /// Show or change the voting nodes of a region
@@ -95,6 +95,7 @@ pub(super) struct Region {
     nodes: Vec<config::Member>,
     routes: Vec<config::Route>,
     tls: ClientTlsConfig,
+    identity: TlsIdentity,
 }
 
 impl Region {
@@ -106,10 +107,17 @@ impl Region {
         let read =
             |path: &Path| std::fs::read(path).with_context(|| format!("read {}", path.display()));
         let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(read(&config.tls.ca)?))
             .identity(Identity::from_pem(read(&config.tls.cert)?, read(&config.tls.key)?))
             .domain_name(region_server_name(&region));
-        Ok(Self { shards: config.shards, nodes: config.nodes, routes: config.routes, tls })
+        let identity = TlsIdentity::from_files(&config.tls.ca, &config.tls.cert, &config.tls.key)?
+            .trusting(None, config.tls.withdrawn.as_deref())?;
+        Ok(Self {
+            shards: config.shards,
+            nodes: config.nodes,
+            routes: config.routes,
+            tls,
+            identity,
+        })
     }
 
     async fn members(&self, args: &Args) -> Result<Vec<StatusResponse>> {
@@ -220,7 +228,7 @@ impl Region {
         at: &str,
         within: Duration,
     ) -> Result<ClusterClient<Channel>> {
-        connect(at, Some(self.tls.clone()), within).await
+        self.channel(at, within).await.map(cluster_at)
     }
 
     /// Does the same as [`connect`](Self::connect), for any service at the Raft port.
@@ -229,7 +237,9 @@ impl Region {
         at: &str,
         within: Duration,
     ) -> Result<tonic::transport::Channel> {
-        channel(at, Some(self.tls.clone()), within).await
+        let verifier = self.identity.node_verifier()?;
+        channel_with(at, within, |to| Ok(to.tls_config_with_verifier(self.tls.clone(), verifier)?))
+            .await
     }
 
     /// Returns the address of the node with this id.
@@ -266,11 +276,13 @@ mod tests {
             gossip: format!("gossip-{id}:1"),
         };
         let moved = config::Route { to: "b:1".to_owned(), via: "c:1".to_owned() };
+        let authority = anabranch_gossip::DevCa::generate().unwrap();
         let region = Region {
             shards: 1,
             nodes: vec![node(1, "a:1"), node(2, "b:1")],
             routes: vec![moved],
             tls: ClientTlsConfig::new(),
+            identity: authority.identity(&"eu".parse().unwrap(), &[]).unwrap(),
         };
         let urls: Vec<_> = region.nodes.iter().map(|node| region.url(node)).collect();
         assert_eq!(urls, ["https://a:1", "https://c:1"]);

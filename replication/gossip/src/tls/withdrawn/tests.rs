@@ -70,3 +70,25 @@ fn no_list_is_passed_over() {
         }
     }
 }
+
+#[test]
+fn the_readable_parts_of_an_unusable_file_count_but_do_not_refuse_the_node_itself() {
+    let root = DevCa::generate().unwrap();
+    let key = KeyPair::generate().unwrap();
+    // The lists of this authority cannot be verified.
+    let authority = intermediate(&[KeyCertSign]).signed_by(&key, &root.issuer).unwrap();
+    let issuer = Issuer::new(intermediate(&[KeyCertSign]), &key);
+    let all = [1u64, 2, 3, 4].map(|serial| {
+        let mut params = CertificateParams::default();
+        params.serial_number = Some(serial.into());
+        params.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap()
+    });
+    let [_listed, copied, own, _other] = all.each_ref().map(|one| one.pem());
+    let file = [&own[..200], copied.trim(), &list(&key, "urn:a"), &own].concat();
+    let chain = own + &authority.pem();
+    let node = crate::TlsIdentity::from_pem(root.cert_pem(), &chain, &key.serialize_pem()).unwrap();
+    let node = node.outdated(file.as_bytes()).outdated(b"\xff");
+    let accepted =
+        all.map(|one| node.recognise(&[one.der().clone(), authority.der().clone()]).is_ok());
+    assert_eq!(accepted, [false, false, true, true]);
+}

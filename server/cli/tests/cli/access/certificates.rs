@@ -96,3 +96,30 @@ fn regions_change_their_authority_without_a_restart_and_shut_out_a_stolen_key() 
         text(&us.run("read --category orders").stdout).contains("Paid")
     });
 }
+
+#[test]
+fn a_mistake_in_the_file_keeps_no_certificate_valid_and_commands_read_it_too() {
+    let (dir, regions) = two_regions_down();
+    let at = |name: &str| dir.path().join(name);
+    std::fs::write(at("withdrawn.pem"), "").unwrap();
+    let [eu, _us] = Node::start(regions, |config| {
+        config.tls.withdrawn = (config.region == "eu").then(|| at("withdrawn.pem"))
+    });
+    let mut config = eu.config.clone();
+    config.tls.withdrawn = Some(at("operator.pem"));
+    std::fs::write(at("operator.pem"), "").unwrap();
+    std::fs::write(at("operator.toml"), config.to_toml()).unwrap();
+    let list = || eu.run(&format!("regions list --config {}", at("operator.toml").display()));
+    let is_link = |state| text(&list().stdout).contains(state);
+    eventually("the regions talk", || is_link(" direct"));
+
+    let stolen = read(&at("us.pem"));
+    withdraw(&at("withdrawn.pem"), &[&stolen[..200], &stolen].concat());
+    eventually("eu ends its sessions with us", || is_link(" down "));
+    std::fs::write(at("withdrawn.pem"), "").unwrap();
+    eventually("the earlier file counts again", || is_link(" direct"));
+
+    withdraw(&at("operator.pem"), &read(&at("eu.pem")));
+    let said = text(&list().stderr);
+    assert!(said.contains("Revoked"), "{said}");
+}
