@@ -41,6 +41,7 @@ impl Backup for Operator {
             region: identity.region().to_string(),
             end: last + 1,
             unconfirmed: held.saturating_sub(last),
+            has_archive: shard.state().store().has_archive(),
         }))
     }
 

@@ -129,14 +129,14 @@ async fn create(args: &Create) -> Result<()> {
     for log in logs {
         ensure!(log.end > 1, "the node has applied no entry of the log yet");
         let place = Place::create(&of_shard(&args.place, log.shard))?;
-        let Copied { manifest, bytes, chunks_before } = copy(&log, &place).await?;
-        println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
-        if chunks_before == 0 && log.shard == 0 {
+        if log.shard == 0 && matches!(place.manifest().await, Err(Error::Missing { .. })) {
             eprintln!(
-                "note: {} had no backup, so this is a new one; --existing refuses that",
+                "warning: {} has no backup, so a new one begins. If you expected one, is it mounted? --existing refuses this",
                 args.place
             );
         }
+        let Copied { manifest, bytes, chunks_before } = copy(&log, &place).await?;
+        println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
         if keys.is_some() {
             let mut chunks = place.read(&manifest.chunks[chunks_before..]);
             while let Some(records) = chunks.try_next().await? {
@@ -248,7 +248,7 @@ impl RemoteLog {
         let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let begun =
             client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
-        let BeginResponse { cluster, region, end, unconfirmed } =
+        let BeginResponse { cluster, region, end, unconfirmed, .. } =
             begun.map_err(|status| answered(&at, status))?.into_inner();
         if node.is_some() && unconfirmed > 0 {
             eprintln!(

@@ -8,8 +8,8 @@ use anabranch_client::event;
 use crate::backup::{begins_with, destroy, edit_config, renumber};
 use crate::deleting::is_in_log;
 use crate::groups::client;
-use crate::lifecycle::at;
-use crate::region::{eventually, one_region};
+use crate::lifecycle::{at, try_at};
+use crate::region::{Region, eventually, one_region};
 
 /// Returns true if a file below `path` has the text. Files may vanish in the meantime.
 fn holds(path: &Path, text: &str) -> bool {
@@ -109,4 +109,36 @@ async fn a_folder_that_is_not_mounted_gets_no_segments_and_the_status_says_so() 
     std::fs::rename(&share, &archive).unwrap();
     eventually("the old events have moved", || !is_in_log(&eu, "first!"));
     assert_eq!(client.read_stream("note-1").collect().await.unwrap().len(), 4);
+}
+
+#[test]
+fn a_new_node_does_not_take_an_empty_mount_point_for_the_archive_of_its_region() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes: [Region; 4] = Region::nodes(dir.path());
+    let [share, empty] = ["share", "empty"].map(|name| dir.path().join(name));
+    for (node, to) in nodes.iter_mut().zip([&share, &share, &share, &empty]) {
+        std::fs::create_dir_all(to).unwrap();
+        edit_config(node, |config| {
+            let often = |line| {
+                if str::starts_with(line, "compact-every") {
+                    "compact-every = \"200ms\""
+                } else {
+                    line
+                }
+            };
+            config.lines().map(often).collect::<Vec<_>>().join("\n")
+        });
+        node.configure(&format!("archive = {{ to = {to:?}, after = \"0s\" }}"));
+        node.spawn(crate::anabranch::<&str>([]));
+    }
+    eventually("the region begins its archive", || share.join("eu/marker").exists());
+    let new = &nodes[3];
+    eventually("node 4 votes", || try_at(new, "members --voters 1,2,3,4").is_ok());
+    eventually("the share is missed", || {
+        assert!(!empty.join("eu").exists(), "the mount point is no longer empty");
+        at(new, "status").contains("is it mounted?")
+    });
+    std::fs::remove_dir(&empty).unwrap();
+    std::os::unix::fs::symlink(&share, &empty).unwrap();
+    eventually("the share is found", || !at(new, "status").contains("moves no segments"));
 }

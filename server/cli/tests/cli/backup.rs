@@ -256,6 +256,10 @@ fn a_backup_that_must_exist_is_not_begun_in_an_empty_mount_point() {
     fs::create_dir(&place).unwrap();
     refused(&eu, &again, "is it mounted?");
     assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
-    at(&eu, &format!("backup create {place}"));
+    let warns = || {
+        let created = crate::run(["backup", "create", &place, "--config", &eu.config()]);
+        crate::text(&created.stderr).contains("a new one begins")
+    };
+    assert_eq!([warns(), warns()], [true, false]);
     at(&eu, &again);
 }

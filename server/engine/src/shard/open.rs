@@ -29,7 +29,7 @@ use super::lead::Lead;
 use super::machine::{Checkpointer, Loaded, RegionMachine, load};
 use super::siblings::Siblings;
 use super::state::ShardState;
-use super::upkeep::Upkeep;
+use super::upkeep::{Fellows, Upkeep};
 use super::wishes::Wishes;
 use super::{Inner, Shard, absent, order, room};
 
@@ -270,6 +270,7 @@ impl Shard {
             clock: Arc::clone(&parts.clock),
             every: config.compact_every,
             archive_after: config.archive_after,
+            fellows: Fellows { raft: raft.clone(), net: parts.net, tls: parts.tls },
         };
         tasks.spawn(upkeep.run(stop.subscribe()));
         let tasks = Mutex::new(tasks);

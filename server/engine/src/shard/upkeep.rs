@@ -1,5 +1,7 @@
 //! Upkeep of this node's log, in rounds: first compaction, then old segments move to the archive.
 
+mod fellows;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +18,8 @@ use tokio::time::{Instant, timeout};
 use super::ShardState;
 use super::machine::Checkpointer;
 use super::rest::Rest;
+pub(super) use fellows::Fellows;
+use fellows::IfEmpty;
 
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
 /// wait for a whole step, which doubles the p99.
@@ -57,12 +61,14 @@ pub(super) struct Upkeep {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) every: Duration,
     pub(super) archive_after: Option<Duration>,
+    pub(super) fellows: Fellows,
 }
 
 struct Rounds {
     of: Upkeep,
     compactor: Compactor,
     mover: Mover,
+    if_empty: IfEmpty,
     /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
     /// after it has sent stubs to the others.
     waiting: Option<(Deleted, Context)>,
@@ -78,6 +84,12 @@ impl Upkeep {
         let mut rest = Rest::new(Instant::now(), self.state.tally().applied_bytes());
         let mut rounds = blocking(move || self.resume()).await;
         while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
+            let moves_next = rounds.is_running
+                && rounds.compactor.is_done()
+                && rounds.of.archive_after.is_some();
+            if moves_next && !rounds.of.state.store().has_archive() {
+                rounds.if_empty = rounds.of.fellows.decide().await;
+            }
             let (back, result, work) = step(rounds, Rounds::step).await;
             rounds = back;
             pause = rest.after(work, Instant::now(), rounds.of.state.tally().applied_bytes());
@@ -108,6 +120,7 @@ impl Upkeep {
         Rounds {
             compactor,
             mover: Mover::new(store()),
+            if_empty: IfEmpty::Wait,
             waiting: None,
             is_running: false,
             saved: None,
@@ -171,6 +184,15 @@ impl Rounds {
         let Some((life, after)) = life.zip(self.of.archive_after) else {
             return Ok(Moved::Nothing);
         };
+        if self.mover.would_begin(&life)? {
+            match self.if_empty {
+                IfEmpty::Begin => tracing::info!(
+                    "no node of this region has used an archive, so a new one begins"
+                ),
+                IfEmpty::Wait => return Ok(Moved::Nothing),
+                IfEmpty::Refuse(node) => return Err(RewriteError::Unmarked { node }),
+            }
+        }
         self.mover.step(
             self.of.clock.unix_ms().saturating_sub(after.as_millis() as u64),
             &life,

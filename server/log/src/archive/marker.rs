@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anabranch_core::RegionName;
 use bytes::Bytes;
@@ -17,16 +18,26 @@ const WRITTEN: &str = "archive-marked";
 pub(crate) struct Marker {
     disk: Arc<dyn Disk>,
     log: PathBuf,
+    is_written: AtomicBool,
 }
 
 impl Marker {
     pub fn new(disk: Arc<dyn Disk>, log: &Path) -> Self {
-        Self { disk, log: log.to_owned() }
+        let is_written = disk.open(&log.join(WRITTEN), OpenMode::Read).is_ok().into();
+        Self { disk, log: log.to_owned(), is_written }
+    }
+
+    pub fn name(region: &RegionName) -> String {
+        format!("{region}/marker")
+    }
+
+    pub fn is_written(&self) -> bool {
+        self.is_written.load(Ordering::Relaxed)
     }
 
     /// Returns the name of the marker. A log writes it only once, so an empty mount point does not get one later.
     pub fn write_once(&self, store: &dyn Archive, region: &RegionName) -> io::Result<String> {
-        let name = format!("{region}/marker");
+        let name = Self::name(region);
         let written = self.log.join(WRITTEN);
         match self.disk.open(&written, OpenMode::Read) {
             Ok(_) => {}
@@ -37,6 +48,7 @@ impl Marker {
             }
             Err(error) => return Err(error),
         }
+        self.is_written.store(true, Ordering::Relaxed);
         Ok(name)
     }
 }

@@ -36,6 +36,14 @@ pub enum RewriteError {
     /// The archive does not answer.
     #[error("the archive cannot be reached")]
     Unreachable(#[source] io::Error),
+    /// The place is empty, and may not be the archive that another node uses.
+    #[error(
+        "the archive has no marker, but node {node} has used one or does not answer; is it mounted?"
+    )]
+    Unmarked {
+        /// Id of that node.
+        node: u64,
+    },
     /// The address leads to another place than before, or an object was removed.
     #[error("the archive lacks {object}, which it had before; is it mounted?")]
     Vanished {

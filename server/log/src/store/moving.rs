@@ -15,6 +15,7 @@ use anabranch_core::retention::Deleted;
 use super::compact::compact;
 use super::{RewriteError, Store, StoreError};
 use crate::archive::cache::Cached;
+use crate::archive::marker::Marker;
 use crate::archive::object::Object;
 use crate::archive::pointer::Pointer;
 use crate::record::Record;
@@ -42,10 +43,28 @@ pub struct Mover {
     pointer: Pointer,
 }
 
+impl Store {
+    /// Returns true if this log has used its archive before.
+    pub fn has_archive(&self) -> bool {
+        let log = &self.shared.log;
+        log.archive().is_some_and(|archive| archive.marker.is_written() || log.is_archived(1))
+    }
+}
+
 impl Mover {
     /// Returns a mover that begins with the oldest segment on the disk.
     pub fn new(store: Store) -> Self {
         Self { store, pointer: Pointer::default() }
+    }
+
+    /// Returns true if the next [`step`](Self::step) would take the place for a new archive of this region.
+    ///
+    /// # Errors
+    /// [`RewriteError::Unreachable`].
+    pub fn would_begin(&self, life: &Origin) -> Result<bool, RewriteError> {
+        let unused = self.store.shared.log.archive().filter(|_| !self.store.has_archive());
+        let Some(archive) = unused else { return Ok(false) };
+        Ok(!archive.store.has(&Marker::name(&life.region)).map_err(RewriteError::Unreachable)?)
     }
 
     /// Moves one object of a segment whose events are all older than `before_ms`. `life` is the origin that the log
@@ -63,6 +82,11 @@ impl Mover {
         let Some(archive) = log.archive() else { return Ok(Moved::Nothing) };
         let known = self.known_object(archive, life).map_err(RewriteError::Unreachable)?;
         require(archive, &known)?;
+        // An archive of an earlier release has no marker, and new nodes look for it.
+        archive
+            .marker
+            .write_once(&*archive.store, &life.region)
+            .map_err(RewriteError::Unreachable)?;
         let Some(segment) = self.next_segment(before_ms)? else { return Ok(Moved::Nothing) };
         let next = self.pointer.end.max(segment.start);
         let before = next.checked_sub(1).and_then(|index| log.pointer(index));
