@@ -14,6 +14,7 @@
 //! repeats the faults, but not the races.
 
 pub mod cluster;
+pub mod disasters;
 pub mod hostile;
 pub mod nemesis;
 pub mod proxy;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_harness::cluster::{Blueprint, find_or_build, mib_for, new_folder};
 use anabranch_harness::run::{Findings, Settings, run};
-use anabranch_harness::{hostile, report};
+use anabranch_harness::{disasters, hostile, report};
 use anyhow::Context;
 use clap::Parser;
 use rand::rngs::SmallRng;
@@ -34,6 +34,9 @@ struct Args {
     /// Also kills whole regions at once.
     #[arg(long)]
     power: bool,
+    /// Instead of the usual faults, lets each region lose a majority of its disks, and rebuilds it.
+    #[arg(long, conflicts_with_all = ["seconds", "minutes", "power", "coverage"])]
+    disasters: bool,
     /// Also fails if a possible kind of fault never occurred.
     #[arg(long)]
     coverage: bool,
@@ -117,30 +120,39 @@ fn begin(args: &Args) -> anyhow::Result<bool> {
         settings.cluster.binary.display(),
         folder.display()
     );
-    let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
-    let result = runtime.block_on(async {
-        let mut terminate = signal(SignalKind::terminate())?;
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        tokio::select! {
-            biased;
-            findings = run(&settings) => findings,
-            // Dropping the future of the run kills the nodes.
-            _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
-            _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted")),
-        }
-    });
-    drop(runtime);
     let kept = || eprintln!("logs and data are kept in {}", folder.display());
-    let findings = result.inspect_err(|_| kept())?;
-    println!("\n{}", report::tables(&findings));
-    print!("{}", report::notes(&findings));
-    let well = tell(args, &findings, &settings)?;
+    let well = if args.disasters {
+        let verdict = until_signal(disasters::run(&settings)).inspect_err(|_| kept())?;
+        verdict
+            .inspect_err(|why| eprintln!("{why:#}\nto repeat: --disasters --seed {seed}"))
+            .is_ok()
+    } else {
+        let findings = until_signal(run(&settings)).inspect_err(|_| kept())?;
+        println!("\n{}", report::tables(&findings));
+        print!("{}", report::notes(&findings));
+        tell(args, &findings, &settings)?
+    };
     if !well || args.keep {
         kept();
     } else {
         std::fs::remove_dir_all(folder).context("remove the run's folder")?;
     }
     Ok(well)
+}
+
+fn until_signal<T>(run: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Runtime::new().context("start a runtime")?;
+    runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        tokio::select! {
+            biased;
+            result = run => result,
+            // Dropping the future of the run kills the nodes.
+            _ = terminate.recv() => Err(anyhow::anyhow!("terminated")),
+            _ = interrupt.recv() => Err(anyhow::anyhow!("interrupted")),
+        }
+    })
 }
 
 /// Prints what is wrong and how to repeat the run. Returns true if nothing is wrong.

@@ -201,7 +201,7 @@ async fn surge(controls: &[Control], lasts: Duration) {
 }
 
 /// Waits until every node knows the leader of its region.
-async fn wait_for_start(cluster: &mut Cluster, within: Duration) -> anyhow::Result<()> {
+pub(crate) async fn wait_for_start(cluster: &mut Cluster, within: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + within;
     let sight = cluster.network().sight.clone();
     loop {

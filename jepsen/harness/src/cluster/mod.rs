@@ -7,6 +7,7 @@ mod config;
 mod disk;
 mod operator;
 mod process;
+mod rebuild;
 mod region;
 mod sight;
 mod sites;

@@ -61,10 +61,14 @@ impl Operator {
         words: &[&str],
         within_seconds: u64,
     ) -> anyhow::Result<bool> {
+        self.command(config, &[words, &["--within", &within_seconds.to_string()]].concat()).await
+    }
+
+    /// Runs any command with the configuration of a node. Returns true if it succeeds.
+    pub(super) async fn command(&self, config: &Path, words: &[&str]) -> anyhow::Result<bool> {
         let running = || format!("run `anabranch {}`", words.join(" "));
         let mut child = command(&self.binary, &self.log)?
             .args(words)
-            .args(["--within", &within_seconds.to_string()])
             .arg("--config")
             .arg(config)
             .spawn()

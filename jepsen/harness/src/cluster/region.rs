@@ -17,7 +17,7 @@ use super::sight::Sight;
 use super::{Lives, NODES};
 
 /// Exit code of a node that cannot continue.
-const CANNOT_GO_ON: i32 = 4;
+pub(super) const CANNOT_GO_ON: i32 = 4;
 
 /// Nodes of a region, by their places. Dropping it kills the processes.
 pub struct Region {
@@ -137,12 +137,7 @@ impl Region {
     /// # Errors
     /// A file or process cannot be created.
     pub async fn replace(&mut self, node: usize, within: Duration) -> anyhow::Result<bool> {
-        let id = node_id(self.number, self.ever);
-        self.ever += 1;
-        let role = &mut self.nodes[node].role;
-        (role.id, role.joined) = (id, true);
-        self.sight.set_id((self.number, node), id);
-        self.write_papers()?;
+        self.renumber(node)?;
         self.restart(node)?;
         let config = self.papers.file((self.number, node));
         let deadline = Instant::now() + within;
@@ -156,6 +151,19 @@ impl Region {
             }
             sleep(ASK_AGAIN).await;
         }
+    }
+
+    /// Gives a stopped node an id that was never used. It waits to be made a member.
+    ///
+    /// # Errors
+    /// A configuration cannot be written.
+    pub fn renumber(&mut self, node: usize) -> anyhow::Result<()> {
+        let id = node_id(self.number, self.ever);
+        self.ever += 1;
+        let role = &mut self.nodes[node].role;
+        (role.id, role.joined) = (id, true);
+        self.sight.set_id((self.number, node), id);
+        self.write_papers()
     }
 
     /// Returns this node or the next one whose disk can be filled, or `None` if there is none.
