@@ -34,6 +34,7 @@ pub fn all(seed: u64) -> Vec<String> {
     let bugs = Bug::ALL
         .iter()
         .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
+        .filter(|bug| !Bug::OF_DISASTERS.contains(bug))
         .filter(|bug| may_lie || !Bug::OF_SIGNATURES.contains(bug))
         .filter(|bug| Bug::OF_DELETION.contains(bug) == shape.deletes)
         .filter(|bug| Bug::OF_KAFKA.contains(bug) == shape.speaks_kafka)

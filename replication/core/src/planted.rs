@@ -128,6 +128,10 @@ bugs! {
     AppendStreamEndAwaited = "append-stream-end-awaited",
     /// A node that lost its disk votes and counts like any other (law 1).
     LostDiskUnnoticed = "lost-disk-unnoticed",
+    /// A node serves its clients although its log has diverged from another one (law of disasters).
+    DivergedLogServed = "diverged-log-served",
+    /// Nodes do not compare their committed histories, so older disks prevail (law of disasters).
+    HistoriesNotCompared = "histories-not-compared",
     /// The expectation that a stream exists is not checked (law 7).
     ExistsUnchecked = "exists-unchecked",
     /// The filter of a sealed segment hides some streams that the segment holds (law 3).
@@ -267,6 +271,9 @@ impl Bug {
         Self::KafkaCommitCopiedTwice,
         Self::KafkaOffsetsByRegion,
     ];
+
+    /// Bugs that need faults beyond the fault model. The simulation's test `disasters` finds them.
+    pub const OF_DISASTERS: &[Self] = &[Self::DivergedLogServed, Self::HistoriesNotCompared];
 
     /// Bugs about several shards. Only the simulation's runs with shards can find them.
     pub const OF_SHARDS: &[Self] = &[

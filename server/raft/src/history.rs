@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use anabranch_backup::Anchor;
 use anabranch_core::DecodeError;
 use anabranch_core::codec::{Put, Reader};
+use anabranch_core::planted::{self, Bug};
 use anabranch_log::{Log, Record, RecordKind};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -116,6 +117,9 @@ impl History {
         theirs: &Witness,
         leading: Option<&Vote>,
     ) -> Result<(), Diverged> {
+        if planted::is(Bug::HistoriesNotCompared) {
+            return Ok(());
+        }
         let Some(committed) = theirs.committed else { return Ok(()) };
         let ours = committed_from(self.0.log.hard_state().committed).ok().flatten();
         let must_hold = ours.is_some_and(|ours| ours.index >= committed.index)

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::shard_config;
 use crate::config::ValidConfig;
-use crate::env::{OsSeeds, RealStorage, Seeds, Storage};
+use crate::env::{RealStorage, Seeds, Storage};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
@@ -108,6 +108,7 @@ pub enum RestoreError {
 pub struct Restore {
     config: ValidConfig,
     scope: Scope,
+    seeds: Arc<dyn Seeds>,
     disk: Arc<dyn Disk>,
     /// Shard that is being restored, and its log.
     shard: ShardId,
@@ -128,7 +129,11 @@ impl Restore {
     ///
     /// # Errors
     /// [`RestoreError`], as for all steps.
-    pub async fn begin(config: ValidConfig, scope: Scope) -> Result<Self, RestoreError> {
+    pub async fn begin(
+        config: ValidConfig,
+        scope: Scope,
+        seeds: Arc<dyn Seeds>,
+    ) -> Result<Self, RestoreError> {
         check(&config, scope)?;
         let disk = RealStorage.disk(&config.data_dir);
         let owner = Owner {
@@ -136,14 +141,14 @@ impl Restore {
             region: config.region.clone(),
             node: config.node,
         };
-        let folder = DataFolder::open(&config.data_dir, disk.clone(), &owner, &OsSeeds)?;
+        let folder = DataFolder::open(&config.data_dir, disk.clone(), &owner, &*seeds)?;
         let claim = Claim { folder, is_kept: false };
         let at_rest =
-            AtRest::of_node(disk.clone(), config.disk_key.as_ref(), Arc::new(OsSeeds)).await?;
+            AtRest::of_node(disk.clone(), config.disk_key.as_ref(), seeds.clone()).await?;
         let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
         let shard = ShardId(0);
         let log = open_log(&config, &disk, shard)?;
-        Ok(Self { config, scope, disk, shard, log, written: None, claim })
+        Ok(Self { config, scope, seeds, disk, shard, log, written: None, claim })
     }
 
     /// Ends the log of a shard, and begins that of the next one.
@@ -193,7 +198,7 @@ impl Restore {
     async fn end_log(&mut self) -> Result<(), RestoreError> {
         self.claim.folder.incarnation(self.shard)?.ok_or(RestoreError::Unborn)?;
         self.await_written().await?;
-        commit_all(&self.log, self.scope.take_over(&self.config, &OsSeeds)).await?;
+        commit_all(&self.log, self.scope.take_over(&self.config, &*self.seeds)).await?;
         self.log.close();
         Ok(())
     }

@@ -106,7 +106,8 @@ impl Cluster {
         Ok(())
     }
 
-    fn config(&self, NodeAt(region, node): NodeAt) -> Config {
+    /// Returns the configuration with which a node begins.
+    pub fn config(&self, NodeAt(region, node): NodeAt) -> Config {
         let name = region_name(region);
         let members = self.seats[region].iter().map(|seat| member(seat)).collect();
         // Only the log tells where a guest is.

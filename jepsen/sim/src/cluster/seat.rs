@@ -214,11 +214,11 @@ impl Seat {
         Ok(())
     }
 
-    /// Does what `anabranch recover --as installation` does. No process may run here.
-    pub async fn recover(self: Arc<Self>) -> anyhow::Result<()> {
+    /// Does what `anabranch recover` does. No process may run here.
+    pub async fn recover(self: Arc<Self>, scope: Scope) -> anyhow::Result<()> {
         let (config, life) = self.begin().expect("the node is configured");
         let survivor = Survivor::open(config, &self.environment(life)).await?;
-        Ok(survivor.recover(Scope::Installation).await?)
+        Ok(survivor.recover(scope).await?)
     }
 
     /// Follows orders, and returns when the order is to stop.
@@ -271,7 +271,8 @@ impl Seat {
         }
     }
 
-    fn begin(&self) -> Option<(ValidConfig, u32)> {
+    /// Begins a life, and returns its configuration and its number. `None` if nothing may run here.
+    pub fn begin(&self) -> Option<(ValidConfig, u32)> {
         let mut sitting = self.sitting.lock();
         let config = sitting.config.clone().filter(|_| !sitting.dormant)?;
         sitting.lives += 1;

@@ -1,10 +1,12 @@
 //! `anabranch restore`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anabranch_backup::{Manifest, Owner, Place, check_continues, newest_stamp};
 use anabranch_core::{NodeId, RegionName, Stamp};
 use anabranch_server::config::{Config, Overrides};
+use anabranch_server::env::OsSeeds;
 use anabranch_server::node::{Restore, RestoreError, Scope};
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
@@ -65,7 +67,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         backups.push((place, manifest));
     }
 
-    let mut restore = Restore::begin(config, args.scope).await?;
+    let mut restore = Restore::begin(config, args.scope, Arc::new(OsSeeds)).await?;
     let until_ms = args.until_ms.unwrap_or(u64::MAX);
     let mut newest = Stamp::ZERO;
     let mut left_out = None;

@@ -1,5 +1,7 @@
 //! The health of a shard, for everyone who asks: the API's health service, the console and the metrics.
 
+use anabranch_core::planted::{self, Bug};
+
 use super::Shard;
 
 impl Shard {
@@ -16,7 +18,7 @@ impl Shard {
 
     /// Returns the reason if this node knows that its history is not the whole one. It serves no clients then.
     pub fn why_withheld(&self) -> Option<&'static str> {
-        if self.raft().diverged().is_some() {
+        if self.raft().diverged().is_some() && !planted::is(Bug::DivergedLogServed) {
             return Some(
                 "the logs of this region's nodes have diverged, because disks were lost or rolled back \
                  (docs/runbooks/lost-majority.md)",

@@ -3,14 +3,19 @@
 //! The region may stop. But the surviving copy stays whole, and no node that can reach it serves a shorter history.
 //! `DISASTER_SEEDS=100..500` runs other seeds.
 
+mod regions;
+mod restores;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::planted::Bug;
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::{AppendRequest, ListStreamsRequest, NewEvent};
 use anabranch_server::env::{Net, dial};
+use anabranch_server::node::Scope;
 use anabranch_sim::cluster::{API_PORT, Cluster, NodeAt, Shape};
 use anabranch_sim::journal::Journal;
 use anabranch_sim::world::{SimNet, seeds};
@@ -42,10 +47,14 @@ struct Trial {
 }
 
 impl Trial {
-    fn start(seed: u64) -> Self {
+    /// Starts the region that is struck, and further regions of one node.
+    fn start(seed: u64, regions: usize) -> Self {
         let mut random = seeds::rng(seed, "disaster");
+        let mut nodes = vec![1; regions];
+        nodes[0] = *[3, 3, 3, 5].choose(&mut random).unwrap();
         let shape = Shape {
-            nodes: vec![*[3, 3, 3, 5].choose(&mut random).unwrap()],
+            nodes,
+            far: vec![vec![Duration::from_millis(20); regions]; regions],
             shards: random.random_bool(0.2).then_some(2),
             encrypts: random.random_bool(0.2),
             tick: Duration::from_millis(5),
@@ -139,6 +148,7 @@ impl Trial {
         self.append_some(nodes[0]);
         let copy = |at: &NodeAt| self.cluster.seat(*at).storage.disk.fork(0);
         let copies: Vec<_> = nodes.iter().map(copy).collect();
+        self.set_isolated(true);
         // The copies will hold elections in these terms again.
         for _ in 0..self.random.random_range(0..3) {
             self.restart(&nodes);
@@ -176,6 +186,34 @@ impl Trial {
         }
         self.wait(2 * ELECTION);
     }
+
+    /// Checks the guarantee after restarts, and returns the recovered survivor. All nodes of its region are down then.
+    fn stir_and_recover(&mut self, scope: Scope) -> NodeAt {
+        let saved = self.acknowledged.clone();
+        self.stir();
+        let nodes = self.nodes.clone();
+        for at in &nodes {
+            let Some(shown) = self.read(*at) else { continue };
+            assert!(shown.is_superset(&self.acknowledged), "{at} shows only {shown:?}");
+        }
+        let survivor = nodes[0];
+        self.stop(&nodes);
+        self.cluster.restart(survivor);
+        self.wait(ELECTION);
+        let kept = self.read(survivor).expect("the survivor can be read alone");
+        assert!(kept.is_superset(&saved), "the survivor shows only {kept:?}");
+        self.acknowledged = kept;
+
+        self.stop(&[survivor]);
+        let recovering = Arc::clone(self.cluster.seat(survivor)).recover(scope);
+        self.call(recovering.map(Some)).unwrap().unwrap();
+        survivor
+    }
+
+    fn assert_whole(&mut self, at: NodeAt) {
+        let shown = self.read(at).expect("the node serves");
+        assert!(shown.is_superset(&self.acknowledged), "{at} shows only {shown:?}");
+    }
 }
 
 fn connect(address: &str) -> EventsClient<Channel> {
@@ -184,7 +222,8 @@ fn connect(address: &str) -> EventsClient<Channel> {
     EventsClient::new(dial(&endpoint, &net, address))
 }
 
-fn check(usual: Range<u64>, fates: &[Fate]) {
+fn for_seeds(usual: Range<u64>, trial: impl Fn(u64)) {
+    anabranch_sim::bugs::plant(std::env::var("DISASTER_BUG").ok().as_slice()).unwrap();
     let asked = std::env::var("DISASTER_SEEDS").ok().map(|seeds| {
         let (first, end) = seeds.split_once("..").expect("FIRST..END");
         first.parse().unwrap()..end.parse().unwrap()
@@ -196,35 +235,20 @@ fn check(usual: Range<u64>, fates: &[Fate]) {
     let _logging = tracing::subscriber::set_default(log.with_test_writer().finish());
     for seed in asked.unwrap_or(usual) {
         println!("seed {seed}");
-        let mut trial = Trial::start(seed);
-        trial.strike(fates);
-        let saved = trial.acknowledged.clone();
-        trial.stir();
-        let nodes = trial.nodes.clone();
-        for at in &nodes {
-            let Some(shown) = trial.read(*at) else { continue };
-            assert!(
-                shown.is_superset(&trial.acknowledged),
-                "seed {seed}: {at} shows only {shown:?}"
-            );
-        }
-        let survivor = nodes[0];
-        trial.stop(&nodes);
-        trial.cluster.restart(survivor);
-        trial.wait(ELECTION);
-        let kept = trial.read(survivor).expect("the survivor can be read alone");
-        assert!(kept.is_superset(&saved), "seed {seed}: the survivor has kept only {kept:?}");
-
-        trial.stop(&[survivor]);
-        let recovering = Arc::clone(trial.cluster.seat(survivor)).recover();
-        trial.call(recovering.map(Some)).unwrap().unwrap();
-        // The old nodes come back too, although the runbook forbids it.
-        trial.restart(&nodes);
-        trial.acknowledged = kept;
-        trial.append_some(survivor);
-        let shown = trial.read(survivor).expect("the recovered node serves");
-        assert!(shown.is_superset(&trial.acknowledged), "seed {seed}: recovered only {shown:?}");
+        trial(seed);
     }
+}
+
+fn check(usual: Range<u64>, fates: &[Fate]) {
+    for_seeds(usual, |seed| {
+        let mut trial = Trial::start(seed, 1);
+        trial.strike(fates);
+        let survivor = trial.stir_and_recover(Scope::Installation);
+        // The old nodes come back too, although the runbook forbids it.
+        trial.restart(&trial.nodes.clone());
+        trial.append_some(survivor);
+        trial.assert_whole(survivor);
+    });
 }
 
 #[test]
@@ -240,4 +264,33 @@ fn the_last_copy_survives_nodes_with_older_disks() {
 #[test]
 fn the_last_copy_survives_nodes_of_both_kinds() {
     check(30..34, &[Fate::Lost, Fate::RolledBack]);
+}
+
+#[test]
+fn recovery_keeps_an_event_that_is_newer_than_the_commit_mark() {
+    for_seeds(70..72, |seed| {
+        let mut trial = Trial::start(seed, 1);
+        let nodes = trial.nodes.clone();
+        trial.append_some(nodes[0]);
+        nodes.iter().for_each(|at| trial.cluster.power_off(*at));
+        let recovering = Arc::clone(trial.cluster.seat(nodes[0])).recover(Scope::Installation);
+        trial.call(recovering.map(Some)).unwrap().unwrap();
+        trial.cluster.restart(nodes[0]);
+        trial.append_some(nodes[0]);
+        trial.assert_whole(nodes[0]);
+    });
+}
+
+/// Gives each bug a process, because a planted bug stays.
+#[test]
+#[cfg_attr(not(feature = "planted-bugs"), ignore = "needs the feature planted-bugs")]
+fn every_planted_bug_is_found() {
+    for bug in Bug::OF_DISASTERS {
+        let mut tests = std::process::Command::new(std::env::current_exe().unwrap());
+        let ran = tests.arg("older_disks").env("DISASTER_BUG", bug.name()).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&ran.stdout).contains("shows only"),
+            "{bug:?} is not found"
+        );
+    }
 }

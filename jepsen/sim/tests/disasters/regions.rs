@@ -1,0 +1,58 @@
+//! Disasters of one region among three. It was cut off before, so the others lack its newest events.
+
+use anabranch_server::regions::{Goal, Terms};
+use anabranch_sim::cluster::region_name;
+
+use super::*;
+
+pub(super) const OTHERS: [NodeAt; 2] = [NodeAt(1, 0), NodeAt(2, 0)];
+
+impl Trial {
+    /// Cuts the first region off from the others, or ends that.
+    pub(super) fn set_isolated(&self, is_isolated: bool) {
+        let set = if is_isolated { Cluster::cut } else { Cluster::heal };
+        for other in self.cluster.shape().all_nodes().filter(|at| at.0 != 0) {
+            for at in &self.nodes {
+                set(&self.cluster, *at, other);
+                set(&self.cluster, other, *at);
+            }
+        }
+    }
+
+    /// Starts the first node of a new incarnation, and asks for its admission. Returns true once it accepts appends.
+    pub(super) fn try_renew(&mut self, at: NodeAt) -> bool {
+        self.set_isolated(false);
+        self.cluster.restart(at);
+        self.wait(4 * ELECTION);
+        let goal = (region_name(0).parse().unwrap(), Goal::Renew(Terms::default()));
+        self.cluster.seat(OTHERS[0]).regions.send_replace([goal].into());
+        let is_renewed = (0..10).any(|_| {
+            self.wait(ELECTION);
+            self.try_append(at)
+        });
+        self.wait(ELECTION);
+        is_renewed
+    }
+}
+
+#[test]
+fn a_recovered_region_brings_its_events_to_the_others_or_stays_out() {
+    for_seeds(40..44, |seed| {
+        let mut trial = Trial::start(seed, 3);
+        trial.strike(&[Fate::Lost, Fate::RolledBack, Fate::RolledBack, Fate::RolledBack]);
+        trial.set_isolated(seed % 2 == 0);
+        let survivor = trial.stir_and_recover(Scope::Region);
+        let elsewhere = trial.read(OTHERS[0]).unwrap();
+        // The older disks may have given the numbers of the survivor's events to other events.
+        let has_forked = !elsewhere.is_subset(&trial.acknowledged)
+            && !elsewhere.is_superset(&trial.acknowledged);
+        if trial.try_renew(survivor) {
+            trial.acknowledged.extend(elsewhere);
+            OTHERS.into_iter().for_each(|at| trial.assert_whole(at));
+        } else {
+            assert!(has_forked, "the region is not admitted");
+            assert!(trial.read(OTHERS[0]).unwrap().is_superset(&elsewhere));
+        }
+        trial.assert_whole(survivor);
+    });
+}

@@ -1,0 +1,114 @@
+//! Restores from a backup that lacks the newest events.
+
+use std::fs;
+use std::path::Path;
+
+use anabranch_log::Record;
+use anabranch_log::disk::{Disk, OpenMode};
+use anabranch_server::node::Restore;
+use anabranch_server::shard::Shard;
+use anabranch_sim::world::SimSeeds;
+
+use super::regions::OTHERS;
+use super::*;
+
+/// Id of the restored node. No region has used it.
+const NEW_ID: u64 = 9;
+
+impl Trial {
+    /// Returns the applied entries of each shard.
+    fn back_up(&self, at: NodeAt) -> Vec<Vec<Record>> {
+        let copy = |shard: &Shard| {
+            (1..)
+                .map_while(|index| shard.read_applied(index, 0).unwrap().into_iter().next())
+                .collect()
+        };
+        self.cluster.seat(at).with(|node| node.shards().values().map(copy).collect()).unwrap()
+    }
+
+    /// Puts a restored node into the place of a stopped one. A restore needs a real folder, which is then copied.
+    fn restore(&mut self, at: NodeAt, backup: Vec<Vec<Record>>, scope: Scope) {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = self.cluster.config(at);
+        config.nodes = vec![config.nodes.swap_remove(at.1)];
+        config.nodes[0].id = NEW_ID;
+        config.node = NEW_ID;
+        config.bootstrap.clear();
+        config.data_dir = folder.path().to_owned();
+        let seat = self.cluster.seat(at);
+        seat.configure(config.validate().unwrap());
+        let (config, life) = seat.begin().unwrap();
+        let seeds = Arc::new(SimSeeds::new(self.random.random(), "restore", life));
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let mut restore = Restore::begin(config, scope, seeds).await.unwrap();
+            for (shard, records) in backup.into_iter().enumerate() {
+                if shard > 0 {
+                    restore.next_shard().await.unwrap();
+                }
+                restore.append(records).await.unwrap();
+            }
+            restore.finish().await.unwrap();
+        });
+        seat.storage.lose();
+        copy_folder(folder.path(), &seat.storage.disk, Path::new(""));
+    }
+}
+
+fn copy_folder(from: &Path, disk: &dyn Disk, to: &Path) {
+    let paths: BTreeSet<_> =
+        fs::read_dir(from).unwrap().map(|entry| entry.unwrap().path()).collect();
+    for from in paths {
+        let to = to.join(from.file_name().unwrap());
+        if from.is_dir() {
+            disk.create_dir(&to).unwrap();
+            copy_folder(&from, disk, &to);
+        } else {
+            let file = disk.open(&to, OpenMode::ReadWrite).unwrap();
+            file.write_all_at(0, &[&fs::read(from).unwrap()]).unwrap();
+            file.sync().unwrap();
+        }
+    }
+    disk.sync_dir(to).unwrap();
+}
+
+/// Restores the first node's place from a backup. Returns the streams in that backup. The region is down then.
+fn go_back(trial: &mut Trial, scope: Scope) -> BTreeSet<String> {
+    let nodes = trial.nodes.clone();
+    trial.append_some(nodes[0]);
+    let backup = trial.back_up(nodes[0]);
+    let saved = trial.acknowledged.clone();
+    trial.append_some(nodes[0]);
+    trial.wait(ELECTION);
+    trial.stop(&nodes);
+    trial.restore(nodes[0], backup, scope);
+    saved
+}
+
+#[test]
+fn a_restored_region_fetches_what_its_backup_lacks() {
+    for_seeds(50..52, |seed| {
+        let mut trial = Trial::start(seed, 3);
+        go_back(&mut trial, Scope::Region);
+        let restored = trial.nodes[0];
+        assert!(trial.try_renew(restored), "the region is not admitted");
+        OTHERS.into_iter().chain([restored]).for_each(|at| trial.assert_whole(at));
+    });
+}
+
+#[test]
+fn a_restored_installation_and_old_nodes_that_return_do_not_overwrite_each_other() {
+    for_seeds(60..62, |seed| {
+        let mut trial = Trial::start(seed, 1);
+        let mut of_restored = go_back(&mut trial, Scope::Installation);
+        let nodes = trial.nodes.clone();
+        let of_old = std::mem::take(&mut trial.acknowledged);
+        trial.cluster.restart(nodes[0]);
+        trial.append_some(nodes[0]);
+        of_restored.append(&mut trial.acknowledged);
+        trial.acknowledged = of_old;
+        trial.stir();
+        nodes[1..].iter().for_each(|at| trial.assert_whole(*at));
+        trial.acknowledged = of_restored;
+        trial.assert_whole(nodes[0]);
+    });
+}
