@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::codec::{DecodeError, Put, Reader};
+use crate::format::Format;
 
 /// Name of a region, such as `eu`. It must be a DNS label, because certificates contain it.
 ///
@@ -71,10 +72,25 @@ impl std::str::FromStr for RegionName {
 pub struct Incarnation(pub u128);
 
 impl Incarnation {
-    /// Last bytes of the incarnation of a guest. Those of a founder are random.
+    /// Last bytes of the incarnation of a guest.
     const GUEST: u64 = u64::from_be_bytes(*b"\0\0\0guest");
     /// Last bytes of the incarnation of a log that restores an installation.
     const RESTORER: u64 = u64::from_be_bytes(*b"restorer");
+    /// Last bytes of the incarnation of a founder. A format takes the place of the zero.
+    const FOUNDER: u64 = u64::from_be_bytes(*b"founder\0");
+
+    /// Returns the incarnation for the log of a founder whose first nodes all read `format`.
+    pub fn of_founder(random: u64, format: Format) -> Self {
+        Self(u128::from(random) << 64 | u128::from(Self::FOUNDER | u64::from(format.0)))
+    }
+    /// Returns the format that [`of_founder`](Self::of_founder) has made it with, or else the base format.
+    pub fn founded_with(self) -> Format {
+        u8::try_from(self.0 as u64 ^ Self::FOUNDER).map_or(Format::BASE, Format)
+    }
+    /// Returns true if it is of a founder that had a node of release 0.2.0 or older at its birth.
+    pub fn is_of_early_founder(self) -> bool {
+        !self.is_of_guest() && !self.is_of_restorer() && self.founded_with() <= Format::BASE
+    }
 
     /// Returns the incarnation for a log that counts only once the members have admitted it. Such a log
     /// is never taken for a founder's, even if it has a founder's name.

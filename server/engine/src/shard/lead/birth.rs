@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::region::Outcome;
 use anabranch_core::signing::Secret;
-use anabranch_core::{Command, Incarnation, Origin, RegionName};
+use anabranch_core::{Command, Format, Incarnation, Origin, RegionName};
 use anabranch_raft::{Leadership, Proposed};
 use tokio::sync::watch;
 
@@ -28,7 +28,7 @@ impl Lead {
         let incarnation = if self.is_guest {
             Incarnation::of_guest(self.seeds.next_u64())
         } else {
-            Incarnation(self.seeds.next_u128())
+            Incarnation::of_founder(self.seeds.next_u64(), Format::NEWEST)
         };
         let origin = Origin { region: self.region.clone(), incarnation, shard: self.raft.shard() };
         let bearing = async {
