@@ -676,6 +676,7 @@ fn api_settings(config: &ValidConfig) -> gateway::Settings {
         limits: config.limits.clone(),
         held_bytes_max: config.admission_bytes,
         membership_on_api: config.membership_on_api,
+        kurrentdb_short_positions: config.kurrentdb_short_positions,
         ..gateway::Settings::default()
     }
 }

@@ -34,6 +34,9 @@ pub struct Config {
     pub throttle_after: Option<Span>,
     /// True if users with `operate` may change nodes and regions through the API.
     pub membership_on_api: bool,
+    /// True if KurrentDB's clients get positions below 2^53, also in an installation that release 0.2 or 0.1 has founded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kurrentdb_short_positions: bool,
     /// Ids of the first members of the region; all of `nodes` if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bootstrap: Vec<u64>,
@@ -270,6 +273,7 @@ impl Config {
         park_after: None,
         throttle_after: None,
         membership_on_api: false,
+        kurrentdb_short_positions: false,
         bootstrap: Vec::new(),
         log_level: String::new(),
         log_format: LogFormat::Text,

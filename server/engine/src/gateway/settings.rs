@@ -22,6 +22,8 @@ pub struct Settings {
     /// True to let every caller of the interface change the members. Otherwise that takes a certificate of
     /// the region, at the Raft port.
     pub membership_on_api: bool,
+    /// True if KurrentDB's clients get positions below 2^53, also in an installation that release 0.2 or 0.1 has founded.
+    pub kurrentdb_short_positions: bool,
     /// Longest time for connecting to the leader.
     pub connect_within: Duration,
     /// Largest number of open connections.
@@ -43,6 +45,7 @@ impl Default for Settings {
             append_within: Duration::from_secs(10),
             membership_within: Duration::from_secs(60),
             membership_on_api: false,
+            kurrentdb_short_positions: false,
             connect_within: Duration::from_secs(2),
             connections_max: 4096,
             streams_per_connection: 1024,
