@@ -18,7 +18,6 @@ use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::{GroupStart, SavepointRequest, SavepointResponse};
-use anabranch_views::read::newest;
 use tonic::{Request, Status};
 
 use super::Api;
@@ -44,14 +43,14 @@ impl Api {
         let shard = self.gateway.shards().first();
         let seen = self.await_session(shard, session_token, 0).await?;
         if cursor.is_empty() {
-            let store = shard.state().store().clone();
+            let state = Arc::clone(shard.state());
             let saved = call
                 .pass
                 .account
-                .long_work(move |_| newest(&store, &stream))
+                .long_work(move |_| Saved::read(&state, &stream))
                 .await
                 .map_err(|error| of_read(error.into()))?;
-            let cursor = saved
+            let Saved { cursor, .. } = saved
                 .ok_or_else(|| invalid("name", &format!("there is no savepoint {name}"), 0, 0))?;
             return Ok(SavepointResponse { cursor, session_token: token_of(shard, seen) });
         }

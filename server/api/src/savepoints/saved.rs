@@ -79,7 +79,7 @@ impl Selection {
 
 /// Newest event of a savepoint's stream.
 pub(super) struct Saved {
-    cursor: Bytes,
+    pub(super) cursor: Bytes,
     /// `None` if it was saved without access control, or by an earlier version.
     pub(super) author: Option<String>,
     /// `None` for a cursor that was saved without a group.
@@ -89,11 +89,10 @@ pub(super) struct Saved {
 impl Saved {
     pub(super) fn read(state: &ShardState, stream: &str) -> Result<Option<Self>, StoreError> {
         let Some(head) = state.region(|region| region.stream(stream)) else { return Ok(None) };
-        let from = head.next_revision.saturating_sub(RECENT);
-        let recent = state.store().read_stream(
+        let recent = state.store().read_applied(
             stream,
-            from,
-            Direction::Forward,
+            head.next_revision - 1,
+            Direction::Backward,
             RECENT as usize,
             usize::MAX,
         )?;

@@ -108,7 +108,7 @@ impl Catalog {
         let read = self.read.entry(stream.to_owned()).or_default();
         let store = self.state.store();
         while read.events < head.next_revision {
-            let page = store.read_stream(
+            let page = store.read_applied(
                 stream,
                 read.events,
                 Direction::Forward,

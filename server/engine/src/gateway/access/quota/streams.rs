@@ -84,7 +84,7 @@ fn has_begun(holder: &Holder, store: &Store, stream: &str) -> Result<bool, Store
         Holder::User(name) => (Pass::AUTHOR, name),
         Holder::Role(name) => (ROLES, name),
     };
-    let first = store.read_stream(stream, 0, Direction::Forward, 1, 1)?;
+    let first = store.read_applied(stream, 0, Direction::Forward, 1, 1)?;
     let mut metadata = first.iter().flat_map(|one| one.event.metadata());
     Ok(metadata.any(|(key, names)| *key == *wanted && names.split(' ').any(|one| one == name)))
 }
