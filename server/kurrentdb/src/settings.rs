@@ -6,6 +6,7 @@
 //! A deletion sets `$tb` to its highest value, as KurrentDB does. It leaves the stream itself alone, so revisions go on
 //! without a gap.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
@@ -16,10 +17,10 @@ use anabranch_core::{Context, Event, Origin, Seq, Stamp};
 use anabranch_engine::gateway::Call;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
-use anabranch_views::read::{View, first_kept, is_deleted, newest};
+use anabranch_views::read::{View, first_kept, is_deleted, newest, revisions};
 use anabranch_views::retention::before_revision;
 use bytes::Bytes;
-use serde_json::{Map, Value as Json};
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -38,9 +39,9 @@ const ALL_REVISIONS: u64 = i64::MAX as u64;
 /// Number that no origin will reach. A deletion reaches only as far as the region that writes it holds events.
 const EVERY_EVENT: Seq = Seq(1 << 56);
 
-/// Content of an event in `$$STREAM`.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct StreamSettings(Map<String, Json>);
+/// Content of an event in `$$STREAM`. Values keep their text, so no number is rounded.
+#[derive(Debug, Clone, Default)]
+pub struct StreamSettings(BTreeMap<String, Box<RawValue>>);
 
 impl StreamSettings {
     /// Reads the payload of such an event.
@@ -67,7 +68,8 @@ impl StreamSettings {
     /// Returns true if the settings have an access control list.
     pub fn has_acl(&self) -> bool {
         self.0.get(ACL).is_some_and(|acl| {
-            !acl.is_null() && acl.as_object().is_none_or(|roles| !roles.is_empty())
+            acl.get() != "null"
+                && !Self::read(acl.get().as_bytes()).is_ok_and(|roles| roles.0.is_empty())
         })
     }
 
@@ -90,16 +92,18 @@ impl StreamSettings {
     }
 
     fn number(&self, key: &str) -> Result<Option<u64>, Status> {
-        let value = self.0.get(key).filter(|value| !value.is_null());
-        let wrong = || {
+        let value = self.0.get(key).filter(|value| value.get() != "null");
+        let wrong = |_| {
             Status::invalid_argument(format!("{key} must be a whole number that is not negative"))
         };
-        value.map(|value| value.as_u64().ok_or_else(wrong)).transpose()
+        value.map(|value| value.get().parse::<u64>().map_err(wrong)).transpose()
     }
 
     fn set(&mut self, key: &str, value: Option<u64>) {
         match value {
-            Some(value) => self.0.insert(key.to_owned(), value.into()),
+            Some(value) => {
+                self.0.insert(key.to_owned(), to_raw_value(&value).expect("a number is JSON"))
+            }
             None => self.0.remove(key),
         };
     }
@@ -112,7 +116,8 @@ pub(super) fn settings_in_force(
     view: &impl View,
     stream: &str,
 ) -> Result<StreamSettings, StoreError> {
-    let payload = newest(view.store(), &[SETTINGS_PREFIX, stream].concat())?;
+    let name = [SETTINGS_PREFIX, stream].concat();
+    let payload = newest(view.store(), &name, view.region(|region| revisions(region, &name)))?;
     let mut settings =
         payload.and_then(|payload| StreamSettings::read(&payload).ok()).unwrap_or_default();
     let rule = view.region(|region| region.retention().rule(&Scope::Stream(stream.to_owned())));
@@ -142,7 +147,7 @@ pub(super) fn last_kept(
     let mut open = 0..last + 1;
     let mut events = 1;
     while !open.is_empty() {
-        let page = view.store().read_stream(
+        let page = view.store().read_applied(
             stream,
             open.end - 1,
             Direction::Backward,
@@ -345,5 +350,21 @@ impl KurrentDb {
             State::Tombstoned(_) => Err(Fault::Tombstoned(stream.to_owned())),
             actual => Ok(actual),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn custom_numbers_keep_their_text() {
+        let custom = r#""a":18446744073709551617,"b":[1.10,0.12345678901234567890123,1e999]}"#;
+        let settings =
+            StreamSettings::read([r#"{"$tb": 2 ,"$acl":{ },"#, custom].concat().as_bytes())
+                .unwrap();
+        assert!(!settings.has_acl());
+        let payload = settings.without_acl().without_revision().unwrap().payload();
+        assert_eq!(payload, ["{", custom].concat());
     }
 }

@@ -18,7 +18,7 @@ use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Pass};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::read::groups::by_dots;
-use anabranch_views::read::{View, is_deleted};
+use anabranch_views::read::{View, is_deleted, revisions};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -438,9 +438,7 @@ impl KurrentDb {
         let [Expectation { stream, expected }] = checks else { return Ok(None) };
         let ids: Option<Vec<_>> = events.iter().map(|event| event.id).collect();
         let Some(ids) = ids.filter(|_| only_to(stream, events)) else { return Ok(None) };
-        let end = self
-            .state()
-            .region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+        let end = self.state().region(|region| revisions(region, stream));
         let count = ids.len() as u64;
         let revisions = match *expected {
             Expected::NoStream => 0..count,
@@ -467,27 +465,27 @@ fn only_to(stream: &str, events: &[Event]) -> bool {
     events.iter().all(|event| event.stream == stream)
 }
 
-/// Returns the last of the events with these ids, if all of them are within `revisions`, in this order. Deleted
+/// Returns the last of the events with these ids, if all of them are within `open`, in this order. Deleted
 /// events in the middle of the stream do not count as revisions.
 fn find(
     view: &impl View,
     stream: &str,
-    mut revisions: std::ops::Range<u64>,
+    mut open: std::ops::Range<u64>,
     mut ids: &[EventId],
 ) -> Result<Option<PlacedEvent>, StoreError> {
     let store = view.store();
-    let is_in_the_middle = revisions.start > 0;
-    let end = view.region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
-    while revisions.start < revisions.end.min(end) {
-        let events = (revisions.end - revisions.start).min(256) as usize;
+    let is_in_the_middle = open.start > 0;
+    let end = view.region(|region| revisions(region, stream));
+    while open.start < open.end.min(end) {
+        let events = (open.end - open.start).min(256) as usize;
         let page =
-            store.read_applied(stream, revisions.start, Direction::Forward, events, 1024 * 1024)?;
-        revisions.start += page.len() as u64;
+            store.read_applied(stream, open.start, Direction::Forward, events, 1024 * 1024)?;
+        open.start += page.len() as u64;
         for one in page {
             match ids {
                 [only] if one.event.id == Some(*only) => return Ok(Some(one)),
                 [next, rest @ ..] if one.event.id == Some(*next) => ids = rest,
-                _ if is_in_the_middle && is_deleted(view, &one) => revisions.end += 1,
+                _ if is_in_the_middle && is_deleted(view, &one) => open.end += 1,
                 _ => {}
             }
         }

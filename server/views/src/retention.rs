@@ -20,9 +20,9 @@ use anabranch_core::retention::{Record, Rule, Scope};
 use anabranch_core::{Context, Dot, Seq, Stamp};
 use anabranch_log::store::StoreError;
 
-use super::read::{Snapshot, Target, View, cut_at, cut_before, first_kept_in, oldest};
+use super::read::{Snapshot, Target, View, cut_at, cut_before, first_kept_in, oldest, visit};
 pub use parked::ParkedEvents;
-use winners::{Winners, visit};
+use winners::Winners;
 
 /// Number of streams that one step looks at.
 const STEP_SCOPES: usize = 64;
@@ -319,7 +319,9 @@ fn keys(
     revisions: Range<u64>,
 ) -> Result<Vec<(Stamp, Dot, u64)>, StoreError> {
     let mut keys = Vec::new();
-    visit(view, stream, revisions, |one| keys.push((one.stamp(), one.dot(), one.position)))?;
+    visit(view.store(), stream, revisions, |one| {
+        keys.push((one.stamp(), one.dot(), one.position))
+    })?;
     Ok(keys)
 }
 

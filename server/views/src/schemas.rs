@@ -51,7 +51,7 @@ impl Schemas {
         let store = view.store().clone();
         let name = key.1.clone();
         let parsed = blocking(move || {
-            newest(&store, &name).map(|text| Schema::parse(&text.unwrap_or_default()))
+            newest(&store, &name, events).map(|text| Schema::parse(&text.unwrap_or_default()))
         })
         .await?;
         let parsed = parsed.inspect_err(|broken| {

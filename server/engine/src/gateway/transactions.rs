@@ -3,6 +3,7 @@
 mod names;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::keys::{Plain, plain};
@@ -13,13 +14,14 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, Store, StoreError};
+use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::read::groups::by_dots;
+use anabranch_views::read::revisions;
 use bytes::Bytes;
 
 use super::validate::{at_most, check, check_group};
 use super::{Append, AppendError, Appended, Call, Failed, Gateway, Pass, subjects, wire};
-use crate::shard::Shard;
+use crate::shard::{Shard, ShardState};
 
 /// Time after which this node is likely to hold a decision that was just made.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -104,8 +106,8 @@ impl Gateway {
         decision: Decision,
         mut seen: Context,
     ) -> Result<Context, Failed> {
-        let store = shard.state().store().clone();
-        let found = call.pass.account.append_work(move |_| find(&store, ticket)).await;
+        let state = Arc::clone(shard.state());
+        let found = call.pass.account.append_work(move |_| find(&state, ticket)).await;
         let found = found.map_err(unreadable)?;
         let (prepare, before) =
             found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
@@ -215,17 +217,21 @@ pub(super) fn is_commit(events: &[Event]) -> bool {
 
 /// Returns a prepare, with its decision if there is one.
 fn find(
-    store: &Store,
+    state: &ShardState,
     ticket: Dot,
 ) -> Result<Option<(PlacedEvent, Option<PlacedEvent>)>, StoreError> {
-    let found = by_dots(store, vec![ticket], |one| one)?.into_values().next();
+    let found = by_dots(state.store(), vec![ticket], |one| one)?.into_values().next();
     let Some(prepare) = found.filter(|one| {
         *one.event.kind == *PREPARED && one.event.stream.starts_with(prepared::PREFIX)
     }) else {
         return Ok(None);
     };
-    let decision = store
-        .read_stream(&prepare.event.stream, prepare.revision + 1, Direction::Forward, 1, 1)?
-        .pop();
+    let stream = &prepare.event.stream;
+    let next = prepare.revision + 1;
+    let decision = if next < state.region(|region| revisions(region, stream)) {
+        state.store().read_applied(stream, next, Direction::Forward, 1, 1)?.pop()
+    } else {
+        None
+    };
     Ok(Some((prepare, decision)))
 }

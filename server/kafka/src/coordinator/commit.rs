@@ -323,7 +323,7 @@ fn read_page(
     let mut events = 0;
     let mut bytes = 0;
     for revision in staged.clone() {
-        let found = store.read_stream(staging, revision, Direction::Forward, 1, 1)?.pop();
+        let found = store.read_applied(staging, revision, Direction::Forward, 1, 1)?.pop();
         let batch = found.and_then(|one| {
             let (_, stream) = one.event.metadata().into_iter().find(|(key, _)| **key == *STREAM)?;
             let records = Batch::decode(one.event.payload, &Limits::DEFAULT)

@@ -51,8 +51,7 @@ pub(super) fn read(
     stream: &str,
     revision: u64,
 ) -> Result<PlacedEvent, Trouble> {
-    let found = state.store().read_stream(stream, revision, Direction::Forward, 1, 1)?.pop();
-    found.ok_or_else(|| Trouble::Damaged(stream.to_owned()))
+    Ok(state.store().read_applied(stream, revision, Direction::Forward, 1, 1)?.remove(0))
 }
 
 impl Head {

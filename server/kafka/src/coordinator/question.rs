@@ -119,7 +119,7 @@ impl Question {
                 .map_or_else(|| Head::of(log, &name), |head| Ok(Some(head)))?;
             let moves = Move::stream(&id);
             let count = if is_group { ledger::events_in(log, &moves) } else { 0 };
-            let wish = if count > 0 { newest(log.store(), &moves)? } else { None };
+            let wish = newest(log.store(), &moves, count)?;
             let wish = wish.and_then(|wish| serde_json::from_slice::<Move>(&wish).ok());
             Ok(log.region(|region| {
                 let wanted = wish.as_ref().and_then(|wish| {

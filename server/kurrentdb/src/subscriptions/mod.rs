@@ -18,7 +18,7 @@ use anabranch_engine::gateway::validate::{at_most, check_name};
 use anabranch_engine::gateway::{AppendError, Call, Pass};
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptions;
 use anabranch_proto::kurrentdb::{self as wire, Empty};
-use anabranch_views::read::{Snapshot, first_uncovered, newest, revisions_in};
+use anabranch_views::read::{Snapshot, first_uncovered, newest, revisions, revisions_in};
 use anabranch_views::retention::before_revision;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -48,10 +48,7 @@ struct Subscription {
 impl Subscription {
     fn version_in(region: &Region, name: &str) -> Option<(u64, u64)> {
         let group = region.groups().named(name).ok()?;
-        Some((
-            group.start(),
-            region.stream(&updates_of(group)).map_or(0, |head| head.next_revision),
-        ))
+        Some((group.start(), revisions(region, &updates_of(group))))
     }
 }
 
@@ -285,9 +282,7 @@ impl KurrentDb {
             (Begin::Start, _) => Ok(Context::new()),
             (Begin::End, _) => Ok(self.state().frontier()),
             (Begin::At(revision), Source::Stream(stream)) => {
-                let end = self
-                    .state()
-                    .region(|region| region.stream(stream).map_or(0, |head| head.next_revision));
+                let end = self.state().region(|region| revisions(region, stream));
                 let state = Arc::clone(self.state());
                 let stream = stream.to_owned();
                 terms.first_revision = if revision > end { revision } else { 0 };
@@ -319,12 +314,11 @@ impl KurrentDb {
     async fn subscription(&self, name: String, group: &Group) -> Result<Subscription, Status> {
         let mut terms = Terms::of(group).expect("only such groups are looked up");
         let stream = updates_of(group);
-        let updates = self
-            .state()
-            .region(|region| region.stream(&stream).map_or(0, |head| head.next_revision));
+        let updates = self.state().region(|region| revisions(region, &stream));
         if updates > 0 {
             let store = self.state().store().clone();
-            let payload = blocking(move || newest(&store, &stream)).await.map_err(unreadable)?;
+            let payload =
+                blocking(move || newest(&store, &stream, updates)).await.map_err(unreadable)?;
             terms.settings = payload
                 .and_then(|payload| serde_json::from_slice(&payload).ok())
                 .unwrap_or(terms.settings);
@@ -343,9 +337,7 @@ impl KurrentDb {
             let snapshot = Snapshot::of(&*state);
             let counts = match Source::of(&info.source) {
                 Source::Stream(stream) => {
-                    let end = state.region(|region| {
-                        region.stream(stream).map_or(0, |head| head.next_revision)
-                    });
+                    let end = state.region(|region| revisions(region, stream));
                     [revisions_in(&*state, stream, &passed, end), end]
                 }
                 _ => [first_uncovered(state.store(), &snapshot, &passed)?, snapshot.position],

@@ -366,9 +366,6 @@ impl<V: View> Reading<'_, V> {
             }
             self.check()?;
             let page = self.page(newest, Direction::Backward)?;
-            if page.is_empty() {
-                return Ok(None);
-            }
             for event in page {
                 from = event.revision;
                 let dot = event.dot();
@@ -412,7 +409,7 @@ impl<V: View> Reading<'_, V> {
     }
 
     fn page(&self, from: u64, direction: Direction) -> Result<Vec<PlacedEvent>, StoreError> {
-        self.view.store().read_stream(self.stream, from, direction, READ_EVENTS, READ_BYTES)
+        self.view.store().read_applied(self.stream, from, direction, READ_EVENTS, READ_BYTES)
     }
 }
 

@@ -8,7 +8,7 @@ use anabranch_core::kafka::kind::{declaring_stream, read_declaration};
 use anabranch_log::store::StoreError;
 
 use super::{Ends, NotBuilt, Offsets, PARTITIONS, partition_of};
-use crate::read::{View, newest};
+use crate::read::{View, newest, revisions};
 
 /// Bytes of the bundles that are read at once.
 const PAGE_BYTES: usize = 1024 * 1024;
@@ -37,10 +37,11 @@ impl Offsets {
     pub fn partitions(&self, view: &impl View, name: &str) -> Result<Option<u32>, NotBuilt> {
         let (_, decided) = self.look(|recent| self.counts(recent, name))?;
         let stream = declaring_stream(name);
-        if decided.is_some() || view.region(|region| region.stream(&stream).is_none()) {
+        if decided.is_some() {
             return Ok(decided);
         }
-        let payload = newest(view.store(), &stream).map_err(unreadable)?;
+        let events = view.region(|region| revisions(region, &stream));
+        let payload = newest(view.store(), &stream, events).map_err(unreadable)?;
         Ok(payload.and_then(|payload| Some(read_declaration(&stream, &payload)?.1)))
     }
 

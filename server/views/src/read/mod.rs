@@ -44,6 +44,6 @@ pub use filter::Filter;
 pub use reader::{Content, Frame, Reader};
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};
-pub use stream::newest;
+pub use stream::{newest, visit};
 pub use view::{NotCovered, View, await_covered};
 pub use walk::{Delivered, Run};

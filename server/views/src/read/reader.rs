@@ -23,7 +23,7 @@ use super::regional::{Scan, ScanBack};
 use super::runs::{Lane, RunOrder, RunScan};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
-use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions};
+use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions, visit};
 use super::view::{NotCovered, View, await_covered};
 use super::walk::{Batch, Coverage, Delivered, Run, Step, Walk};
 use crate::moved::Moved;
@@ -441,9 +441,8 @@ fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selectio
         From::Start => (0, First::default(), Context::new()),
         From::Revision(revision) => {
             let next = revision.min(end.revision);
-            let found =
-                store.read_stream(stream, next, anabranch_log::index::Direction::Forward, 1, 1)?;
-            let position = found.first().map_or(snapshot.position, |event| event.position);
+            let mut position = snapshot.position;
+            visit(store, stream, next..end.revision.min(next + 1), |one| position = one.position)?;
             let first = First { revision, position: 0 };
             (next, first, cut_at(store, &snapshot, position)?)
         }

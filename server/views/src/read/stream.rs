@@ -4,6 +4,8 @@
 //! events that it has delivered; at its end, it covers everything. The events that are still to come are
 //! never covered: among the events of one origin, those of a stream are in the order of their seqs.
 
+use std::ops::Range;
+
 use anabranch_core::Context;
 use anabranch_core::region::Region;
 use anabranch_log::index::Direction;
@@ -16,6 +18,9 @@ use super::walk::{Batch, Coverage, Step, Walk, pass_back};
 
 /// Events that are read in one step.
 const STEP_EVENTS: usize = 2048;
+/// Limits of one read of [`visit`].
+const PAGE_EVENTS: u64 = 256;
+const PAGE_BYTES: usize = 1024 * 1024;
 
 /// Returns the number of events in a stream.
 pub fn revisions(region: &Region, stream: &str) -> u64 {
@@ -144,11 +149,7 @@ pub(super) struct StreamBack {
 
 impl StreamBack {
     /// Reads the events with these revisions.
-    pub(super) fn new(
-        stream: String,
-        revisions: std::ops::Range<u64>,
-        selection: Selection,
-    ) -> Self {
+    pub(super) fn new(stream: String, revisions: Range<u64>, selection: Selection) -> Self {
         Self { stream, kept: revisions.start, end: revisions.end, selection }
     }
 }
@@ -181,18 +182,34 @@ impl<V: View> Walk<V> for StreamBack {
     }
 }
 
-/// Returns the payload of a stream's last event by stamp. That is the same event in all regions that hold the same ones.
-pub fn newest(store: &Store, stream: &str) -> Result<Option<Bytes>, StoreError> {
-    let mut newest: Option<PlacedEvent> = None;
-    let mut from = 0;
-    loop {
-        let page = store.read_stream(stream, from, Direction::Forward, 256, 1024 * 1024)?;
-        if page.is_empty() {
-            return Ok(newest.map(|one| one.event.payload));
-        }
-        from += page.len() as u64;
-        newest = page.into_iter().chain(newest).max_by_key(|one| (one.stamp(), one.dot()));
+/// Shows `visitor` the events with these revisions, also deleted ones. They must be applied: see [`revisions`].
+///
+/// # Errors
+/// [`StoreError::Unindexed`] if one of them is missing; others if the log cannot be read.
+pub fn visit(
+    store: &Store,
+    stream: &str,
+    mut revisions: Range<u64>,
+    mut visitor: impl FnMut(&PlacedEvent),
+) -> Result<(), StoreError> {
+    while !revisions.is_empty() {
+        let events = (revisions.end - revisions.start).min(PAGE_EVENTS) as usize;
+        let page =
+            store.read_applied(stream, revisions.start, Direction::Forward, events, PAGE_BYTES)?;
+        revisions.start += page.len() as u64;
+        page.iter().for_each(&mut visitor);
     }
+    Ok(())
+}
+
+/// Returns the payload of the last event by stamp, in a stream that has `events` events. That is the same event in all regions
+/// that hold the same ones.
+pub fn newest(store: &Store, stream: &str, events: u64) -> Result<Option<Bytes>, StoreError> {
+    let mut newest = None;
+    visit(store, stream, 0..events, |one| {
+        newest = newest.take().max(Some((one.stamp(), one.dot(), one.event.payload.clone())));
+    })?;
+    Ok(newest.map(|(_, _, payload)| payload))
 }
 
 #[cfg(test)]
@@ -200,6 +217,15 @@ mod tests {
     use super::super::testing::{Site, event};
     use super::super::{Filter, Target};
     use super::*;
+
+    #[test]
+    fn an_older_event_does_not_stand_in_for_a_newest_one_that_the_index_lacks() {
+        let site = Site::new("eu", &["eu"], 4);
+        site.append(1, vec![vec![event("cart-1", "Added", 2), event("cart-1", "Added", 1)]]);
+        assert_eq!(newest(site.store(), "cart-1", 2).unwrap().unwrap(), "x");
+        let found = newest(site.store(), "cart-1", 3);
+        assert!(matches!(found, Err(StoreError::Unindexed { revision: 2, .. })));
+    }
 
     #[test]
     fn a_backward_walk_fails_where_the_index_lacks_an_event() {

@@ -3,18 +3,12 @@
 //! Rules delete the oldest events, and under some policies an older event beats a newer one. There, an event that stays
 //! also keeps the concurrent events that may beat it. They are deleted together, once all are beyond the limit.
 
-use std::ops::Range;
-
 use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
 use anabranch_core::declared::{Declarations, Declare};
 use anabranch_core::{Context, Dot, Origin, Seq};
-use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 
-use crate::read::{View, revisions_in};
-
-const PAGE_EVENTS: u64 = 256;
-const PAGE_BYTES: usize = 1024 * 1024;
+use crate::read::{View, revisions, revisions_in, visit};
 
 /// Protection for the winners in one category.
 pub(super) struct Winners {
@@ -30,7 +24,8 @@ impl Winners {
         let stream = Declaration::stream_of(category);
         let mut declarations = Declarations::<Declaration>::default();
         let mut policy = Policy::default();
-        visit(view, &stream, 0..length(view, &stream), |one| {
+        let end = view.region(|region| revisions(region, &stream));
+        visit(view.store(), &stream, 0..end, |one| {
             let event = &one.event;
             let taken =
                 declarations.take(one.dot(), one.stamp(), &stream, &event.kind, &event.payload);
@@ -60,7 +55,7 @@ impl Winners {
         }
         let deleted = view.region(|region| region.retention().deleted().of_stream(stream));
         let mut cut = wanted.clone();
-        let mut unread_end = length(view, stream);
+        let mut unread_end = view.region(|region| revisions(region, stream));
         // Events that were read while they were in the cut, each with the cut that it allows if it stays.
         let mut doomed: Vec<(Dot, Context)> = Vec::new();
         let mut spares = false;
@@ -73,7 +68,7 @@ impl Winners {
                 narrower = narrower.meet(allowed);
             };
             let start = revisions_in(view, stream, &gone, unread_end);
-            visit(view, stream, start..unread_end, |one| {
+            visit(view.store(), stream, start..unread_end, |one| {
                 let allowed = self.allowed_by(one, &wanted);
                 if gone.covers_dot(&one.dot()) {
                     doomed.push((one.dot(), allowed));
@@ -113,30 +108,4 @@ impl Winners {
         let place = |of: &Origin| regions.iter().take_while(|name| **name != of.region).count();
         one != other && place(one) <= place(other)
     }
-}
-
-fn length(view: &impl View, stream: &str) -> u64 {
-    view.region(|region| region.stream(stream).map_or(0, |head| head.next_revision))
-}
-
-/// Shows `visitor` some events of a stream, also deleted ones.
-pub(super) fn visit(
-    view: &impl View,
-    stream: &str,
-    mut revisions: Range<u64>,
-    mut visitor: impl FnMut(&PlacedEvent),
-) -> Result<(), StoreError> {
-    while !revisions.is_empty() {
-        let events = (revisions.end - revisions.start).min(PAGE_EVENTS) as usize;
-        let page = view.store().read_applied(
-            stream,
-            revisions.start,
-            Direction::Forward,
-            events,
-            PAGE_BYTES,
-        )?;
-        revisions.start += page.len() as u64;
-        page.iter().for_each(&mut visitor);
-    }
-    Ok(())
 }
