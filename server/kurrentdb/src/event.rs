@@ -15,6 +15,7 @@ use anabranch_proto::v1;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde_json::value::RawValue;
 use tonic::Status;
 
 use super::error::missing;
@@ -157,8 +158,10 @@ pub(super) fn type_of(event: &v1::RecordedEvent) -> std::borrow::Cow<'_, str> {
 
 /// Returns the `$correlationId` in the metadata of an event.
 pub(super) fn correlation_of(event: &v1::RecordedEvent) -> Option<String> {
-    let metadata: serde_json::Value = serde_json::from_str(event.metadata.get(METADATA)?).ok()?;
-    Some(metadata.get("$correlationId")?.to_string())
+    let fields: BTreeMap<String, &RawValue> =
+        serde_json::from_str(event.metadata.get(METADATA)?).ok()?;
+    let id = fields.get("$correlationId")?.get();
+    Some(serde_json::from_str(id).unwrap_or_else(|_| id.to_owned()))
 }
 
 pub(super) fn id_in(event: &v1::RecordedEvent) -> EventId {
@@ -232,6 +235,14 @@ mod tests {
             ..Default::default()
         };
         recorded(event, 1, Uuids::Text)
+    }
+
+    #[test]
+    fn a_correlation_keeps_its_digits_beside_any_number() {
+        let metadata =
+            metadata_of(JSON.to_owned(), br#"{"n":1e999,"$correlationId":18446744073709551617}"#);
+        let event = v1::RecordedEvent { metadata, ..Default::default() };
+        assert_eq!(correlation_of(&event).unwrap(), "18446744073709551617");
     }
 
     #[test]

@@ -184,7 +184,10 @@ fn event_of(stream: String, record: wire::Record) -> Result<Event, Status> {
 fn json(value: Value) -> Json {
     match value.kind {
         None | Some(Kind::NullValue(_)) => Json::Null,
-        Some(Kind::NumberValue(number)) if number == (number as i64) as f64 => {
+        // The cast would turn 2^63 into 2^63 - 1.
+        Some(Kind::NumberValue(number))
+            if number.fract() == 0.0 && number.abs() < i64::MAX as f64 =>
+        {
             (number as i64).into()
         }
         Some(Kind::NumberValue(number)) => number.into(),
@@ -234,4 +237,16 @@ fn words(wrong: &Violation) -> String {
     format!(
         "Append failed due to a revision conflict on stream '{stream}'. Expected revision: {expected}. Actual revision: {actual}."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_property_beyond_64_bits_stays_a_double() {
+        let of = |number| json(Value { kind: Some(Kind::NumberValue(number)) });
+        assert_eq!(of(-3.0).to_string(), "-3");
+        assert!(of(2_f64.powi(63)).is_f64());
+    }
 }
