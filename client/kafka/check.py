@@ -12,6 +12,7 @@ import traceback
 from inspect import isgenerator
 from threading import Semaphore, Thread
 
+import epochs
 import groups
 import kinds
 import logins
@@ -24,7 +25,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [logins, groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [epochs, logins, groups, offsets, producers, tours, kinds, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)

@@ -242,15 +242,17 @@ fn put_field(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
 }
 
 /// Writes one batch for the offsets `first..end`. Offsets without a record are holes, which consumers pass over.
-pub(super) fn encode(first: u64, end: u64, records: &[(u64, Record)]) -> Vec<u8> {
+pub(super) fn encode(first: u64, end: u64, epoch: i32, records: &[(u64, Record)]) -> Vec<u8> {
     let first_time = records.first().map_or(-1, |(_, record)| record.timestamp);
     let last_time = records.iter().map(|(_, record)| record.timestamp).max().unwrap_or(-1);
     let mut out = Vec::with_capacity(
         HEAD_BYTES + records.iter().map(|(_, record)| record.bytes()).sum::<usize>(),
     );
     out.put(&first.to_be_bytes());
-    // The length, no epoch of a leader, the format, the checksum, and no attributes.
-    out.put(&[0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, MAGIC as u8, 0, 0, 0, 0, 0, 0]);
+    // The length, the epoch, the format, the checksum, and no attributes.
+    out.put(&[0; 4]);
+    out.put(&epoch.to_be_bytes());
+    out.put(&[MAGIC as u8, 0, 0, 0, 0, 0, 0]);
     out.put(&((end - 1 - first) as u32).to_be_bytes());
     out.put(&first_time.to_be_bytes());
     out.put(&last_time.to_be_bytes());

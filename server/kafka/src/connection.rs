@@ -18,7 +18,8 @@ use super::login::Sasl;
 use super::produce::Outcomes;
 use super::wire::{Broken, In, Out, Read};
 use super::{
-    Kafka, admin, fetch, groups, list_offsets, login, produce, progress, topics, transactions,
+    Kafka, admin, epochs, fetch, groups, list_offsets, login, produce, progress, topics,
+    transactions,
 };
 
 /// Bytes of a request before the log-in, and after it.
@@ -58,12 +59,13 @@ const GREETINGS: &[Served] = served! {
     36, 0..=1, NEVER, login::authenticate;
 };
 
-/// All other requests. Old versions of librdkafka compress only if version 0 of `produce` is offered.
+/// All other requests. Old versions of librdkafka compress only if version 0 of `produce` is offered. Clients trust leader
+/// epochs only if version 9 of `metadata` is.
 const WORK: &[Served] = served! {
     0, 0..=8, NEVER, produce::produce;
     1, 4..=11, NEVER, fetch::fetch;
     2, 1..=5, NEVER, list_offsets::list_offsets;
-    3, 0..=8, NEVER, topics::metadata;
+    3, 0..=9, 9, topics::metadata;
     8, 2..=7, NEVER, progress::commit;
     9, 1..=7, 6, progress::fetch;
     10, 0..=2, NEVER, topics::find_coordinator;
@@ -75,6 +77,7 @@ const WORK: &[Served] = served! {
     16, 0..=2, NEVER, groups::list;
     19, 0..=4, NEVER, admin::create_topics;
     22, 0..=4, 2, transactions::init;
+    23, 2..=3, NEVER, epochs::ends;
     24, 0..=2, NEVER, transactions::add_partitions;
     25, 0..=2, NEVER, transactions::add_offsets;
     26, 0..=2, NEVER, transactions::end;

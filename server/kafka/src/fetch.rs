@@ -16,6 +16,7 @@ use super::Kafka;
 use super::ahead::Inquiry;
 use super::batch;
 use super::connection::Session;
+use super::epochs::{NO_EPOCH, read_epoch};
 use super::partition::Found;
 use super::topics::Partition;
 use super::wire::{self, ByTopic, In, Out, Read};
@@ -37,6 +38,8 @@ struct Wanted {
     partition: Partition,
     offset: u64,
     bytes: usize,
+    /// Leader epoch that the client knows.
+    epoch: Option<i32>,
     /// Inquiry about the offset, if it was beyond the end before.
     inquiry: Option<Arc<Inquiry>>,
 }
@@ -63,10 +66,10 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     let _isolation = from.i8()?;
     let _session = from.since(7, In::i64)?;
     let asked = from.by_topic(|from| {
-        let _leader_epoch = from.since(9, In::i32)?;
+        let epoch = read_epoch(from, 9)?;
         let offset = from.i64()?;
         let _first_offset = from.since(5, In::i64)?;
-        Ok((offset, from.i32()?.max(1) as usize))
+        Ok((epoch, offset, from.i32()?.max(1) as usize))
     })?;
     session.fetches += 1;
     let kafka = Arc::clone(&session.kafka);
@@ -74,10 +77,16 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     let fetched = loop {
         walked.borrow_and_update();
         kafka.gateway().renew(&mut session.pass)?;
-        let wanted = wire::map(asked.clone(), |topic, partition, (offset, bytes)| {
+        let wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
             let partition = session.readable(topic, partition)?;
             let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
-            Ok(Wanted { inquiry: session.ahead.of(&partition, offset), partition, offset, bytes })
+            Ok(Wanted {
+                inquiry: session.ahead.of(&partition, offset),
+                partition,
+                offset,
+                bytes,
+                epoch,
+            })
         });
         let turn = session.pass.account.step().await.map_err(Refusal::from)?;
         let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
@@ -120,7 +129,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             let batch = match content {
                 Content::Records(batch) => batch,
                 // Such a batch takes a consumer to the end, so that its lag is 0.
-                Content::Deleted => batch::encode(held.end - 1, held.end, &[]),
+                Content::Deleted => batch::encode(held.end - 1, held.end, NO_EPOCH, &[]),
                 Content::Nothing | Content::Searching => Vec::new(),
             };
             (held.start.cast_signed(), held.end.cast_signed(), batch)
@@ -167,14 +176,18 @@ impl Kafka {
         let all: Vec<_> = wire::entries(&wanted).collect();
         let mut fetched: Vec<Fetched> = vec![Err(Code::RequestTimedOut); all.len()];
         for nth in (0..all.len()).map(|nth| (nth + turn) % all.len()) {
-            fetched[nth] = all[nth].clone().and_then(|one| self.fetch_one(one, &mut room));
+            fetched[nth] = all[nth].clone().and_then(|one| {
+                let fetched = self.fetch_one(&one, &mut room);
+                // The epoch is checked last, because it may end during the read.
+                self.check_epoch(&one.partition, one.epoch).and(fetched)
+            });
         }
         let mut fetched = fetched.into_iter();
         wire::map(wanted, |_, _, _| fetched.next().expect("each partition has its outcome"))
     }
 
-    fn fetch_one(&self, wanted: Wanted, room: &mut usize) -> Fetched {
-        let Wanted { partition, offset, bytes, inquiry } = wanted;
+    fn fetch_one(&self, wanted: &Wanted, room: &mut usize) -> Fetched {
+        let Wanted { partition, offset, bytes, inquiry, .. } = wanted.clone();
         let held = self.first_known(&partition)..self.end(&partition)?;
         // A category topic passes over deleted events instead: a reset to the end would skip the live ones of other streams.
         let is_gone = offset < held.start && matches!(partition, Partition::Log(_));
@@ -184,11 +197,11 @@ impl Kafka {
         if offset >= held.end || *room == 0 {
             return Ok((held, Content::Nothing));
         }
-        let Found { next, records, bytes } =
+        let Found { next, records, bytes, epoch } =
             self.read(&partition, offset.max(held.start)..held.end, bytes.min(*room))?;
         *room = room.saturating_sub(bytes);
         let content = match records.first() {
-            Some((first, _)) => Content::Records(batch::encode(*first, next, &records)),
+            Some((first, _)) => Content::Records(batch::encode(*first, next, epoch, &records)),
             None if next >= held.end => Content::Deleted,
             None => Content::Searching,
         };

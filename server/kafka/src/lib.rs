@@ -11,6 +11,7 @@ mod ahead;
 mod batch;
 mod connection;
 mod coordinator;
+mod epochs;
 mod fetch;
 mod groups;
 mod list_offsets;

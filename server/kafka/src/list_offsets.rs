@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Kafka;
 use super::connection::Session;
 use super::coordinator::frontier_of;
+use super::epochs::NO_EPOCH;
 use super::partition::not_built;
 use super::record::timestamp_of;
 use super::topics::Partition;
@@ -79,20 +80,25 @@ pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut 
     }
     let search = move |_: &_| {
         wire::map(asked, |_, _, asked| {
-            asked.and_then(|(partition, time)| kafka.offset_at(&partition, time))
+            asked.and_then(|(partition, time)| {
+                Ok((kafka.offset_at(&partition, time)?, kafka.epoch(&partition)))
+            })
         })
     };
     let found = session.pass.account.long_work(search).await;
     out.throttle(2).by_topic(found, |out, found| {
-        let (time, offset) = found.unwrap_or((-1, -1));
-        out.code(found.err()).i64(time).i64(offset).since(4, |out| out.i32(-1))
+        let ((time, offset), epoch) = found.unwrap_or(((-1, -1), None));
+        out.code(found.err())
+            .i64(time)
+            .i64(offset)
+            .since(4, |out| out.i32(epoch.unwrap_or(NO_EPOCH)))
     });
     Ok(true)
 }
 
 impl Kafka {
     /// Waits until this node holds all that its region has acknowledged. Returns false if it cannot be sure of that.
-    async fn catch_up(&self) -> bool {
+    pub(super) async fn catch_up(&self) -> bool {
         let deadline = Instant::now() + APPLIED_WITHIN;
         while Instant::now() < deadline {
             if let Some(held) = frontier_of(&self.api, self.gateway().identity().region()).await {

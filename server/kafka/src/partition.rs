@@ -13,6 +13,7 @@ use anabranch_views::read::{first_kept, first_kept_in, is_deleted, revisions};
 
 use super::Kafka;
 use super::batch::Record;
+use super::epochs::NO_EPOCH;
 use super::record::record_of;
 use super::topics::Partition;
 
@@ -30,6 +31,8 @@ pub(super) struct Found {
     pub(super) next: u64,
     pub(super) records: Vec<(u64, Record)>,
     pub(super) bytes: usize,
+    /// Leader epoch of all these records.
+    pub(super) epoch: i32,
 }
 
 /// State of the search for the first record of a partition.
@@ -47,7 +50,7 @@ pub(super) fn not_built(_: NotBuilt) -> Code {
     Code::NotLeaderOrFollower
 }
 
-fn unreadable(error: StoreError) -> Code {
+pub(super) fn unreadable(error: StoreError) -> Code {
     tracing::warn!(%error, "cannot read the records for a Kafka client; it will ask again");
     Code::KafkaStorageError
 }
@@ -135,7 +138,8 @@ impl Kafka {
         !is_deleted(&**self.state(), one) && !adds_partition(&one.event.stream, &one.event.kind)
     }
 
-    /// Reads records at these offsets, until they have `room` bytes. If it meets only holes, the next call goes on behind them.
+    /// Reads records at these offsets, until they have `room` bytes or their epoch ends. If it meets only holes,
+    /// the next call goes on behind them.
     pub(super) fn read(
         &self,
         partition: &Partition,
@@ -144,7 +148,8 @@ impl Kafka {
     ) -> Result<Found, Code> {
         let place = (partition.clone(), open.start);
         let next = self.holes.of(&place).unwrap_or(open.start);
-        let mut found = Found { next, records: Vec::new(), bytes: 0 };
+        let mut found = Found { next, records: Vec::new(), bytes: 0, epoch: NO_EPOCH };
+        let mut bundle = None;
         for _ in 0..PAGES {
             if found.next >= open.end || found.bytes >= room {
                 break;
@@ -152,6 +157,16 @@ impl Kafka {
             let page = self.page(partition, found.next, room - found.bytes)?;
             for one in page.into_iter().take((open.end - found.next) as usize) {
                 if let Some(one) = one.filter(|one| self.is_record(one)) {
+                    // A bundle has one stamp and one epoch.
+                    if matches!(partition, Partition::Log(_))
+                        && bundle.replace(one.stamp()) != Some(one.stamp())
+                    {
+                        let epoch = self.epoch_of(&one);
+                        if epoch != found.epoch && !found.records.is_empty() {
+                            return Ok(found);
+                        }
+                        found.epoch = epoch;
+                    }
                     let record = record_of(
                         &one,
                         plain(self.state().keys(), &one.event).map_err(unreadable)?,
@@ -201,7 +216,7 @@ impl Kafka {
         let (category, nth) = match partition {
             Partition::Log(stream) => {
                 let events = store
-                    .read_stream(stream, offset, Direction::Forward, PAGE.min(bytes), bytes)
+                    .read_applied(stream, offset, Direction::Forward, PAGE.min(bytes), bytes)
                     .map_err(unreadable)?;
                 return Ok(events.into_iter().map(Some).collect());
             }

@@ -1,6 +1,7 @@
 //! Committed offsets of groups.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::Verb;
@@ -11,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connection::Session;
 use super::coordinator::ask_transaction;
+use super::epochs::{NO_EPOCH, read_epoch};
 use super::groups::read_by;
 use super::transactions::read_producer;
 use super::wire::{self, ByTopic, In, Out, Read};
@@ -36,12 +38,17 @@ impl Session {
         let asked_ms = self.gateway().clock().unix_ms();
         let topics = from.by_topic(|from| {
             let next = from.i64()?;
-            let _leader_epoch = from.since(leader_epoch_since, In::i32)?;
-            Ok(Offset { next, metadata: from.text()?, asked_ms })
+            let epoch = read_epoch(from, leader_epoch_since)?;
+            Ok(Offset { next, metadata: from.text()?, asked_ms, epoch, asked_epoch: None })
         })?;
         let mut offsets = Offsets::new();
-        let checked = wire::map(topics, |topic, partition, offset| {
-            self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition)?;
+        let checked = wire::map(topics, |topic, partition, mut offset| {
+            let place = self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition)?;
+            if offset.epoch.is_none() {
+                offset.asked_epoch = self.kafka.epoch_of_commit(&place, offset.next);
+            }
+            // An epoch that is not known here may be of another cluster. Java's consumers would wait for it.
+            offset.epoch = offset.epoch.filter(|epoch| Some(*epoch) <= self.kafka.epoch(&place));
             if offset.metadata.len() > METADATA_BYTES {
                 return Err(Code::OffsetMetadataTooLarge);
             }
@@ -68,10 +75,20 @@ impl Session {
     async fn progress(&self, group: &str) -> Result<Progress, Code> {
         match self.ask_group(group, Request::Progress).await? {
             Answer::Progress { offsets, pending, topics } => {
-                self.check_topics(topics.iter().map(String::as_str)).map(|()| (offsets, pending))
+                self.check_topics(topics.iter().map(String::as_str))?;
+                Ok((self.rewound(offsets).await?, pending))
             }
             _ => Err(Code::InvalidRequest),
         }
+    }
+
+    async fn rewound(&self, mut offsets: Offsets) -> Result<Offsets, Code> {
+        if !self.kafka.has_epochs() {
+            return Ok(offsets);
+        }
+        let kafka = Arc::clone(&self.kafka);
+        let rewind = move |_: &_| kafka.rewind(&mut offsets).map(|()| offsets);
+        self.pass.account.long_work(rewind).await.map_err(|_| Code::CoordinatorNotAvailable)
     }
 
     /// Returns the progress of a group after a short wait for the transactions that are open now. Later ones do not count.
@@ -199,7 +216,8 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     }
     out.throttle(3).by_topic(found, |out, found| {
         let offset = found.unwrap_or_default().filter(|_| code.is_none());
-        out.i64(offset.map_or(-1, |offset| offset.next)).since(5, |out| out.i32(-1));
+        out.i64(offset.map_or(-1, |offset| offset.next));
+        out.since(5, |out| out.i32(offset.and_then(|offset| offset.epoch).unwrap_or(NO_EPOCH)));
         out.text(offset.map_or("", |offset| &offset.metadata)).code(code.or(found.err()))
     });
     out.since(2, |out| out.code(code));

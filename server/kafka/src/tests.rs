@@ -31,7 +31,7 @@ fn records() -> Vec<Record> {
 }
 
 fn plain_batch() -> Vec<u8> {
-    batch::encode(0, 4, &(0..).zip(records()).collect::<Vec<_>>())
+    batch::encode(0, 4, 1, &(0..).zip(records()).collect::<Vec<_>>())
 }
 
 /// Reads a batch after giving it the right length and checksum.

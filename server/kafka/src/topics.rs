@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::Kafka;
 use super::connection::Session;
+use super::epochs;
 use super::wire::{In, Out, Read};
 
 /// Largest number of topics in the list of all.
@@ -161,7 +162,9 @@ impl Kafka {
 }
 
 pub(super) async fn metadata(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
-    let named = from.optional_list(In::text)?.filter(|named| from.version > 0 || !named.is_empty());
+    let named =
+        from.optional_list(|from| from.text().and_then(|name| from.tags().map(|()| name)))?;
+    let named = named.filter(|named| from.version > 0 || !named.is_empty());
     let kafka = Arc::clone(&session.kafka);
     let pass = Arc::clone(&session.pass);
     let counted = kafka.await_counted().await;
@@ -179,8 +182,11 @@ pub(super) async fn metadata(session: &mut Session, mut from: In, out: &mut Out)
     };
     out.structs(topics, |out, (count, topic)| {
         out.code(count.err()).text(&topic).since(1, |out| out.bool(false));
+        let category = category_of(&topic).unwrap_or_default();
         out.structs(0..count.unwrap_or_default(), |out, partition| {
-            out.code(None).i32(partition.cast_signed()).i32(leader).since(7, |out| out.i32(-1));
+            let stream = partition_stream(&category, partition);
+            let epoch = session.kafka.state().region(|region| epochs::current(region, &stream));
+            out.code(None).i32(partition.cast_signed()).i32(leader).since(7, |out| out.i32(epoch));
             // All nodes hold a partition, and are in sync. None is offline.
             replicas(out);
             replicas(out);

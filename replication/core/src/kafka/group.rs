@@ -36,7 +36,7 @@ const LEFT_TO_OLD_HOME: i32 = 1 << 16;
 pub type Offsets = BTreeMap<String, BTreeMap<i32, Offset>>;
 
 /// Committed offset.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offset {
     /// Offset of the next record to handle.
     pub next: i64,
@@ -44,6 +44,12 @@ pub struct Offset {
     pub metadata: String,
     /// Time at which a node got the request, in Unix milliseconds.
     pub asked_ms: u64,
+    /// Leader epoch of the last record that was handled, if the client has named it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<i32>,
+    /// Leader epoch in which a node got the request, if the client has named none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub asked_epoch: Option<i32>,
 }
 
 /// Member of a group. Only clients read subscriptions and assignments; here they are text.
@@ -514,7 +520,8 @@ fn merge(known: &mut Offsets, new: Offsets) -> bool {
             let is_news = known.get(&partition).is_none_or(|old| {
                 let is_overtaken = new.next < old.next
                     && LATE_MS.contains(&old.asked_ms.saturating_sub(new.asked_ms));
-                !is_overtaken && (new.next != old.next || new.metadata != old.metadata)
+                let is_later = new.epoch.or(new.asked_epoch) > old.epoch.or(old.asked_epoch);
+                !is_overtaken && (new.next != old.next || new.metadata != old.metadata || is_later)
             });
             if is_news {
                 known.insert(partition, new);

@@ -75,6 +75,7 @@ pub enum Code {
     UnknownProducerId = 59,
     NonEmptyGroup = 68,
     GroupIdNotFound = 69,
+    FencedLeaderEpoch = 74,
     MemberIdRequired = 79,
     GroupMaxSizeReached = 81,
     InvalidRecord = 87,

@@ -20,7 +20,7 @@ fn by(member: &str, generation: i32) -> By {
 }
 
 fn offsets(next: i64, asked_ms: u64) -> Offsets {
-    [("t".to_owned(), [(0, Offset { next, metadata: String::new(), asked_ms })].into())].into()
+    [("t".to_owned(), [(0, Offset { next, asked_ms, ..Offset::default() })].into())].into()
 }
 
 fn join(id: &str, is_new: bool, since: Option<i32>, protocols: &[&str]) -> group::Request {

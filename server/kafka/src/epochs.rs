@@ -1,0 +1,183 @@
+//! Leader epochs, by which a consumer learns that its last records were lost with their home (KIP-320).
+//!
+//! Only a seal or a restore can cut a log topic. So each of them begins an epoch, and a record has the epoch that its writer
+//! knew. That follows from the record's context: it is the same in every region, and is not stored. Category topics serve
+//! only final events, so their records have no epoch.
+
+use std::sync::Arc;
+
+use anabranch_core::atlas::members::{Change, Decided, Status};
+use anabranch_core::kafka::group::{Offset, Offsets};
+use anabranch_core::kafka::kind::log_partitions;
+use anabranch_core::kafka::{Code, category_of, partition_stream};
+use anabranch_core::region::Region;
+use anabranch_core::{Dot, RegionName};
+use anabranch_log::index::Direction;
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_views::read::groups::by_dots;
+use anabranch_views::read::revisions;
+
+use super::Kafka;
+use super::connection::Session;
+use super::partition::unreadable;
+use super::topics::Partition;
+use super::wire::{self, In, Out, Read};
+
+pub(super) const NO_EPOCH: i32 = -1;
+/// Epoch of a new installation. Some clients send 0 if they know none.
+const FIRST: i32 = 1;
+/// End of an epoch in which another region may have written more. No offset is beyond it.
+const OPEN: i64 = i64::MAX;
+
+/// Reads an epoch that a request has from a version on.
+pub(super) fn read_epoch(from: &mut In, version: i16) -> Read<Option<i32>> {
+    Ok(from.since(version, In::i32)?.filter(|epoch| *epoch >= FIRST))
+}
+
+fn after(changes: &[Decided]) -> i32 {
+    let may_cut = |one: &&Decided| matches!(one.what, Change::Seal { .. } | Change::Restore { .. });
+    FIRST + changes.iter().filter(may_cut).count() as i32
+}
+
+/// Returns the epoch of a stream. The seal of its home counts only once all surviving records are here.
+pub(super) fn current(region: &Region, stream: &str) -> i32 {
+    let members = region.membership();
+    let is_unsettled = |home: &&RegionName| {
+        members.status(home) == Some(Status::Sealed) && !region.is_settled(home)
+    };
+    let home = region.homes().of(stream).map(|home| &home.region).filter(is_unsettled);
+    let changes = members.decided();
+    let seal = changes.iter().rposition(|one| Some(one.what.region()) == home);
+    after(&changes[..seal.unwrap_or(changes.len())])
+}
+
+/// Answers `OffsetForLeaderEpoch`.
+pub(super) async fn ends(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let _replica = from.since(3, In::i32)?;
+    let asked = from.by_topic(|from| Ok((read_epoch(from, 2)?, from.i32()?)))?;
+    let kafka = Arc::clone(&session.kafka);
+    let is_current = kafka.catch_up().await;
+    let asked = wire::map(asked, |topic, partition, (known, epoch)| {
+        let partition = session.readable(topic, partition)?;
+        kafka.check_epoch(&partition, known)?;
+        if is_current { Ok((partition, epoch)) } else { Err(Code::NotLeaderOrFollower) }
+    });
+    let search = move |_: &_| {
+        wire::map(asked, |_, _, asked| {
+            asked.and_then(|(partition, epoch)| Ok((epoch, kafka.end_of(&partition, epoch)?)))
+        })
+    };
+    let found = session.pass.account.long_work(search).await;
+    out.throttle(2).structs(found, |out, (topic, partitions)| {
+        out.text(&topic).structs(partitions, |out, (partition, found)| {
+            let (epoch, end) = found.unwrap_or((NO_EPOCH, -1));
+            out.code(found.err()).i32(partition).i32(epoch).i64(end)
+        })
+    });
+    Ok(true)
+}
+
+impl Kafka {
+    /// Returns the present epoch of a log topic's partition.
+    pub(super) fn epoch(&self, partition: &Partition) -> Option<i32> {
+        let Partition::Log(stream) = partition else { return None };
+        Some(self.state().region(|region| current(region, stream)))
+    }
+
+    /// Returns the epoch in which an event was written.
+    pub(super) fn epoch_of(&self, one: &PlacedEvent) -> i32 {
+        let mut held = one.source.bundle().header().context.clone();
+        held.advance(one.origin(), one.seq());
+        self.state().region(|region| {
+            let members = region.membership();
+            after(&members.decided()[..members.known_to(&held) as usize])
+        })
+    }
+
+    /// Refuses a client that knows an older epoch, so that it checks its offset. A newer one comes from a region that is further.
+    pub(super) fn check_epoch(
+        &self,
+        partition: &Partition,
+        known: Option<i32>,
+    ) -> Result<(), Code> {
+        let is_old = known.is_some() && known < self.epoch(partition);
+        if is_old { Err(Code::FencedLeaderEpoch) } else { Ok(()) }
+    }
+
+    /// Returns the newest epoch in which a client can have reached an offset. A follower that lacks the offset cannot tell.
+    pub(super) fn epoch_of_commit(&self, partition: &Partition, next: i64) -> Option<i32> {
+        let Partition::Log(stream) = partition else { return None };
+        let raft = self.gateway().shard_of_access().raft();
+        let is_ready = raft.leadership().borrow().ready;
+        let leads = is_ready && raft.is_in_touch();
+        self.state().region(|region| {
+            let is_held = next <= revisions(region, stream).cast_signed();
+            (leads || is_held).then(|| current(region, stream))
+        })
+    }
+
+    /// Returns true if any log topic may have been cut.
+    pub(super) fn has_epochs(&self) -> bool {
+        self.state().region(|region| after(region.membership().decided()) > FIRST)
+    }
+
+    /// Moves committed offsets of lost records back to the cut. Most clients do not check them. May wait for the disk.
+    pub(super) fn rewind(&self, offsets: &mut Offsets) -> Result<(), Code> {
+        for (topic, partitions) in offsets {
+            let Ok(category) = category_of(topic) else { continue };
+            if self.state().region(|region| log_partitions(region, &category)).is_none() {
+                continue;
+            }
+            for (nth, Offset { next, epoch, asked_epoch, .. }) in partitions {
+                let Some(epoch) = epoch.or(*asked_epoch) else { continue };
+                let stream = partition_stream(&category, nth.cast_unsigned());
+                if let Some(cut) = self.cut(&stream, epoch).map_err(unreadable)? {
+                    *next = cut.cast_signed().min(*next);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn end_of(&self, partition: &Partition, epoch: i32) -> Result<i64, Code> {
+        let Partition::Log(stream) = partition else { return Ok(OPEN) };
+        let own = self.gateway().identity().region();
+        let at_home = self.state().region(|region| {
+            region.homes().of(stream).filter(|home| home.region == *own)?;
+            Some(revisions(region, stream))
+        });
+        let cut = self.cut(stream, epoch.max(FIRST)).map_err(unreadable)?;
+        Ok(cut.or(at_home).map_or(OPEN, u64::cast_signed))
+    }
+
+    /// Returns the offset after the last record of an epoch, unless more of them can arrive.
+    fn cut(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
+        let known = self.state().region(|region| {
+            let home =
+                &region.homes().of(stream).filter(|_| epoch < current(region, stream))?.region;
+            let newest = region.frontier().iter().filter(|(origin, _)| origin.region == *home);
+            let newest = newest.map(|(origin, seq)| Dot { origin: origin.clone(), seq });
+            Some((revisions(region, stream), region.is_settled(home), Vec::from_iter(newest)))
+        });
+        let Some((end, is_settled, newest_of_home)) = known else { return Ok(None) };
+        let store = self.state().store();
+        let is_later = |one: PlacedEvent| self.epoch_of(&one) > epoch;
+        // The search begins at the end, because old records may be in an archive.
+        let mut open = 0..end;
+        let mut step = 1_u64;
+        while !open.is_empty() {
+            let probe = open.end.saturating_sub(step).max(open.start.midpoint(open.end));
+            let found = store.read_applied(stream, probe, Direction::Forward, 1, 1)?;
+            open = if found.into_iter().any(is_later) {
+                open.start..probe
+            } else {
+                probe + 1..open.end
+            };
+            step = step.saturating_mul(2);
+        }
+        let is_over = open.end < end
+            || is_settled
+            || by_dots(store, newest_of_home, is_later)?.into_values().any(|is_later| is_later);
+        Ok(is_over.then_some(open.end))
+    }
+}
