@@ -60,12 +60,14 @@ pub struct KurrentDb {
     api: Api,
     port: Port,
     hubs: subscriptions::Hubs,
+    outlines: Arc<link::Outlines>,
 }
 
 impl KurrentDb {
     /// Returns the services, to be served beside those of `api`.
     pub fn beside(api: &Api, port: Port) -> Beside {
-        let all = Self { api: api.clone(), port, hubs: Default::default() };
+        let all =
+            Self { api: api.clone(), port, hubs: Default::default(), outlines: Arc::default() };
         if api.gateway().shards().count() > 1 {
             return Beside { reword: error::needs_one_shard, ..Beside::default() };
         }

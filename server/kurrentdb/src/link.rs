@@ -1,7 +1,11 @@
 //! Links: events whose data is `REVISION@STREAM`.
 //!
 //! Revisions can differ between regions, and change in an import. So a link gets a *pin* when it is appended: a hash of
-//! the id of the event that it means. The revision then only says where to look first.
+//! the id of the event that it means. The revision then only says where to look first. Other links follow the rule in `unpinned`.
+
+mod unpinned;
+
+pub(super) use unpinned::Outlines;
 
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, EventId};

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::KurrentDb;
 use super::error::unreadable;
-use super::event::{BINARY, LINK, Uuids, id_in, named, recorded, system};
+use super::event::{BINARY, LINK, Uuids, dot_in, id_in, named, recorded, system};
 use super::filter::Source;
 use super::link::{GONE, PIN, pin_of, search, target_in};
 use super::position::Mark;
@@ -89,27 +89,29 @@ impl Show {
         let target =
             target_in(&link.r#type, &link.payload).filter(|_| pin.is_none_or(|pin| pin != GONE));
         let Some((revision, stream)) = target else { return Ok(None) };
-        let mut found = self.event_at(stream, revision).await?;
-        if let Some(pin) = pin
-            && found.as_ref().is_none_or(|event| pin_of(id_in(event)) != *pin)
-        {
-            found = self.pinned(stream, revision, pin.clone()).await?;
+        if self.pass.check_on(Verb::Read, stream).is_err() {
+            return Ok(None);
         }
+        let found = match pin {
+            Some(pin) => self.pinned(stream, revision, pin.clone()).await?,
+            None => self.unpinned(link, stream, revision).await?,
+        };
         Ok(found.map(|event| {
             let position = self.position_of(&event);
             recorded(event, position, self.uuids)
         }))
     }
 
-    /// Finds the event of a link that has another revision in this region.
+    /// Finds the event of a link by its pin. It may have another revision in this region.
     async fn pinned(
         &self,
         stream: &str,
         near: u64,
         pin: String,
     ) -> Result<Option<v1::RecordedEvent>, Status> {
-        if self.pass.check_on(Verb::Read, stream).is_err() {
-            return Ok(None);
+        let found = self.event_at(stream, near).await?;
+        if found.as_ref().is_some_and(|event| pin_of(id_in(event)) == pin) {
+            return Ok(found);
         }
         let state = Arc::clone(self.door.state());
         let name = stream.to_owned();
@@ -118,8 +120,42 @@ impl Show {
         self.event_at(stream, revision).await
     }
 
+    async fn unpinned(
+        &self,
+        link: &v1::RecordedEvent,
+        stream: &str,
+        revision: u64,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        let Some(link) = dot_in(link) else { return Ok(None) };
+        let door = self.door.clone();
+        let name = stream.to_owned();
+        let resolve = move |_: &_| door.outlines.resolve(&**door.state(), &link, &name, revision);
+        let found = self.pass.account.long_work(resolve).await;
+        let Some(revision) = found.map_err(unreadable)? else { return Ok(None) };
+        self.event_at(stream, revision).await
+    }
+
     async fn event_at(
         &self,
+        stream: &str,
+        revision: u64,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        match self.door.event_at(&self.pass, stream, revision).await {
+            Err(status)
+                if matches!(status.code(), Code::PermissionDenied | Code::InvalidArgument) =>
+            {
+                Ok(None)
+            }
+            found => found,
+        }
+    }
+}
+
+impl KurrentDb {
+    /// Reads one event. Returns `None` if it is deleted, or not there yet.
+    pub(super) async fn event_at(
+        &self,
+        pass: &Arc<Pass>,
         stream: &str,
         revision: u64,
     ) -> Result<Option<v1::RecordedEvent>, Status> {
@@ -130,14 +166,7 @@ impl Show {
             max_events: 1,
             ..Default::default()
         };
-        let mut frames = match self.door.frames(&self.pass, request).await {
-            Err(status)
-                if matches!(status.code(), Code::PermissionDenied | Code::InvalidArgument) =>
-            {
-                return Ok(None);
-            }
-            frames => frames?,
-        };
+        let mut frames = self.frames(pass, request).await?;
         while let Some(frame) = frames.try_next().await? {
             if let Some(Frame::Batch(batch)) = frame.frame {
                 return Ok(batch.events.into_iter().find(|event| event.revision == revision));

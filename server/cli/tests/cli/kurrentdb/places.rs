@@ -6,7 +6,7 @@ use anabranch_server::kurrentdb::event::named;
 
 use super::{Kurrent, new_event};
 use crate::groups::client;
-use crate::lifecycle::agree;
+use crate::lifecycle::{agree, at};
 use crate::region::{one_region, two_linked_regions};
 
 fn after(stream: &str, revision: Option<u64>) -> Option<wire::Expectation> {
@@ -78,5 +78,30 @@ async fn a_link_means_the_same_event_in_both_regions() {
     for client in [&mut eu, &mut us] {
         assert_eq!(client.data("best-1").await, ["eu", "us"]);
         assert_eq!(client.data("ln-1").await.iter().filter(|data| *data == "eu").count(), 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_without_a_pin_means_the_same_event_in_both_regions_and_in_an_export() {
+    let (dir, regions, link) = two_linked_regions();
+    let [mut eu, mut us] = regions.each_ref().map(Kurrent::of);
+    let native = async |client: anabranch_client::Client, target: &'static str| {
+        client.append("best-1", anabranch_client::event("$>").payload(target)).await.unwrap();
+    };
+    link.cut();
+    eu.append("best-1", 0, "$>", "1@ln-1").await.unwrap();
+    us.append("ln-1", 0, "Added", "us").await.unwrap();
+    eu.append("ln-1", 1, "Added", "eu").await.unwrap();
+    native(client("eu", &regions[0]), "0@ln-1").await;
+    link.heal();
+    agree(&regions[0]);
+    native(client("us", &regions[1]), "0@ln-1").await;
+    agree(&regions[0]);
+    let file = dir.path().join("all.ndjson");
+    at(&regions[1], &format!("export {}", file.display()));
+    let (_new_dir, new) = one_region();
+    at(&new, &format!("import {}", file.display()));
+    for client in [&mut eu, &mut us, &mut Kurrent::of(&new)] {
+        assert_eq!(client.data("best-1").await, ["us", "eu", "us"]);
     }
 }
