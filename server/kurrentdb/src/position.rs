@@ -2,6 +2,9 @@
 //!
 //! A position is the *mark* of a log plus the number of an event in that log, from 1. Marks are hashes, spread over the
 //! numbers that a double holds exactly. Earlier releases gave out *long* positions, whose marks reach up to 2^63.
+//!
+//! Programs compare positions with those that they have stored. So an installation that began with long positions keeps them,
+//! in all calls, until its operator says otherwise.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +42,10 @@ impl Mark {
 
     fn long(origin: &Origin) -> Self {
         Self((2 + hash_of(origin) % ((1 << 19) - 2)) * EVENTS_MAX)
+    }
+
+    fn own(region: &Region, wants_short: bool) -> Option<Self> {
+        region.origin().map(if wants_short || !began_long(region) { Self::of } else { Self::long })
     }
 
     /// Returns the number of the event at `position`, if the position counts from this mark.
@@ -85,6 +92,11 @@ pub(super) fn origins(region: &Region) -> BTreeSet<&Origin> {
     writers.chain(region.peers().map(|word| &word.origin)).chain(region.origin()).collect()
 }
 
+/// Returns true if a release with long positions has founded the installation.
+fn began_long(region: &Region) -> bool {
+    origins(region).into_iter().any(|origin| origin.incarnation.is_of_early_founder())
+}
+
 /// Returns the log that a position counts in, and the number of its event.
 fn log_of(region: &Region, position: u64) -> Result<(Log, u64), Status> {
     if position / EVENTS_MAX == 1 {
@@ -111,7 +123,8 @@ fn log_of(region: &Region, position: u64) -> Result<(Log, u64), Status> {
 impl KurrentDb {
     /// Returns the mark of this region's log.
     pub(super) fn mark(&self) -> Result<Mark, Status> {
-        let mark = self.state().region(|region| region.origin().map(Mark::of));
+        let wants_short = self.gateway().settings().kurrentdb_short_positions;
+        let mark = self.state().region(|region| Mark::own(region, wants_short));
         mark.ok_or_else(|| Status::unavailable("the region is not born yet"))
     }
 
@@ -193,8 +206,16 @@ impl KurrentDb {
 #[cfg(test)]
 mod tests {
     use anabranch_core::{Incarnation, RegionName, ShardId};
+    use anabranch_views::read::testing::{Site, origin};
 
     use super::*;
+
+    #[test]
+    fn an_installation_of_an_earlier_release_keeps_long_positions_until_it_opts_out() {
+        let site = Site::new("eu", &["eu"], 4);
+        let marks = site.state.region(|region| [false, true].map(|short| Mark::own(region, short)));
+        assert_eq!(marks, [Mark::long(&origin("eu")), Mark::of(&origin("eu"))].map(Some));
+    }
 
     #[test]
     fn positions_that_clients_have_stored_keep_their_meaning() {
