@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::{Account, Held};
-use anabranch_core::EventId;
+use anabranch_base::admission::Account;
 use anabranch_core::groups::{HELD_MAX, Outcome};
 use anabranch_engine::gateway::Pass;
 use anabranch_proto::kurrentdb::consume_request::Action;
@@ -24,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::share::{Item, LOST, Share};
+use super::unsent::Unsent;
 use super::{Subscription, dropped, too_many_subscribers};
 use crate::error::plain;
 use crate::event::{dot_in, id_in, id_of};
@@ -40,16 +40,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Largest number of connections of one subscription.
 const CONNECTIONS_MAX: usize = 1_024;
 
-/// Event whose memory counts on an account.
-pub(super) struct Counted {
-    pub(super) event: v1::RecordedEvent,
-    /// Id by which the client settles it.
-    id: EventId,
-    _held: Held,
-}
-
 /// Event with the number of its attempt, or the end of the connection.
-pub(super) type Sent = Result<(Arc<Counted>, u32), Status>;
+pub(super) type Sent<T> = Result<(T, u32), Status>;
 
 /// The hubs of a node, by the name of their group.
 #[derive(Clone, Default)]
@@ -64,14 +56,14 @@ struct Hub {
 }
 
 struct State {
-    share: Share<Arc<Counted>>,
+    share: Share<Arc<Unsent>>,
     connections: BTreeMap<u64, Connection>,
     joined: u64,
     delivered: i64,
 }
 
 struct Connection {
-    events: mpsc::Sender<Sent>,
+    events: mpsc::Sender<Sent<Arc<Unsent>>>,
     slots: usize,
     info: wire::info::Connection,
 }
@@ -92,7 +84,7 @@ impl Hubs {
         subscription: Subscription,
         filter: Filter,
         joining: Joining,
-    ) -> Result<BoxStream<'static, Sent>, Status> {
+    ) -> Result<BoxStream<'static, Sent<v1::RecordedEvent>>, Status> {
         let mut hubs = self.0.lock();
         let running = hubs
             .get(&subscription.name)
@@ -132,12 +124,16 @@ impl Hubs {
             );
         }
         let door = door.clone();
-        let kept = ReceiverStream::new(sent).try_filter(move |(counted, _)| {
-            let is_deleted = door.is_deleted_by_now(&counted.event);
-            if is_deleted {
-                hub.change(|state| state.share.settle(number, counted.id, Outcome::Done));
+        let kept = ReceiverStream::new(sent).try_filter_map(move |(unsent, attempt)| {
+            let door = door.clone();
+            let hub = Arc::clone(&hub);
+            async move {
+                let event = unsent.take(&door).await?;
+                if event.is_none() {
+                    hub.change(|state| state.share.settle(number, unsent.id, Outcome::Done));
+                }
+                Ok(event.map(|event| (event, attempt)))
             }
-            std::future::ready(!is_deleted)
         });
         Ok(kept.boxed())
     }
@@ -425,7 +421,7 @@ impl Member {
                 let id = if source.has_links() { link_id(&event) } else { id_in(&event) };
                 let lane = terms.settings.strategy.lane(&event);
                 let bytes = event.encoded_len();
-                let event = Arc::new(Counted { event, id, _held: self.account.count(bytes) });
+                let event = Arc::new(Unsent::new(&self.account, id, event));
                 state.share.offer(Item { receipt, attempt, was_lost, id, lane, bytes, event });
             }
         });

@@ -3,6 +3,7 @@
 mod hub;
 mod share;
 mod terms;
+mod unsent;
 
 pub(super) use hub::Hubs;
 
@@ -223,11 +224,11 @@ impl PersistentSubscriptions for KurrentDb {
                 settlements,
             },
         )?;
-        let events = sent.and_then(move |(counted, attempt)| {
+        let events = sent.and_then(move |(event, attempt)| {
             let show = Arc::clone(&show);
             async move {
                 let retries = Some(i32::try_from(attempt - 1).unwrap_or(i32::MAX));
-                let event = wire::ReadEvent { retries, ..show.event(counted.event.clone()).await? };
+                let event = wire::ReadEvent { retries, ..show.event(event).await? };
                 Ok(wire::ConsumeResponse { event: Some(event), confirmation: None })
             }
         });

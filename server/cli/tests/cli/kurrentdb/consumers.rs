@@ -167,3 +167,37 @@ async fn a_slow_reader_gets_no_payload_that_was_erased_meanwhile() {
     }
     assert_eq!(names, [""]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_that_do_not_settle_leave_room_for_other_reads() {
+    let (_dir, mut region) = one_region();
+    region.stop();
+    region.configure("admission.bytes = \"16MiB\"");
+    region.start();
+    let mut client = Kurrent::of(&region);
+    let large = "x".repeat(1_000_000);
+    let streams = ["big-1", "big-2", "big-3", "big-4", "big-5", "big-6"];
+    for stream in streams {
+        client.append(stream, 0, "Stored", &large).await.unwrap();
+    }
+    let mut silent = Vec::new();
+    for stream in streams {
+        let mut consumer = Subscription::create(&region, stream, 9).await.join(10).await;
+        consumer.take().await;
+        silent.push(consumer);
+        assert_eq!(client.data(stream).await.len(), 1);
+    }
+
+    // These events have one id, so all but one wait in the node. They give way, and still arrive.
+    let mut consumer = Subscription::create(&region, "$all", 9).await.join(100).await;
+    let mut arrived = Vec::new();
+    while arrived.len() < streams.len() {
+        let (event, retries) = consumer.take().await;
+        if event.data == large {
+            assert_eq!(client.data("big-1").await.len(), 1);
+            arrived.push((event.stream.clone(), retries));
+        }
+        consumer.ack(&event).await;
+    }
+    assert_eq!(arrived, streams.map(|stream| (named(stream), 0)));
+}
