@@ -155,7 +155,6 @@ pub struct HistoryFile {
     path: PathBuf,
     reader: Box<dyn BufRead + Send>,
     line: u64,
-    blank_lines: u64,
     text: Vec<u8>,
     ended: bool,
 }
@@ -182,12 +181,7 @@ impl HistoryFile {
         };
         let path = path.to_owned();
         let text = Vec::new();
-        Ok(Self { path, reader, line: 0, blank_lines: 0, text, ended: false })
-    }
-
-    /// Returns the number of blank lines that were passed over so far.
-    pub fn blank_lines(&self) -> u64 {
-        self.blank_lines
+        Ok(Self { path, reader, line: 0, text, ended: false })
     }
 
     /// Reads the next line that is not empty into `text`. Returns false at the end.
@@ -212,7 +206,6 @@ impl HistoryFile {
             if !self.text.trim_ascii().is_empty() {
                 return Ok(true);
             }
-            self.blank_lines += 1;
         }
     }
 

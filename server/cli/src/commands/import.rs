@@ -2,6 +2,7 @@
 
 mod aggregates;
 mod difference;
+mod earlier;
 mod links;
 mod own;
 mod replay;
@@ -27,6 +28,7 @@ use serde_json::json;
 use super::connect::Connect;
 use super::print::clean;
 use super::{Exit, kurrentdb};
+use earlier::Earlier;
 use links::Links;
 use own::{Fate, Own};
 use replay::{Checked, Step};
@@ -44,9 +46,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// You can import the same file again: events that the region has already are not added twice. If an
 /// import is interrupted, run it again in the same region.
 ///
-/// A file that has grown can be imported again, too. The region remembers recent events and finds them
-/// quickly. For older ones, the command searches the streams, which takes longer. To import only the new
-/// lines of a large file, use --from-line: each import prints the last line that it has read.
+/// A file that has got new lines can be imported again, too. The command reads the file's streams to find
+/// the events that they have. To import only the last lines of a large file, use --from-line: each import
+/// prints the last line that it has read.
 ///
 /// The time and region of each line are stored as metadata `$time` and `$region`, if there is room for
 /// them.
@@ -179,15 +181,23 @@ pub async fn run(args: Args) -> Result<Exit> {
     let fingerprint = fingerprint(path)?;
     let client = args.connect.client().await?;
     let mut links = Links::default();
+    let mut earlier = Earlier::default();
     let file = Checked::read(path, |entry| {
         own.note(entry);
         links.note(entry);
-        args.check(entry)
+        if !args.appends(entry) {
+            return Ok(());
+        }
+        earlier.note(entry);
+        check(entry)
     })?;
     links.locate(&client, &file).await?;
-    let shards = shard_count(client.status().await?.shards);
+    let status = client.status().await?;
+    let shards = shard_count(status.shards);
     let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
-    let imported = import(&args, &client, &file, &own, &links, &mut sender).await;
+    let events = status.position * u64::from(shards);
+    earlier.locate(&client, events, &file, &sender.remarks).await?;
+    let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
     sender.tally.print(args.json);
     match imported {
         Ok(()) if sender.remarks.has_lost => Ok(Exit::Failed),
@@ -208,9 +218,10 @@ async fn import(
     file: &Checked,
     own: &Own,
     links: &Links,
+    earlier: &Earlier,
     sender: &mut Sender,
 ) -> Result<()> {
-    let unsure = append_events(args, file, own, links, sender).await?;
+    let unsure = append_events(args, file, own, links, earlier, sender).await?;
     for schema in own.schemas().filter(|schema| args.wants_region(schema)) {
         sender.send_alone(Step::alone(schema.clone())).await?;
     }
@@ -219,20 +230,20 @@ async fn import(
     Ok(())
 }
 
+/// Refuses an event that no node would accept.
+fn check(entry: &Entry) -> Result<(), String> {
+    let mut event = Event::bare(entry.stream.clone(), &entry.kind, entry.payload.clone());
+    event.metadata.clone_from(&entry.metadata);
+    // The time of the line replaces it.
+    event.metadata.remove(TIME_KEY);
+    Append::check_event(&event).map_err(|wrong| wrong.to_string())
+}
+
 impl Args {
-    /// Refuses an event that is to be appended, and that no node would accept.
-    fn check(&self, entry: &Entry) -> Result<(), String> {
-        if entry.line < self.from_line
-            || !self.wants_region(entry)
-            || Fate::of(entry) != Fate::Appended
-        {
-            return Ok(());
-        }
-        let mut event = Event::bare(entry.stream.clone(), &entry.kind, entry.payload.clone());
-        event.metadata.clone_from(&entry.metadata);
-        // The time of the line replaces it.
-        event.metadata.remove(TIME_KEY);
-        Append::check_event(&event).map_err(|wrong| wrong.to_string())
+    fn appends(&self, entry: &Entry) -> bool {
+        entry.line >= self.from_line
+            && self.wants_region(entry)
+            && Fate::of(entry) == Fate::Appended
     }
 
     fn wants_region(&self, entry: &Entry) -> bool {
@@ -246,6 +257,7 @@ async fn append_events(
     file: &Checked,
     own: &Own,
     links: &Links,
+    earlier: &Earlier,
     sender: &mut Sender,
 ) -> Result<BTreeSet<String>> {
     let progress = Progress::new("importing", file.entries);
@@ -256,9 +268,7 @@ async fn append_events(
     let mut conflicts = 0;
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
-        if fate == Fate::Appended && args.wants_region(&step.entry) {
-            sender.choose_id(&mut step).await?;
-        }
+        earlier.recall(&mut step);
         let may_differ = own::carry(&mut step.entry) || step.is_concurrent;
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();

@@ -98,8 +98,8 @@ pub struct Step {
     pub entry: Entry,
     /// Id that the event gets here.
     pub id: EventId,
-    /// Other id that earlier releases gave it, because they counted blank lines.
-    pub former_id: Option<EventId>,
+    /// True if an earlier import is known to have brought it.
+    pub is_stored: bool,
     /// True if its region did not hold the event before it in its stream.
     pub is_concurrent: bool,
     /// True if another region has written the same request. The two counted once, so this one is left out.
@@ -109,14 +109,9 @@ pub struct Step {
 impl Step {
     /// Returns the step of an event that no other event matters to.
     pub fn alone(entry: Entry) -> Self {
-        Self::after(0, entry)
-    }
-
-    fn after(blank_lines: u64, entry: Entry) -> Self {
         let given = own::id_for_lists(&entry).or(entry.id);
-        let id = given.unwrap_or_else(|| event_id(&entry, entry.line - blank_lines));
-        let former_id = (given.is_none() && blank_lines > 0).then(|| event_id(&entry, entry.line));
-        Self { entry, id, former_id, is_concurrent: false, is_retry: false }
+        let id = given.unwrap_or_else(|| event_id(&entry, entry.line));
+        Self { entry, id, is_stored: false, is_concurrent: false, is_retry: false }
     }
 }
 
@@ -145,15 +140,11 @@ impl Replay {
         });
         let Some(first) = first else { return Ok(None) };
         let Lane { file, head, last_line } = &mut self.lanes[first];
-        let blank_lines = file.blank_lines();
         let next = if head.line < *last_line { next_of(file, head.origin())? } else { None };
-        let mut step = Step::after(
-            blank_lines,
-            match next {
-                Some(next) => std::mem::replace(head, next),
-                None => self.lanes.remove(first).head,
-            },
-        );
+        let mut step = Step::alone(match next {
+            Some(next) => std::mem::replace(head, next),
+            None => self.lanes.remove(first).head,
+        });
         self.compare(&mut step);
         Ok(Some(step))
     }

@@ -31,8 +31,7 @@ pub struct Batch {
 
 impl Batch {
     pub fn add(&mut self, mut step: Step) {
-        subject::lift(&step.entry.kind, &mut step.entry.metadata);
-        self.bare += u64::from(!try_label(&mut step.entry));
+        self.bare += u64::from(!label(&mut step.entry));
         self.bytes += step.entry.bytes();
         self.events.push(step);
     }
@@ -40,6 +39,12 @@ impl Batch {
     pub fn is_full(&self, events_max: usize) -> bool {
         self.events.len() >= events_max || self.bytes >= BATCH_BYTES
     }
+}
+
+/// Gives an event the metadata that it is stored with. Returns false if there is no room for its time and region.
+pub fn label(entry: &mut Entry) -> bool {
+    subject::lift(&entry.kind, &mut entry.metadata);
+    try_label(entry)
 }
 
 /// Adds time, region and origin to the metadata. Returns false if the event's own metadata leaves no room.
@@ -67,10 +72,8 @@ pub struct Sender {
     pub tally: Tally,
     pub remarks: Remarks,
     /// Origins that had an event in a batch of which nothing existed. The events of an origin are imported in
-    /// order, so none of its later events exists in that shard either.
+    /// order, so none of its later events exists in that shard either, unless lines were inserted.
     new: BTreeSet<(ShardId, Option<Origin>)>,
-    /// True if an earlier release has imported this file. `None` before the first blank line.
-    keeps_former_ids: Option<bool>,
 }
 
 impl Sender {
@@ -83,22 +86,7 @@ impl Sender {
             tally: Tally::default(),
             remarks: Remarks::default(),
             new: BTreeSet::new(),
-            keeps_former_ids: None,
         }
-    }
-
-    /// Gives an event its former id, if the first event after a blank line is stored under such an id.
-    pub async fn choose_id(&mut self, step: &mut Step) -> Result<()> {
-        let Some(id) = step.former_id else { return Ok(()) };
-        if self.keeps_former_ids.is_none() {
-            let former = Step { id, ..Step::alone(step.entry.clone()) };
-            let there = self.there(&[&*step, &former]).await?;
-            self.keeps_former_ids = Some(there.keys().map(|(_, found)| *found).eq([id]));
-        }
-        if self.keeps_former_ids == Some(true) {
-            step.id = id;
-        }
-        Ok(())
     }
 
     /// Sends a batch and waits for the result, because the next batch must be written after this one. With it,
@@ -129,9 +117,9 @@ impl Sender {
         let origins = events.iter().map(|step| (shard, step.entry.origin().cloned())).collect();
         let known = self.tally.known;
         let append = self.producer.append(first.entry.stream.clone(), new_event(first));
+        let is_new = self.new.is_superset(&origins) && !events.iter().any(|step| step.is_stored);
         // An earlier attempt may have been at any time.
-        let append =
-            if self.new.is_superset(&origins) { append } else { append.first_sent(Duration::MAX) };
+        let append = if is_new { append } else { append.first_sent(Duration::MAX) };
         match with(append, rest).await {
             Ok(appended) if appended.repeated => self.tally.known += events.len() as u64,
             Ok(_) => self.tally.added += events.len() as u64,

@@ -104,11 +104,32 @@ fn blank_lines_and_a_byte_order_mark_add_no_event_twice() {
         let said = import(dir.path(), &region, &same).unwrap();
         assert!(said.starts_with("0 events added, 3 already there"), "{said}");
     }
-    // Earlier releases gave an event after a blank line the id that it gets after another event.
+    // A blank line may take the place of an event.
     import(dir.path(), &region, &(line("order-1", 1) + &line("order-2", 1))).unwrap();
     let said = import(dir.path(), &region, &format!("\n{}", line("order-2", 1))).unwrap();
     assert!(said.starts_with("0 events added, 1 already there"), "{said}");
     // Equal lines are different events.
     let said = import(dir.path(), &region, &format!("\n{}", line("order-3", 1).repeat(5))).unwrap();
     assert!(said.starts_with("5 events added"), "{said}");
+}
+
+#[test]
+fn lines_that_have_moved_are_not_added_again() {
+    let (dir, region) = one_region();
+    // The second round reads stream by stream, because the region is large by then.
+    for stream in ["moved-1", "moved-2"] {
+        for (times, added) in [
+            (vec![1, 2, 2, 3], 4),
+            (vec![9, 1, 2, 2, 3], 1),
+            (vec![9, 1, 2, 2, 3], 0),
+            (vec![7, 8, 2, 2, 2, 3], 3),
+            (vec![3, 2, 1], 0),
+        ] {
+            let text = String::from_iter(times.iter().map(|time| line(stream, *time)));
+            let said = import(dir.path(), &region, &text).unwrap();
+            assert!(said.starts_with(&format!("{added} events added")), "{times:?}: {said}");
+        }
+        assert_eq!(at(&region, &format!("read --stream {stream}")).lines().count(), 8);
+        import(dir.path(), &region, &line("filler-1", 1).repeat(100)).unwrap();
+    }
 }
