@@ -1,8 +1,10 @@
 //! `anabranch import --from` and `anabranch verify --from`: moving in from a running KurrentDB.
 
 mod copy;
+mod links;
 mod source;
 
+pub use links::Pins;
 pub use source::Address;
 
 use std::collections::HashMap;
