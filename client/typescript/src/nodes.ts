@@ -82,11 +82,13 @@ export class Nodes {
 }
 
 /** Makes one attempt of a call that has one answer. */
-export function unary<R, A>(node: Node, method: Method<R, A>, request: R, timeoutMs: number): Promise<A> {
+export function unary<R, A>(
+  node: Node, method: Method<R, A>, request: R, timeoutMs: number, metadata = new Metadata(),
+): Promise<A> {
   const options = { deadline: Date.now() + timeoutMs };
   return new Promise((resolve, reject) => {
     const done = (error: Error | null, answer?: A) => (error ? reject(error) : resolve(answer!));
-    node.makeUnaryRequest(method.path, method.requestSerialize, method.responseDeserialize, request, options, done);
+    node.makeUnaryRequest(method.path, method.requestSerialize, method.responseDeserialize, request, metadata, options, done);
   });
 }
 
