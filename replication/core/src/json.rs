@@ -43,6 +43,14 @@ pub enum Json {
     Array(Vec<Json>),
     /// Object.
     Object(Map),
+    /// Member of an object whose name has half of a surrogate pair. Its key in the [`Map`] is the noncharacter
+    /// U+FFFF and the written name. By itself, it is written as an object with one member.
+    CutName {
+        /// Form in which the name was written, with its quotes.
+        written: Box<str>,
+        /// Value of the member.
+        value: Box<Json>,
+    },
 }
 
 impl Json {
@@ -112,6 +120,7 @@ impl Json {
             }
             Self::Array(all) => all.iter().map(Self::rounded).collect(),
             Self::Object(all) => all.iter().map(|(name, one)| (name, one.rounded())).collect(),
+            Self::CutName { value, .. } => value.rounded(),
         }
     }
 }
@@ -136,10 +145,15 @@ impl fmt::Display for Json {
             Self::Object(all) => {
                 f.write_str("{")?;
                 for (nth, (name, one)) in all.iter().enumerate() {
-                    write!(f, "{}{}:{one}", comma(nth), quoted(name)?)?;
+                    f.write_str(comma(nth))?;
+                    match one {
+                        Self::CutName { written, value } => write!(f, "{written}:{value}")?,
+                        _ => write!(f, "{}:{one}", quoted(name)?)?,
+                    }
                 }
                 f.write_str("}")
             }
+            Self::CutName { written, value } => write!(f, "{{{written}:{value}}}"),
         }
     }
 }
@@ -155,6 +169,7 @@ impl PartialEq for Json {
             (Self::Escaped { text: None, written: a }, Self::Escaped { written: b, .. }) => a == b,
             (Self::Array(a), Self::Array(b)) => a == b,
             (Self::Object(a), Self::Object(b)) => a == b,
+            (Self::CutName { value: a, .. }, Self::CutName { value: b, .. }) => a == b,
             _ => self.as_str().is_some_and(|own| other.as_str() == Some(own)),
         }
     }

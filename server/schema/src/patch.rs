@@ -60,6 +60,7 @@ fn number_bytes(json: &Json) -> usize {
         Json::Number(written) => written.len(),
         Json::Array(all) => all.iter().map(number_bytes).sum(),
         Json::Object(all) => all.values().map(number_bytes).sum(),
+        Json::CutName { value, .. } => number_bytes(value),
         _ => 0,
     }
 }
@@ -76,6 +77,10 @@ fn unwrapped(value: &Value) -> Json {
     match value {
         Value::Array(all) => all.iter().map(unwrapped).collect(),
         Value::Object(all) => Json::object(all.iter().map(|(name, one)| (name, unwrapped(one)))),
-        plain => plain.as_str().and_then(|text| text.parse().ok()).expect("it was wrapped"),
+        plain => match plain.as_str().and_then(|text| text.parse().ok()).expect("it was wrapped") {
+            // Only a member with a cut name is wrapped as an object.
+            Json::Object(member) => member.into_values().next().unwrap_or_default(),
+            json => json,
+        },
     }
 }

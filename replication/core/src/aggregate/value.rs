@@ -74,6 +74,7 @@ impl Value {
             Json::Bool(value) => Self::Bool(*value),
             Json::Number(written) => Self::Number(written.parse()?),
             Json::Text(_) | Json::Escaped { .. } => json.as_str().ok_or(BadValue::CutText)?.into(),
+            Json::CutName { .. } => return Err(BadValue::CutText),
             Json::Array(all) => {
                 Self::Array(all.iter().map(Self::of_any_size).collect::<Result<_, _>>()?)
             }

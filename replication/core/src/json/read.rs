@@ -26,7 +26,7 @@ impl Json {
     /// Reads JSON text.
     ///
     /// # Errors
-    /// If it is not JSON, has more than 128 levels, or the name of a member is not Unicode.
+    /// If it is not JSON, or has more than 128 levels.
     pub fn from_slice(text: &[u8]) -> Result<Self> {
         Tokens(serde_json::from_slice::<&RawValue>(text)?.get()).value(0)
     }
@@ -99,9 +99,16 @@ impl<'a> Tokens<'a> {
             b'{' => {
                 let mut all = Map::new();
                 while self.has_member() {
-                    let name = serde_json::from_str(self.token())?;
+                    let written = self.token();
                     let _colon = self.token();
-                    all.insert(name, self.value(depth + 1)?);
+                    let value = self.value(depth + 1)?;
+                    match serde_json::from_str(written) {
+                        Ok(name) => all.insert(name, value),
+                        Err(_) => all.insert(
+                            format!("\u{ffff}{written}"),
+                            Json::CutName { written: written.into(), value: value.into() },
+                        ),
+                    };
                 }
                 Json::Object(all)
             }

@@ -108,7 +108,7 @@ struct Folding {
 /// the smaller bytes.
 const SETTLED: u8 = 2;
 /// Last byte of the progress. It rises when the same events give other states, so that these are folded again.
-const RULES_VERSION: u8 = 1;
+const RULES_VERSION: u8 = 2;
 
 impl Projection {
     /// Continues from the states on disk, or begins with the first event.

@@ -13,7 +13,7 @@ fn fold(kind: &str, statements: &[&str], values: &[&str]) -> (String, u64) {
     let mut ordered = Ordered::new(definition);
     let origins = &mut Origins::default();
     for (seq, value) in (1..).zip(values) {
-        let payload = format!(r#"{{"v":{value},"unused":["\ud83d",1e400]}}"#);
+        let payload = format!(r#"{{"v":{value},"unused":["\ud83d",1e400],"\ud83d":1}}"#);
         let dot = dot("eu", seq + 1);
         let held = cut(&[("eu", seq)]);
         let input = event(&dot, &held, "E", payload.as_bytes());
@@ -42,6 +42,7 @@ fn numbers_compare_by_value_and_sum_exactly_in_any_order() {
         ("pn-counter", "f += $.v", "1e22 0.5 -0.5", r#""10000000000000000000000""#, 0),
         ("g-counter", "f += $.v when $.v < 10", "0.5 -0.5 10.5", "0.5", 1),
         ("g-set", "f add $.v", r#"5 5.0 10.5 {"a":1} {"a":1e0}"#, r#"[5,10.5,{"a":1}]"#, 0),
+        ("g-set", "f add $.v", r#"1 {"\ud83d":1}"#, "[1]", 1),
         ("or-set", "f add $.v", "1 1.00000000000000001", "[1,1.00000000000000001]", 0),
         (
             "lww-register",
