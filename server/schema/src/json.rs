@@ -3,7 +3,7 @@
 //! In general, no one can tell quickly if one schema allows all that another one does. So the comparison knows the
 //! usual keywords, and wants all others unchanged.
 
-use anabranch_core::json::Json;
+use anabranch_core::json::{Json, Number};
 use boon::{Compiler, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::{Map, Value};
 
@@ -21,6 +21,8 @@ const PATTERN_BYTES: usize = 512;
 const WORK_MAX: usize = 4_000_000;
 /// Name under which a schema is compiled.
 const NAME: &str = "urn:schema";
+/// Noncharacter before the digits of a number that a [`Value`] would round.
+const DIGITS: char = '\u{ffff}';
 /// Keywords that allow and forbid nothing.
 const NOTES: [&str; 13] = [
     "$schema",
@@ -63,7 +65,8 @@ impl JsonSchema {
     pub(crate) fn parse(exact: &Json, parts: &mut usize) -> Result<Self, Broken> {
         let mut given: Value = serde_json::from_str(&exact.to_string())
             .map_err(|error| Broken::new("syntax", error))?;
-        let filled = fill(&given, &given, 0, parts)?;
+        let whole = comparable(exact);
+        let filled = fill(&whole, &whole, 0, parts)?;
         let mut compiled = Schemas::new();
         let mut compiler = Compiler::new();
         // The default loader would read files of the node.
@@ -77,7 +80,8 @@ impl JsonSchema {
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Broken> {
-        let value = serde_json::from_slice(payload).map_err(|error| Broken::new("JSON", error))?;
+        let mut value =
+            serde_json::from_slice(payload).map_err(|error| Broken::new("JSON", error))?;
         let found = values(&value);
         if found > self.values_max {
             return Err(Broken::new(
@@ -85,8 +89,11 @@ impl JsonSchema {
                 format!("it has {found} values, this type can check at most {}", self.values_max),
             ));
         }
-        let validate = || self.compiled.validate(&value, self.index).err();
-        let Some(all) = self.numbers.during(payload, &value, validate)? else { return Ok(()) };
+        self.numbers.during(payload, &mut value, |value| self.validate(value))?
+    }
+
+    fn validate(&self, value: &Value) -> Result<(), Broken> {
+        let Err(all) = self.compiled.validate(value, self.index) else { return Ok(()) };
         let first =
             std::iter::successors(Some(&all), |error| error.causes.first()).last().unwrap_or(&all);
         let rule = first.kind.keyword_path().map_or("false", |path| path.keyword);
@@ -107,6 +114,23 @@ impl JsonSchema {
         }
         allows(&self.filled, &writer.filled)
     }
+}
+
+/// Returns a schema whose numbers are equal only if their exact values are.
+fn comparable(exact: &Json) -> Value {
+    match (exact, exact.as_number()) {
+        (Json::Array(all), _) => all.iter().map(comparable).collect(),
+        (Json::Object(all), _) => all.iter().map(|(name, one)| (name, comparable(one))).collect(),
+        (_, Some(number)) => {
+            let rounded = Json::from(&number).rounded();
+            if *exact == rounded { rounded } else { format!("{DIGITS}{number}").into() }
+        }
+        _ => exact.rounded(),
+    }
+}
+
+fn number(value: &Value) -> Option<Number> {
+    value.to_string().trim_matches(['"', DIGITS]).parse().ok()
 }
 
 fn values(whole: &Value) -> usize {
@@ -256,10 +280,10 @@ fn is_wider(key: &str, read: &Value, written: &Value) -> bool {
     let reads = |one| listed(read).contains(one);
     match key {
         "minimum" | "exclusiveMinimum" | "minLength" | "minItems" | "minProperties" => {
-            read.as_f64() <= written.as_f64()
+            number(read) <= number(written)
         }
         "maximum" | "exclusiveMaximum" | "maxLength" | "maxItems" | "maxProperties" => {
-            read.as_f64() >= written.as_f64()
+            number(read) >= number(written)
         }
         "required" => listed(read).iter().all(|one| listed(written).contains(one)),
         "enum" => listed(written).iter().all(reads),
@@ -275,5 +299,5 @@ fn listed(value: &Value) -> &[Value] {
 }
 
 fn shown(value: Option<&Value>) -> String {
-    value.map_or_else(|| "none".to_owned(), Value::to_string)
+    value.map_or_else(|| "none".to_owned(), |value| value.to_string().replace(DIGITS, ""))
 }

@@ -33,6 +33,14 @@ fn numbers_are_checked_exactly_wherever_the_keyword_stands() {
         (r#"{"const":{"minimum":1}}"#, r#"{"minimum":1}"#, "{}"),
         (r#"{"maximum":9223372036854775807}"#, "9223372036854775807", "9223372036854775808"),
         (r#"{"exclusiveMinimum":0,"exclusiveMaximum":1}"#, "1e-400", "1.0"),
+        (r#"{"const":0.1}"#, "0.10", "0.10000000000000000001"),
+        (r#"{"const":{"a":[1e-400]}}"#, r#"{"a":[10e-401]}"#, r#"{"a":[0]}"#),
+        (r#"{"enum":["a",18446744073709551617]}"#, r#""a""#, "18446744073709551616"),
+        (r#"{"not":{"enum":[0.5,1]}}"#, "1.00000000000000000001", "1.0"),
+        (r#"{"propertyNames":{"enum":["a",1]}}"#, r#"{"a":1}"#, r#"{"b":1}"#),
+        (r#"{"uniqueItems":true}"#, "[1e-400,2e-400,0]", r#"[{"a":1,"b":2},{"b":2.0,"a":1}]"#),
+        (r#"{"type":"integer"}"#, "1.0", "1.00000000000000000001"),
+        (r#"{"items":{"type":["integer"]}}"#, "[1e30]", "[9007199254740992.5]"),
     ] {
         let schema = shape(text).unwrap();
         assert_eq!(schema.check("A", good.as_bytes()), Ok(()), "{text}");
@@ -57,9 +65,22 @@ fn an_upcaster_changes_no_number_and_no_text() {
         {"op":"move","from":"/a","path":"/b"},
         {"op":"replace","path":"/v","value":2.000000000000000000010}]}}}"#;
     let schema = Schema::parse(schema).unwrap();
-    let all = r#"[94.95886283158103,123456789012345678901,1.10,1e400,"\ud83d","\u00e9",null]"#;
+    let all = r#"[94.95886283158103,123456789012345678901,1.10,1e400,"\ud83d","\u00e9",{"\ud83d":[1],"\ud83e":2},null]"#;
     let upcast = |v| schema.upcast("A", format!(r#"{{"a":{all},"v":{v}}}"#).as_bytes());
     let wanted = format!(r#"{{"b":{all},"v":2.000000000000000000010}}"#);
     assert_eq!(upcast("1.0"), Some(("B", wanted.into_bytes())));
     assert_eq!(upcast(r#""1""#), None);
+}
+
+#[test]
+fn a_change_in_the_last_digit_can_be_incompatible() {
+    for (keyword, old, same, narrower) in [
+        ("maximum", "9007199254740993", "9007199254740993.0", "9007199254740992"),
+        ("minimum", "0.1", "0.10", "0.10000000000000000001"),
+        ("enum", "[1,1e-400]", "[1.0,10e-401]", "[1,0.0]"),
+    ] {
+        let with = |value| shape(&format!(r#"{{"{keyword}":{value}}}"#)).unwrap();
+        assert!(with(narrower).follows(&with(old)).is_err(), "{keyword}");
+        assert_eq!(with(same).follows(&with(old)), Ok(()));
+    }
 }
