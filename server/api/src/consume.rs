@@ -173,6 +173,13 @@ impl Api {
         let seen = self.enter_as_member(shard, pass, &group, session_token).await?;
         let known = shard.state().frontier();
         request.held.retain(|receipt| known.covers_dot(&receipt.dot));
+        if !request.held.is_empty() {
+            // The leader itself settles what a member has held for too long.
+            let held = request.held.iter().collect();
+            let forged = self.gateway.forged_receipts(shard, &pass.account, &group, held).await;
+            let forged = forged.map_err(refusal_status)?;
+            request.held.retain(|receipt| !forged.contains(&receipt.dot));
+        }
         let timeout = shard
             .state()
             .region(|region| named(region, &group).map(|group| group.settings().timeout))?;

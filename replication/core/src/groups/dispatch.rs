@@ -329,6 +329,26 @@ impl Dispatch {
             .collect()
     }
 
+    /// Returns those of the receipts that no lease has.
+    pub fn without_lease<'a>(&self, mut receipts: Vec<&'a Receipt>) -> Vec<&'a Receipt> {
+        receipts.sort_unstable_by_key(|receipt| receipt.dot.seq);
+        let (Some(first), Some(last)) = (receipts.first(), receipts.last()) else {
+            return receipts;
+        };
+        let seqs = first.dot.seq..=last.dot.seq;
+        let mut has_lease = vec![false; receipts.len()];
+        let leased = self.out.values().flatten().map(|lease| &lease.receipt);
+        for leased in leased.filter(|leased| seqs.contains(&leased.dot.seq)) {
+            let start = receipts.partition_point(|receipt| receipt.dot.seq < leased.dot.seq);
+            let mut alike =
+                receipts[start..].iter().take_while(|one| one.dot.seq == leased.dot.seq);
+            if let Some(nth) = alike.position(|receipt| *receipt == leased) {
+                has_lease[start + nth] = true;
+            }
+        }
+        receipts.into_iter().zip(has_lease).filter(|(_, has)| !has).map(|(one, _)| one).collect()
+    }
+
     /// Returns true if a member may still hold an event.
     pub fn has_events_out(&self) -> bool {
         !self.out.is_empty()

@@ -29,6 +29,10 @@ impl Dots {
         (*first..=*last).contains(&seq.0).then_some(Seq(*last))
     }
 
+    pub(super) fn runs(&self) -> usize {
+        self.0.values().map(BTreeMap::len).sum()
+    }
+
     pub(super) fn contains(&self, dot: &Dot) -> bool {
         self.end_of(&dot.origin, dot.seq).is_some()
     }

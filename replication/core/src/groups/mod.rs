@@ -13,6 +13,7 @@ mod attempts;
 mod dispatch;
 mod dots;
 mod record;
+mod retrace;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,10 @@ use std::time::Duration;
 pub(crate) use attempts::Attempts;
 pub use dispatch::{Dispatch, Found, Request, is_suspect};
 
-pub use record::{Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in};
+pub use record::{
+    Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in, stream_of,
+};
+pub use retrace::Retrace;
 
 use crate::atlas::members::Members;
 use crate::class::Home;
@@ -115,6 +119,10 @@ struct Start {
 }
 
 impl Start {
+    fn id_of(by: &Dot) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&EventId::of_dot(by).0)
+    }
+
     /// Of two starts that did not know of each other, the earlier one counts.
     fn replaces(&self, known: &Self) -> bool {
         (known.number, self.stamp, self.id) < (self.number, known.stamp, known.id)
@@ -184,6 +192,14 @@ impl Group {
     /// Returns the id of the group's creation or last reset.
     pub fn start(&self) -> u64 {
         self.start
+    }
+    /// Returns true if this event is the group's creation or last reset.
+    pub fn is_started_by(&self, event: &Dot) -> bool {
+        self.start == Start::id_of(event)
+    }
+    /// Returns the number of separate ranges of events that the group has passed. Each takes memory.
+    pub fn ranges(&self) -> usize {
+        self.passed.runs()
     }
     /// Returns the settings.
     pub fn settings(&self) -> &Settings {
@@ -377,7 +393,7 @@ impl Groups {
 
     /// Returns the id of a start or deletion, if it counts.
     fn start(&mut self, name: &str, number: u32, by: &Dot, stamp: Stamp) -> Option<u64> {
-        let start = Start { number, stamp, id: xxhash_rust::xxh3::xxh3_64(&EventId::of_dot(by).0) };
+        let start = Start { number, stamp, id: Start::id_of(by) };
         if self.starts.get(name).is_some_and(|known| !start.replaces(known)) {
             return None;
         }

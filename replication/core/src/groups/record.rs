@@ -45,6 +45,11 @@ pub fn name_in(stream: &str) -> Option<&str> {
     stream.strip_prefix(PREFIX)?.split('/').next()
 }
 
+/// Returns the stream with all records of a group but its settlements.
+pub fn stream_of(group: &str) -> String {
+    format!("{PREFIX}{group}")
+}
+
 /// Right to settle one attempt to handle an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt {
@@ -54,7 +59,7 @@ pub struct Receipt {
     pub attempt: u32,
     /// First number of the origin that is passed with the event. Those before the event are not for the
     /// group. So settled events leave no gaps between them.
-    pub(super) from: Seq,
+    pub from: Seq,
     /// Hash of the event's stream.
     pub(super) lane: u64,
     /// Start of the group under which it was given.
@@ -225,7 +230,7 @@ impl Record {
 
     /// Returns the stream that the record belongs in.
     pub(crate) fn stream(&self, group: &str) -> String {
-        let mut stream = format!("{PREFIX}{group}");
+        let mut stream = stream_of(group);
         // All regions settle for a regional group at once. In one stream, that would count as conflicts.
         if let Self::Settled(settled) = self
             && let Some((first, _)) = settled.first()

@@ -197,6 +197,9 @@ impl Gateway {
         let settings = self.settings();
         let limits = &settings.limits;
         let deadline = began + with_margin(call.within.unwrap_or(settings.append_within));
+        if !call.is_checked {
+            call.pass.sign_groups(&mut append.submission.request.events);
+        }
         let checked = check(&append, limits)?;
         let held = call.pass.account.take(checked.weight)?;
         keep_trace(&mut append, limits);
@@ -262,6 +265,7 @@ impl Gateway {
         let hops = call.hops;
         self.await_seen(&append, deadline).await?;
         self.check_schemas(shard, account, &mut append.submission).await?;
+        self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, &mut append, deadline).await?;
         let mut asked = Vec::new();
         loop {
@@ -405,7 +409,7 @@ impl Gateway {
 /// Says that a change of a rule has stopped at a shard.
 pub fn in_some_shards(shard: ShardId, why: &str) -> String {
     format!(
-        "the change is made in the shards before shard {shard}, but not yet in all. Rules follow by themselves; repeat a change of a group. Shard {shard}: {why}"
+        "the change is made in the shards before shard {shard}, but not yet in all. The others follow by themselves; only a replay or drop of parked events must be repeated. Shard {shard}: {why}"
     )
 }
 

@@ -3,6 +3,7 @@
 //! A group has no task. Its [`Dispatch`] works only while a member asks, so an idle group costs nothing.
 
 mod failures;
+mod receipts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -118,3 +118,25 @@ async fn savepoints_transactions_and_settings_count_as_streams() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_group_counts_as_one_stream_of_its_creator() {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), "eu");
+    let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| config.shards = 2);
+    node.user("ann", &["consume job"]).await;
+    node.done("access quota user ann streams 2");
+    node.done("append job-1 Queued");
+    node.done("groups create of-another --category job");
+    for command in [
+        "create a --category job",
+        "create b --category job",
+        "consume b --limit 1",
+        "reset b start",
+        "delete a",
+    ] {
+        node.done(&format!("groups {command} --user ann"));
+    }
+    node.refuses("groups create c --category job --user ann", "its quota is 2");
+    node.done("groups create a --category job --user ann");
+}

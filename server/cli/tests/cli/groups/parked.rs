@@ -1,5 +1,7 @@
 //! Events that count as parked, and their limit.
 
+mod forged;
+
 use anabranch_core::groups::{HELD_MAX, PARKED_MAX, Receipt, Record, Why};
 
 use super::*;
@@ -23,6 +25,7 @@ async fn park_unseen(client: &Client, events: usize) -> usize {
     for chunk in client.read_stream("job-1").collect().await.unwrap().chunks(HELD_MAX) {
         let parks = chunk.iter().map(|one| {
             receipt.dot = one.dot.clone();
+            receipt.from = one.dot.seq;
             (receipt.encode(), Outcome::Park("bad".into()))
         });
         let refused = member.settle(&Vec::from_iter(parks)).await.unwrap();

@@ -139,8 +139,9 @@ impl Quota {
         };
         let new = shard.state().region(|region| {
             let streams = events.iter().map(|event| &event.stream);
-            let new = streams
-                .filter(|stream| region.stream(stream).is_none() && counts(&permissions, stream));
+            let new = streams.filter(|stream| {
+                region.stream(stream).is_none() && counts(&permissions, shard.id(), stream)
+            });
             new.collect::<BTreeSet<_>>().len() as u64
         });
         if new == 0 {

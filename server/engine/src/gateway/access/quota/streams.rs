@@ -1,15 +1,15 @@
 //! Counts the streams of a user or a role.
 //!
-//! Ordinary streams and their settings count for all who may write them. No rule names the streams of savepoints and
+//! Ordinary streams and their settings count for all who may write them. No rule names the streams of groups, savepoints and
 //! transactions. They count for the user who began them, whom the metadata of the first event names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Holder, Permissions, Verb};
-use anabranch_core::groups::SAVEPOINT_PREFIX;
+use anabranch_core::groups::{self, Record, SAVEPOINT_PREFIX};
 use anabranch_core::region::Region;
-use anabranch_core::{prepared, retention};
+use anabranch_core::{Event, ShardId, prepared, retention};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreError};
 
@@ -28,6 +28,15 @@ impl Pass {
         let Some(roles) = self.roles() else { return BTreeMap::new() };
         let roles = Vec::from_iter(roles.iter().map(String::as_str)).join(" ");
         [(Self::AUTHOR.to_owned(), self.name().to_owned()), (ROLES.to_owned(), roles)].into()
+    }
+
+    /// Names the caller as the author of each record that starts a group, by whichever protocol it comes.
+    pub(in crate::gateway) fn sign_groups(&self, events: &mut [Event]) {
+        for event in events.iter_mut().filter(|event| is_of_group(&event.stream)) {
+            if let Ok(Record::Started { .. }) = Record::read(&event.kind, &event.payload) {
+                event.metadata.extend(self.authorship());
+            }
+        }
     }
 }
 
@@ -51,10 +60,11 @@ impl StreamCount {
             *self = Self { permissions, ..Self::default() };
         }
         self.seen.resize(shards.len(), 0);
-        for (shard, seen) in shards.iter().zip(&mut self.seen) {
+        for ((shard, seen), id) in shards.iter().zip(&mut self.seen).zip(0..) {
             for stream in shard.region(Region::listing).names_after(*seen) {
                 let counts = may_write(&self.permissions, stream)
-                    || (has_author(stream) && has_begun(holder, shard.store(), stream)?);
+                    || (has_author(ShardId(id), stream)
+                        && has_begun(holder, shard.store(), stream)?);
                 *seen += 1;
                 self.own += u64::from(counts);
             }
@@ -64,8 +74,8 @@ impl StreamCount {
 }
 
 /// Returns true if a stream counts for a caller who begins it.
-pub(super) fn counts(permissions: &Permissions, stream: &str) -> bool {
-    has_author(stream) || may_write(permissions, stream)
+pub(super) fn counts(permissions: &Permissions, shard: ShardId, stream: &str) -> bool {
+    has_author(shard, stream) || may_write(permissions, stream)
 }
 
 fn may_write(permissions: &Permissions, stream: &str) -> bool {
@@ -75,8 +85,15 @@ fn may_write(permissions: &Permissions, stream: &str) -> bool {
     }
 }
 
-fn has_author(stream: &str) -> bool {
-    stream.starts_with(SAVEPOINT_PREFIX) || stream.starts_with(prepared::PREFIX)
+fn has_author(shard: ShardId, stream: &str) -> bool {
+    stream.starts_with(SAVEPOINT_PREFIX)
+        || stream.starts_with(prepared::PREFIX)
+        || (shard == ShardId(0) && is_of_group(stream))
+}
+
+/// Returns true for the first stream of a group. Its settlements are never refused for want of a stream.
+fn is_of_group(stream: &str) -> bool {
+    groups::name_in(stream).is_some() && !stream.contains('/')
 }
 
 fn has_begun(holder: &Holder, store: &Store, stream: &str) -> Result<bool, StoreError> {

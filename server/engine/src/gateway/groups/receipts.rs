@@ -1,0 +1,111 @@
+//! Checks the receipts that this leader has not handed out. They come from an earlier leader, or are made up.
+//!
+//! A receipt also passes a range of events before its own. A made-up range could skip the whole log. And each made-up
+//! receipt could leave a gap, which every node keeps in memory.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anabranch_base::admission::Account;
+use anabranch_core::groups::{self, Receipt, Record, Why};
+use anabranch_core::{Context, Dot, Event, Refusal, Seq};
+use anabranch_views::read::groups::scan;
+
+use super::era_of;
+use crate::gateway::Gateway;
+use crate::shard::{Shard, ShardState};
+
+/// Number of ranges of passed events from which only receipts with a lease count. A dispatch leaves fewer gaps.
+const RANGES_MAX: usize = 100_000;
+
+impl Gateway {
+    /// Refuses an append that settles by a forged receipt. This node must lead.
+    pub(in crate::gateway) async fn check_receipts(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        events: &[Event],
+    ) -> Result<(), Refusal> {
+        // The sequencer refuses an append with a second record.
+        let record = events.iter().find_map(|event| Some((groups::name_in(&event.stream)?, event)));
+        let Some((name, event)) = record else { return Ok(()) };
+        let Ok(Record::Settled(settled)) = Record::read(&event.kind, &event.payload) else {
+            return Ok(());
+        };
+        let receipts = settled.iter().map(|(receipt, _)| receipt).collect();
+        let forged = Box::pin(self.forged_receipts(shard, account, name, receipts)).await?;
+        forged.first().map_or(Ok(()), |dot| Err(Why::NotOwner.of(name, Some(dot)).into()))
+    }
+
+    /// Returns the events whose receipts look valid, but must not count.
+    ///
+    /// # Errors
+    /// This node does not lead, or cannot read its log.
+    pub async fn forged_receipts(
+        &self,
+        shard: &Shard,
+        account: &Account,
+        name: &str,
+        mut receipts: Vec<&Receipt>,
+    ) -> Result<BTreeSet<Dot>, Refusal> {
+        let running = self.inner.dispatches[&shard.id()].lock().running.get(name).cloned();
+        let mut forged = BTreeSet::new();
+        let wide: Vec<Receipt> = shard.state().region(|region| {
+            let (group, era) = match era_of(shard, region, name) {
+                // The sequencer still recognises a retry after its group was deleted.
+                Err(Refusal::Group(_)) => return Ok::<_, Refusal>(Vec::new()),
+                found => found?,
+            };
+            if let Some((running, _)) = running.filter(|(running, _)| running.era == era) {
+                receipts = running.dispatch.lock().without_lease(receipts);
+            }
+            receipts.retain(|one| {
+                group.check(one).is_ok()
+                    && group.decider(&one.dot.origin.region, region.membership())
+                        == self.identity().region()
+            });
+            let has_room = group.ranges() + receipts.len() <= RANGES_MAX;
+            let refused =
+                receipts.extract_if(.., |one| !has_room || !region.frontier().covers_dot(&one.dot));
+            forged.extend(refused.map(|one| one.dot.clone()));
+            Ok(receipts.into_iter().filter(|one| one.from < one.dot.seq).cloned().collect())
+        })?;
+        if !wide.is_empty() {
+            let state = Arc::clone(shard.state());
+            let name = name.to_owned();
+            forged.extend(account.append_work(move |_| skipping(&state, &name, wide)).await?);
+        }
+        Ok(forged)
+    }
+}
+
+/// Returns the events whose receipts would also pass an event that the group has yet to handle. Waits for the disk.
+fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Vec<Dot>, Refusal> {
+    let group = state.region(|region| region.groups().named(name).cloned())?;
+    let frontier = state.frontier();
+    let mut read = Context::new();
+    let mut found = Vec::new();
+    while !open.is_empty() {
+        for (origin, end) in frontier.iter() {
+            let first =
+                open.iter().filter(|one| one.dot.origin == *origin).map(|one| one.from).min();
+            read.advance(origin, first.map_or(end, |first| Seq(first.0.saturating_sub(1))));
+        }
+        let mut waiting = BTreeSet::new();
+        let step = scan(state, group.settings(), group.skip(&read), |bundle, event| {
+            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+            waiting.extend((!group.has_passed(&dot)).then_some(dot));
+        })
+        .map_err(|error| {
+            Refusal::no_leader(format!("this node cannot read the events: {error}"))
+        })?;
+        let skips = |one: &mut Receipt| {
+            let first = Dot { seq: one.from, ..one.dot.clone() };
+            waiting.range(first..one.dot.clone()).next().is_some()
+        };
+        found.extend(open.extract_if(.., skips).map(|one| one.dot));
+        read = step.read;
+        open.retain(|one| !step.is_end && !read.covers_dot(&one.dot));
+    }
+    Ok(found)
+}
