@@ -1,6 +1,7 @@
 //! Savepoints: cursors with a name. Each is the newest event of a stream, whose metadata says who saved it, and for
 //! which events.
 
+mod plain;
 mod saved;
 
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use super::read::token_of;
 use super::refusal::of_read;
 use saved::{SELECTION, Saved, Selection};
 
+/// Key of a call's metadata with the selection of a subscription, as JSON.
+const DECLARED: &str = "anabranch-selection-bin";
 /// Time after which this node is likely to hold a savepoint that was just saved.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -37,6 +40,10 @@ impl Api {
         let call = self.call_of(&request);
         let group = request.metadata().get(SavepointRequest::GROUP);
         let group = group.map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
+        let declared = request.metadata().get_bin(DECLARED).map(|json| {
+            Selection::declared(&json.to_bytes().unwrap_or_default(), &call.pass)
+                .map_err(|error| invalid(DECLARED, &error.to_string(), 0, 0))
+        });
         let SavepointRequest { name, cursor, session_token } = request.into_inner();
         call.pass.check_some(&Verb::Consume.on(Streams::ALL)).map_err(refusal_status)?;
         let stream = [SAVEPOINT_PREFIX, check_group("name", &name).map_err(Failed::from)?].concat();
@@ -70,6 +77,8 @@ impl Api {
             })?;
             metadata.insert(SELECTION.to_owned(), serde_json::json!(selection).to_string());
             action += &format!(" of group {group}");
+        } else if let Some(selection) = declared.transpose()?.flatten() {
+            metadata.insert(SELECTION.to_owned(), serde_json::json!(selection).to_string());
         }
         let event = Event { metadata, ..Event::bare(stream, "CursorSaved", cursor.clone()) };
         let expectations = self.check_replace(&pass, &name, &event.stream).await?;
@@ -115,7 +124,8 @@ impl Api {
                 expected: Expected::NoStream,
             }]);
         };
-        let may_replace = match (earlier.selection, earlier.author) {
+        let selection = earlier.selection.filter(|selection| !selection.group.is_empty());
+        let may_replace = match (selection, earlier.author) {
             (Some(selection), _) => {
                 of_group(&selection.settings()).iter().all(|rule| pass.may(rule))
             }
@@ -161,7 +171,7 @@ impl Api {
             return Ok(());
         }
         let problem = format!(
-            "was taken for other events, and group {group} would skip some that it has not handled; use a savepoint of this group, or a time"
+            "was taken for other events, or does not say for which, and group {group} would skip some that it has not handled; use a savepoint of this group, or a time"
         );
         Err(refusal_status(Refusal::NotNow(Invalid::new("savepoint", problem, 0, 0))))
     }
@@ -176,9 +186,12 @@ fn any_fits(
 ) -> Result<bool, StoreError> {
     'savepoints: for saved in savepoints {
         for shard in shards {
-            if let Some(selection) = &saved.selection
-                && selection.passes_over(shard.state(), &cut.of_shard(shard.id()), wanted)?
-            {
+            let cut = cut.of_shard(shard.id());
+            let passes_over = match &saved.selection {
+                Some(selection) => selection.passes_over(shard.state(), &cut, wanted)?,
+                None => plain::may_pass_over(shard.state(), &cut, wanted)?,
+            };
+            if passes_over {
                 continue 'savepoints;
             }
         }

@@ -1,5 +1,6 @@
 //! A savepoint as it is stored. Everything here may wait for the disk.
 
+use anabranch_core::atlas::access::{Verb, of_group};
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, EventRef};
@@ -17,9 +18,14 @@ pub(super) const SELECTION: &str = "selection";
 const RECENT: u64 = 16;
 
 /// Events that a savepoint was taken for. Its cursor has passed over all others.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Selection {
-    group: String,
+    /// Empty for the cursor of a subscription.
+    pub(super) group: String,
+    /// The only stream; empty for any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    stream: String,
     category: String,
     types: Vec<String>,
     stream_prefixes: Vec<String>,
@@ -28,7 +34,16 @@ pub(super) struct Selection {
 impl Selection {
     pub(super) fn of(group: &str, settings: &Settings) -> Self {
         let Settings { category, types, stream_prefixes, .. } = settings.clone();
-        Self { group: group.to_owned(), category, types, stream_prefixes }
+        Self { group: group.to_owned(), stream: String::new(), category, types, stream_prefixes }
+    }
+
+    /// Reads what a client says about its subscription. Returns `None` if that left out streams which the caller may not read.
+    pub(super) fn declared(json: &[u8], pass: &Pass) -> serde_json::Result<Option<Self>> {
+        let own = Self { group: String::new(), ..serde_json::from_slice(json)? };
+        let mut rules = of_group(&own.settings()).into_iter();
+        let is_whole =
+            !own.stream.is_empty() || rules.all(|rule| pass.may(&Verb::Read.on(rule.streams)));
+        Ok(is_whole.then_some(own))
     }
 
     /// Returns the settings of a group that gets these events.
@@ -52,22 +67,33 @@ impl Selection {
         other: &Self,
     ) -> Result<bool, StoreError> {
         let selected = self.settings();
-        let wanted = other.settings();
-        if selected == wanted {
+        if selected == other.settings() && self.stream.is_empty() {
             return Ok(false);
         }
         let is_selected = |event: &EventRef<'_>| {
             selected.has(event.stream)
+                && (self.stream.is_empty() || self.stream == event.stream)
                 && (self.types.is_empty() || self.types.iter().any(|kind| kind == event.kind))
         };
-        let group = state.region(|region| region.groups().named(&other.group).ok().cloned());
+        other.waits_in(state, cut, |event| !is_selected(event))
+    }
+
+    /// Returns true if `cut` has an event that `counts`, and that the group has yet to handle.
+    pub(super) fn waits_in(
+        &self,
+        state: &ShardState,
+        cut: &Context,
+        counts: impl Fn(&EventRef<'_>) -> bool,
+    ) -> Result<bool, StoreError> {
+        let wanted = self.settings();
+        let group = state.region(|region| region.groups().named(&self.group).ok().cloned());
         let mut read = group.as_ref().map(|group| group.skip(&Context::new())).unwrap_or_default();
         loop {
             let mut found = false;
             let step = scan(state, &wanted, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 let is_open = group.as_ref().is_none_or(|group| !group.has_passed(&dot));
-                found |= is_open && cut.covers_dot(&dot) && !is_selected(event);
+                found |= is_open && cut.covers_dot(&dot) && counts(event);
             })?;
             if found || step.is_end || step.read.covers(cut) {
                 return Ok(found);
@@ -82,7 +108,7 @@ pub(super) struct Saved {
     pub(super) cursor: Bytes,
     /// `None` if it was saved without access control, or by an earlier version.
     pub(super) author: Option<String>,
-    /// `None` for a cursor that was saved without a group.
+    /// `None` if the client did not say where the cursor came from.
     pub(super) selection: Option<Selection>,
 }
 

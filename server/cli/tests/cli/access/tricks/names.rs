@@ -51,6 +51,32 @@ fn no_group_begins_at_a_savepoint_that_passed_over_its_events() {
 }
 
 #[tokio::test]
+async fn a_plain_savepoint_drops_no_waiting_events_unless_a_like_group_was_there() {
+    let (_dir, node) = Node::alone();
+    let client = node.root();
+    let save_as_earlier_versions = async |group: &str| {
+        node.done(&format!("groups consume {group} --limit 1"));
+        let cursor = client.group(group).describe(None).await.unwrap().cursor;
+        client.save(group, &anabranch_core::Cursor::decode(cursor).unwrap()).await.unwrap();
+    };
+    node.done("append wages-1 Raised");
+    node.done("append orders-1 Placed");
+    for group in ["payroll --category wages", "shop --category orders", "twin --category orders"] {
+        node.done(&format!("groups create {group}"));
+    }
+    save_as_earlier_versions("shop").await;
+    node.done("groups reset payroll end");
+    node.done("groups reset payroll start");
+    node.refuses("groups reset payroll savepoint:shop", "would skip");
+    node.done("groups reset twin savepoint:shop");
+    node.done("groups create new --type Placed --from savepoint:shop");
+    save_as_earlier_versions("payroll").await;
+    for place in ["start", "savepoint:payroll", "savepoint:shop"] {
+        node.done(&format!("groups reset payroll {place}"));
+    }
+}
+
+#[tokio::test]
 async fn each_user_has_its_own_names_of_transactions() {
     let (_dir, node) = Node::alone();
     let alice = node.user("alice", &["append orders"]).await;
