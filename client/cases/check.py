@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from subprocess import check_output
 
-from cluster import BINARY, SOON, Cluster, running
+from cluster import BINARY, SOON, Cluster, running, succeeds
 from projections import check_projections
 
 HERE = Path(__file__).parent
@@ -82,6 +82,20 @@ def check_slips(cluster: Cluster, program: str, file: str) -> None:
     print("ok  slips are errors, and no event is settled before its handler has run")
 
 
+def check_values(cluster: Cluster, program: str, file: str) -> None:
+    endpoint = cluster.endpoints["us"][0]
+    check_output([program, HERE / file, endpoint], timeout=SOON)
+    for command, works in [
+        ("create wage --category wage --from savepoint:tills", False),
+        ("create wage --category wage", True),
+        ("reset wage savepoint:tills", False),
+        ("create till --category till", True),
+        ("reset till savepoint:tills", True),
+    ]:
+        assert succeeds("groups", *command.split(), "--endpoint", endpoint) == works, command
+    print("ok  aggregates have every digit, and a savepoint knows its subscription")
+
+
 def check_sessions(program, file):
     check_output([program, HERE / file], timeout=SOON)
     print("ok  large session tokens are combined in time")
@@ -97,6 +111,7 @@ def main(language, port):
             check_readme(cluster, sys.executable, "readme.py")
             check_groups(cluster, sys.executable, "groups.py")
             check_slips(cluster, sys.executable, "slips.py")
+            check_values(cluster, sys.executable, "values.py")
             check_sessions(sys.executable, "sessions.py")
             check_projections(cluster.endpoints["us"][0])
         else:
@@ -104,6 +119,7 @@ def main(language, port):
             check_readme(cluster, "node", "readme.mjs")
             check_groups(cluster, "node", "groups.mjs")
             check_slips(cluster, "node", "slips.mjs")
+            check_values(cluster, "node", "values.mjs")
             check_sessions("node", "sessions.mjs")
     finally:
         cluster.kill(list(cluster.running))

@@ -1,5 +1,6 @@
 // The client and its calls.
 import { randomBytes } from "node:crypto";
+import { Metadata } from "@grpc/grpc-js";
 import * as check from "./checks.js";
 import { RegionsShort } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
@@ -11,9 +12,16 @@ import { Member } from "./member.js";
 import { Aggregates, Attempts, Events, Groups, type Method, Nodes, refusalOf, Transactions, unary } from "./nodes.js";
 import { Session } from "./session.js";
 import type {
-  Aggregate, Appended, AppendOptions, Batch, ClientOptions, Comparison, Delivery, Event, Expected, FollowOptions,
+  Appended, AppendOptions, Batch, ClientOptions, Comparison, Delivery, Event, ExactAggregate, Expected, FollowOptions,
   GroupOptions, NewEvent, ReadOptions, RetryKey, Selection, Transaction,
 } from "./types.js";
+
+/** Subscriptions that cursors came from. A savepoint records that, so that no other group begins there. */
+const selections = new WeakMap<Uint8Array, Buffer>();
+/** Largest selection that is sent. Proxies refuse large headers. */
+const SELECTION_BYTES = 4096;
+
+type CallOptions = { writes?: true; metadata?: Metadata };
 
 /** Client of one region. Calls may run at the same time. */
 export class Client {
@@ -145,10 +153,13 @@ export class Client {
   async *follow(options: FollowOptions = {}): AsyncGenerator<Batch, void> {
     check.followOptions("options", options);
     const selection = toRequest(options);
+    const { stream, category, types } = options;
+    const described = toJson({ stream: stream ?? "", category: category ?? "", types: types ?? [] });
     let cursor = options.cursor ?? new Uint8Array();
     const request = () => ({ ...selection, follow: true, cursor: cursor.length > 0 ? cursor : undefined });
     for await (const frame of this.stream(Events.Read, request, { endless: true })) {
       if (frame.cursor.length > 0) cursor = frame.cursor;
+      selections.set(cursor, described);
       const events = frame.batch?.events.map(toEvent) ?? [];
       yield { events, cursor, caughtUp: frame.frame === "caughtUp", blockedBy: frame.heartbeat?.blockedBy ?? [] };
     }
@@ -158,7 +169,10 @@ export class Client {
   async save(name: string, cursor: Uint8Array): Promise<void> {
     check.bytes("cursor", cursor);
     if (cursor.length === 0) throw new TypeError("the cursor is empty");
-    await this.call(Groups.Savepoint, { name, cursor }, { writes: true });
+    const metadata = new Metadata();
+    const selection = selections.get(cursor);
+    if (selection && selection.length <= SELECTION_BYTES) metadata.set("anabranch-selection-bin", selection);
+    await this.call(Groups.Savepoint, { name, cursor }, { writes: true, metadata });
   }
 
   /** Returns the cursor that was saved under a name. Throws `Invalid` if there is none. */
@@ -211,7 +225,7 @@ export class Client {
   }
 
   /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
-  async aggregate(stream: string, options: { final?: boolean } = {}): Promise<Aggregate> {
+  async aggregate(stream: string, options: { final?: boolean } = {}): Promise<ExactAggregate> {
     check.aggregateOptions("options", options);
     const { final = false } = options;
     const { answer, tokens } = await this.ask(Aggregates.Get, { stream, final });
@@ -221,7 +235,7 @@ export class Client {
   }
 
   /** Yields the aggregate now, and again after changes. Reconnects without a time limit. */
-  async *watch(stream: string): AsyncGenerator<Aggregate, void> {
+  async *watch(stream: string): AsyncGenerator<ExactAggregate, void> {
     let last;
     for await (const answer of this.stream(Aggregates.Watch, () => ({ stream }), { endless: true })) {
       // A new connection begins with the present aggregate, which may have been delivered already.
@@ -232,7 +246,7 @@ export class Client {
   }
 
   /** Yields the aggregates of a category that meet all conditions, ordered by stream name. */
-  async *query(category: string, where: [string, Comparison, unknown][] = []): AsyncGenerator<Aggregate, void> {
+  async *query(category: string, where: [string, Comparison, unknown][] = []): AsyncGenerator<ExactAggregate, void> {
     for (const [, comparison] of where) check.comparison("comparison", comparison);
     const conditions = where.map(([field, comparison, value]) => ({ field, comparison, value: toJson(value) }));
     const request = { category, conditions, after: "" };
@@ -285,7 +299,7 @@ export class Client {
   private async call<R, A extends { sessionToken: Buffer }>(
     method: Method<R, A>,
     request: NoInfer<R>,
-    options: { writes?: true } = {},
+    options: CallOptions = {},
   ): Promise<A> {
     const { answer, tokens } = await this.ask(method, request, options);
     this.session.add(answer.sessionToken, tokens);
@@ -293,13 +307,13 @@ export class Client {
   }
 
   /** Returns the answer to a request, and the session tokens that were sent with it. */
-  private async ask<R, A>(method: Method<R, A>, request: NoInfer<R>, call: { writes?: true } = {}) {
+  private async ask<R, A>(method: Method<R, A>, request: NoInfer<R>, call: CallOptions = {}) {
     const tokens = await this.tokens();
     const message = { ...request, sessionToken: Buffer.concat(tokens) };
     const attempts = new Attempts(this.nodes, this.timeoutMs, call);
     for (;;) {
       try {
-        return { answer: await unary(attempts.node, method, message, this.attemptTimeoutMs), tokens };
+        return { answer: await unary(attempts.node, method, message, this.attemptTimeoutMs, call.metadata), tokens };
       } catch (error) {
         await attempts.failed(error);
       }
@@ -381,6 +395,11 @@ function toEvent(wire: RecordedEvent__Output): Event {
   return { stream, type, payload, metadata, id, region: wire.dot!.origin!.region, unixMs, revision, position, json };
 }
 
-function toAggregate({ stream, version, value, events, badEvents }: Aggregate__Output, token: Buffer): Aggregate {
-  return { stream, version, value: JSON.parse(value.toString()), events, badEvents, token };
+function toAggregate({ stream, version, value, events, badEvents }: Aggregate__Output, token: Buffer): ExactAggregate {
+  const text = value.toString();
+  const quoted = (part: string) => (part.startsWith('"') ? part : `"${part}"`);
+  const get = () => JSON.parse(text.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, quoted));
+  const rounded = { stream, version, value: JSON.parse(text), events, badEvents, token };
+  // It is not enumerable, so that printing and comparing an aggregate show its value once.
+  return Object.defineProperty(rounded, "exact", { get }) as typeof rounded & ExactAggregate;
 }

@@ -154,10 +154,17 @@ export interface Aggregate {
   stream: string;
   /** Version of the definition. */
   version: number;
+  /** Fields, with numbers rounded to doubles. */
   value: Record<string, unknown>;
   events: number;
   /** Events that the definition does not fit. */
   badEvents: number;
   /** Events that the value includes, for `observed` of `Client.prepare`. */
   token: Uint8Array;
+}
+
+/** Aggregate as the store returns it. */
+export interface ExactAggregate extends Aggregate {
+  /** The value, with each number as a string that has every digit. */
+  readonly exact: Record<string, unknown>;
 }

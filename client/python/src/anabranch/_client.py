@@ -6,11 +6,13 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 from uuid import UUID
 
 import grpc
 
+from . import _cursors
 from ._errors import RegionsShort
 from ._member import Member
 from ._nodes import Attempts, Node, Nodes, refusal_of
@@ -200,6 +202,7 @@ class Client:
         Use a cursor only with the stream, category, types and order that it came from.
         """
         request = _selection(stream, category, types, order)
+        selection = _cursors.describe(request.stream, request.category, request.filter.types)
         request.follow = True
         request.upcast = upcast
         if cursor:
@@ -208,14 +211,16 @@ class Client:
             if frame.cursor:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
-            yield Batch(events, request.cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
+            cursor = _cursors.remember(request.cursor, selection)
+            yield Batch(events, cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
 
     def save(self, name: str, cursor: bytes) -> None:
         """Saves a cursor under a name, for all regions. It replaces an earlier one of that name."""
         if not cursor:
             raise ValueError("the cursor is empty")
         request = groups_pb2.SavepointRequest(name=name, cursor=cursor)
-        self._call(lambda node: node.groups.Savepoint, request, writes=True)
+        metadata = _cursors.metadata_for(cursor)
+        self._call(lambda node: partial(node.groups.Savepoint, metadata=metadata), request, writes=True)
 
     def savepoint(self, name: str) -> bytes:
         """Returns the cursor that was saved under a name. Raises `Invalid` if there is none."""
@@ -421,4 +426,5 @@ def _event(wire: events_pb2.RecordedEvent) -> Event:
 
 
 def _aggregate(wire: aggregates_pb2.Aggregate, token: bytes) -> Aggregate:
-    return Aggregate(wire.stream, wire.version, json.loads(wire.value), wire.events, wire.bad_events, token)
+    text = wire.value.decode()
+    return Aggregate(wire.stream, wire.version, json.loads(text), wire.events, wire.bad_events, token, text)

@@ -63,7 +63,9 @@ class Node:
 
 
 def logged_in(method: Callable, login: Login) -> Callable:
-    return lambda *args, **options: method(*args, metadata=[("authorization", login.authorization())], **options)
+    return lambda *args, metadata=(), **options: method(
+        *args, metadata=[*metadata, ("authorization", login.authorization())], **options
+    )
 
 
 class Nodes:

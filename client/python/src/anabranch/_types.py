@@ -3,6 +3,7 @@ import base64
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Any, Literal
 from uuid import UUID
 
@@ -124,7 +125,13 @@ class Aggregate:
 
     stream: str
     version: int  # version of the definition
-    value: dict[str, Any]
+    value: dict[str, Any]  # fractions are rounded to floats; `exact` has every digit
     events: int
     bad_events: int  # events that the definition does not fit
     token: bytes = field(compare=False)  # events that the value includes, for `observed` of `Client.prepare`
+    _text: str = field(default="", compare=False, repr=False)
+
+    @property
+    def exact(self) -> dict[str, Any]:
+        """The value, with a `Decimal` in place of each float."""
+        return dict(json.loads(self._text or json.dumps(self.value), parse_float=Decimal))
