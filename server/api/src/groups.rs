@@ -1,5 +1,7 @@
 //! The service `anabranch.v1.Groups`: what operators ask for. [`super::consume`] has the calls of members.
 
+mod shards;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use anabranch_core::{
 };
 use anabranch_engine::gateway::validate::{at_most, check_group};
 use anabranch_engine::gateway::{Append, AppendError, Call, Failed, Pass, wire};
-use anabranch_engine::shard::Shard;
+use anabranch_engine::shard::{Shard, group_place};
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
@@ -54,28 +56,37 @@ impl Groups for Api {
         check_group("group", name).map_err(Failed::from)?;
         let settings = &self.group_settings(settings.clone().unwrap_or_default())?;
         check_member(&call.pass, settings)?;
-        self.await_session_in_all(session_token.clone()).await?;
-        self.check_start(&call.pass, name, settings, start.as_ref()).await?;
+        let seen = self.await_session_in_all(session_token.clone()).await?;
+        // A group that exists stays where it is.
+        if self
+            .gateway
+            .shards()
+            .first()
+            .state()
+            .region(|region| region.groups().named(name).is_err())
+        {
+            self.check_start(&call.pass, name, settings, start.as_ref()).await?;
+        }
         let home =
             &if home.is_empty() { self.default_home(settings) } else { region_name("home", home)? };
-        in_each(self.shards_of_rules(), |shard| async move {
-            let seen = self.enter_group(shard, name, session_token.clone()).await?;
-            let after = self.place(shard, start.clone().unwrap_or_default()).await?;
-            self.write_record(shard, call, name, None, seen, |region| {
-                match region.groups().named(name) {
-                    Ok(known) if known.settings() == settings => Ok(None),
-                    Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
-                    Err(_) => Ok(Some(Record::Started {
-                        number: region.groups().next_number(name),
-                        settings: settings.clone(),
-                        home: home.clone(),
-                        after,
-                    })),
-                }
-            })
-            .await
-        })
-        .await
+        let mut after = Context::new();
+        for shard in self.gateway.shards().iter() {
+            after.merge(&self.place(shard, start.clone().unwrap_or_default()).await?);
+        }
+        let first = self.gateway.shards().first();
+        let created = self.write_record(first, call, name, None, seen, |region| {
+            match region.groups().named(name) {
+                Ok(known) if known.settings() == settings => Ok(None),
+                Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
+                Err(_) => Ok(Some(Record::Started {
+                    number: region.groups().next_number(name),
+                    settings: settings.clone(),
+                    home: home.clone(),
+                    after,
+                })),
+            }
+        });
+        self.copy_group(call, name, created.await?).await
     }
 
     async fn change(
@@ -119,6 +130,12 @@ impl Groups for Api {
             self.check_start(&call.pass, name, &settings, Some(start)).await?;
         }
         let asked = required("change", change.as_ref())?;
+        let first = shards.first();
+        if matches!(asked, Asked::Reset(_) | Asked::Delete(_)) && concerned[0].id() == first.id() {
+            let record = |region: &Region| record_for(region, name, asked.clone(), after);
+            let changed = self.write_record(first, call, name, id, seen, record).await?;
+            return self.copy_group(call, name, changed).await;
+        }
         in_each(concerned, |shard| {
             let mut asked = asked.clone();
             if let Asked::Replay(Parked { events }) | Asked::Drop(Parked { events }) = &mut asked
@@ -126,9 +143,8 @@ impl Groups for Api {
             {
                 events.retain(|dot| is_in(shard, dot));
             }
-            let after = after.of_shard(shard.id());
             self.write_record(shard, call, name, id, seen.clone(), move |region| {
-                record_for(region, name, asked, after)
+                record_for(region, name, asked, Context::new())
             })
         })
         .await
@@ -315,7 +331,8 @@ impl Api {
         }
     }
 
-    /// Appends the record that `make` returns. There is none if the group is as wanted already.
+    /// Appends the record that `make` returns. There is none if the group is as wanted already. A start has the
+    /// place for all shards.
     async fn write_record(
         &self,
         shard: &Shard,
@@ -331,10 +348,17 @@ impl Api {
         });
         let repeated =
             || v1::GroupChanged { repeated: true, session_token: token_of(shard, seen.clone()) };
-        let Some(record) = record? else { return Ok(repeated()) };
+        let Some(mut record) = record? else { return Ok(repeated()) };
+        let mut metadata = BTreeMap::new();
+        if let Record::Started { after, .. } = &mut record
+            && self.gateway.shards().count() > 1
+        {
+            metadata = group_place(after);
+            *after = after.of_shard(shard.id());
+        }
         let append = Append {
             seen: seen.clone(),
-            ..Submission::from(Event { id, ..record.event(name) }).into()
+            ..Submission::from(Event { id, metadata, ..record.event(name) }).into()
         };
         match self.gateway.append(call.clone().to(shard), append).await {
             Ok(appended) => {

@@ -41,7 +41,7 @@ pub use clock_guard::{ClockDoubted, Contradiction};
 pub use fitness::Forgetful;
 pub(crate) use founders::{ask_founders, founders_as_answer};
 pub use open::{OpenError, ShardConfig, ShardParts};
-pub use rules::converge_rules;
+pub use rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use siblings::Siblings;
 pub use state::{Applied, ShardState};
 pub use tally::{Tally, Written};

@@ -6,6 +6,7 @@
 
 mod catalog;
 mod compare;
+mod groups;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use self::catalog::Catalog;
 use self::compare::{Repair, repairs};
+pub use self::groups::{GroupStep, GroupSteps, group_place};
 use super::Shard;
 
 /// Pause between two comparisons.
@@ -81,9 +83,11 @@ fn leads(shard: &Shard) -> bool {
 /// Appends a repair, unless its stream has got other events since the comparison than the `written` repairs.
 async fn write(shard: &Shard, repair: Repair, written: u64) -> Result<(), String> {
     let stream = repair.event.stream.clone();
-    let last = (repair.events_before + written).checked_sub(1);
-    let expected = last.map_or(Expected::NoStream, Expected::Revision);
-    let expectations = vec![Expectation { stream: stream.clone(), expected }];
+    let expectations = Vec::from_iter(repair.events_before.map(|before| {
+        let last = (before + written).checked_sub(1);
+        let expected = last.map_or(Expected::NoStream, Expected::Revision);
+        Expectation { stream: stream.clone(), expected }
+    }));
     let submission = Submission { expectations, ..repair.event.into() };
     let appended = shard.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await;
     appended.map_err(|error| format!("{stream} in shard {}: {error}", shard.id()))?;

@@ -15,6 +15,7 @@ use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_schema::STREAM_PREFIX;
 use bytes::Bytes;
 
+use super::groups::Version;
 use crate::shard::{Shard, ShardState};
 
 const PAGE_EVENTS: usize = 256;
@@ -76,12 +77,21 @@ pub(super) struct Catalog {
     listed: usize,
     documents: Vec<String>,
     read: BTreeMap<String, Read>,
+    /// Groups that lacked nothing, with their versions then in the first shard and in this one.
+    pub(super) agreed: BTreeMap<String, [Version; 2]>,
 }
 
 impl Catalog {
     pub(super) fn of(shard: &Shard) -> Self {
         let state = Arc::clone(shard.state());
-        Self { shard: shard.id(), state, listed: 0, documents: Vec::new(), read: BTreeMap::new() }
+        Self {
+            shard: shard.id(),
+            state,
+            listed: 0,
+            documents: Vec::new(),
+            read: BTreeMap::new(),
+            agreed: BTreeMap::new(),
+        }
     }
 
     /// Returns the streams of definitions, policies and schemas. The applied state does not hold their content.

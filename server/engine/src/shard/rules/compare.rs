@@ -11,18 +11,19 @@ use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::region::Region;
 use anabranch_core::retention::Record;
-use anabranch_core::{Event, RegionName, ShardId};
+use anabranch_core::{Dot, Event, RegionName, ShardId, Stamp};
 use anabranch_log::store::StoreError;
 use anabranch_views::retention::rules_in_force;
 
 use super::catalog::{Catalog, Setting};
+use super::groups::{GroupStep, GroupSteps, version};
 
 /// Event that a shard lacks.
 pub(super) struct Repair {
     pub(super) shard: ShardId,
     pub(super) event: Event,
-    /// Number of events that its stream had.
-    pub(super) events_before: u64,
+    /// Number of events that its stream had. The record of a group has a condition of its own.
+    pub(super) events_before: Option<u64>,
     /// True if this region wrote the setting that it follows.
     pub(super) began_here: bool,
 }
@@ -43,6 +44,7 @@ pub(super) fn repairs(catalogs: &mut [Catalog]) -> Result<Vec<Repair>, StoreErro
         pair.retention()?;
         pair.documents()?;
         pair.homes()?;
+        pair.groups()?;
     }
     Ok(found)
 }
@@ -83,6 +85,48 @@ impl Pair<'_> {
                 .region(|region| steps(region.homes(), self.own, &category, wanted));
             for step in steps {
                 self.overwrite(original.as_deref(), copy.as_deref(), step.event());
+            }
+        }
+        Ok(())
+    }
+
+    fn groups(&mut self) -> Result<(), StoreError> {
+        let Catalog { shard, state, agreed, .. } = &mut *self.other;
+        let states = [&self.first.state, &*state];
+        let mut changed = BTreeSet::new();
+        for (nth, state) in states.iter().enumerate() {
+            state.region(|region| {
+                agreed.retain(|name, versions| versions[nth] == version(region, name));
+            });
+        }
+        for state in states {
+            state.region(|region| {
+                let names = region.groups().iter().map(|(name, _)| name);
+                changed.extend(names.filter(|name| !agreed.contains_key(*name)).cloned());
+            });
+        }
+        let is_due = |step: &GroupStep| {
+            step.writer == *self.own
+                && step
+                    .undoes
+                    .as_ref()
+                    .is_none_or(|(dot, stamp)| has_passed(self.first, dot, *stamp))
+        };
+        for name in changed {
+            let versions = states.map(|state| state.region(|region| version(region, &name)));
+            let found = GroupSteps::find(states[0], states[1], *shard, &name)?;
+            let Some(GroupSteps { start, hand_over }) = found else { continue };
+            if start.is_none() && hand_over.is_none() {
+                agreed.insert(name, versions);
+            } else if let Some(GroupStep { event, .. }) =
+                start.into_iter().chain(hand_over).find(is_due)
+            {
+                self.found.push(Repair {
+                    shard: *shard,
+                    event,
+                    events_before: None,
+                    began_here: true,
+                });
             }
         }
         Ok(())
@@ -142,7 +186,9 @@ impl Pair<'_> {
         let is_outdated = |copy: &Setting| {
             original.is_some_and(|one| (copy.version, copy.stamp) < (one.version, one.stamp))
         };
-        if copy.is_none_or(|copy| is_outdated(copy) || self.has_passed(copy)) {
+        if copy
+            .is_none_or(|copy| is_outdated(copy) || has_passed(self.first, &copy.dot, copy.stamp))
+        {
             self.found.push(self.repair(self.other, original, event));
         }
     }
@@ -152,26 +198,30 @@ impl Pair<'_> {
     fn adopt(&mut self, copy: &Setting, event: Event) {
         let is_noted =
             |known: &Repair| known.shard == self.first.shard && known.event.stream == event.stream;
-        if self.has_passed(copy) && !self.found.iter().any(is_noted) {
+        if has_passed(self.first, &copy.dot, copy.stamp) && !self.found.iter().any(is_noted) {
             self.found.push(self.repair(self.first, Some(copy), event));
         }
     }
 
     fn repair(&self, of: &Catalog, follows: Option<&Setting>, event: Event) -> Repair {
         let began_here = follows.is_some_and(|setting| setting.dot.origin.region == *self.own);
-        Repair { shard: of.shard, events_before: of.events_read(&event.stream), event, began_here }
+        Repair {
+            shard: of.shard,
+            events_before: Some(of.events_read(&event.stream)),
+            event,
+            began_here,
+        }
     }
+}
 
-    /// Returns true if the original of `copy` is in the first shard, or will never come.
-    fn has_passed(&self, copy: &Setting) -> bool {
-        let writer = &copy.dot.origin.region;
-        self.first.state.region(|region| {
-            // The watermark does not wait for a parked region.
-            let is_awaited =
-                region.regions().contains(writer) && region.watermark_of(writer) < copy.stamp;
-            copy.stamp <= region.watermark() && !is_awaited
-        })
-    }
+/// Returns true if the original of a copy is in the first shard, or will never come.
+fn has_passed(first: &Catalog, copy: &Dot, stamp: Stamp) -> bool {
+    let writer = &copy.origin.region;
+    first.state.region(|region| {
+        // The watermark does not wait for a parked region.
+        let is_awaited = region.regions().contains(writer) && region.watermark_of(writer) < stamp;
+        stamp <= region.watermark() && !is_awaited
+    })
 }
 
 fn declared<T: Declare>(Setting { event, .. }: &Setting) -> Option<T> {
