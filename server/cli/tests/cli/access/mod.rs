@@ -1,10 +1,12 @@
 //! Users, permissions, quotas and the audit log, at real nodes.
 
 mod certificates;
+mod half_way;
 mod kurrentdb;
 mod lanes;
 mod methods;
 mod quotas;
+mod readers;
 mod tricks;
 
 use std::path::{Path, PathBuf};
@@ -126,13 +128,13 @@ impl Node {
 
     /// Opens a connection that neither retries nor moves to the leader.
     fn channel(&self, user: Option<&str>) -> Channel {
+        self.channel_to(self.url.clone(), user)
+    }
+
+    fn channel_to(&self, url: String, user: Option<&str>) -> Channel {
         let tls =
             ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(&self.config.tls.ca)));
-        let channel = Endpoint::from_shared(self.url.clone())
-            .unwrap()
-            .tls_config(tls)
-            .unwrap()
-            .connect_lazy();
+        let channel = Endpoint::from_shared(url).unwrap().tls_config(tls).unwrap().connect_lazy();
         Channel::new(channel, user.map(|user| Login::password(user, PASSWORD)).unwrap_or_default())
     }
 }

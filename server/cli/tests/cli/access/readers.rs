@@ -1,0 +1,197 @@
+//! Every way to read, times everything that hides or moves an event.
+//!
+//! Each payload has a word between `<~` and `~>`. A way returns all that it got as text, and the test compares the words.
+//! Add a new way to [`Way`], and a new reason to hide an event to [`STREAMS`].
+
+mod sockets;
+mod ways;
+
+use std::time::Instant;
+
+use anabranch_server::config::{Archive, Size};
+
+use super::*;
+use crate::backup::destroy;
+use crate::deleting::is_in_log;
+use crate::lifecycle::at;
+use crate::ports::free_address;
+use ways::{Reader, Way};
+
+/// Stream, subject of its old event, command that hides events, and events that stay. Each stream gets `old` and `new`.
+const STREAMS: [(&str, &str, &str, &[&str]); 11] = [
+    ("open-deleted", "", "delete open-deleted", &[]),
+    ("open-closed", "", "delete open-closed --tombstone", &[]),
+    ("open-truncated", "", "delete open-truncated --before 1", &["new"]),
+    ("open-counted", "", "retention set --stream open-counted --max-events 1", &["new"]),
+    ("open-aged", "", "retention set --stream open-aged --max-age 1s", &[]),
+    ("open-forgotten", "p1", "forget p1", &["new"]),
+    ("open-encrypted", "p2", "", &["old", "new"]),
+    ("open-both", "p2", "delete open-both --before 1", &["new"]),
+    ("open-last", "", "", &["old", "new"]),
+    ("secret-truncated", "", "delete secret-truncated --before 1", &["new"]),
+    ("secret-last", "p2", "", &["old", "new"]),
+];
+
+fn words(text: &str) -> Vec<&str> {
+    let mut words: Vec<_> =
+        text.split("<~").filter_map(|rest| Some(rest.split_once("~>")?.0)).collect();
+    words.sort_unstable();
+    words
+}
+
+/// Returns the words that stay in the streams with a prefix.
+fn kept(prefix: &str) -> Vec<String> {
+    let streams = STREAMS.iter().filter(|(stream, ..)| stream.starts_with(prefix));
+    let mut kept: Vec<_> = streams
+        .flat_map(|(stream, .., kept)| kept.iter().map(move |age| format!("{stream}/{age}")))
+        .collect();
+    kept.sort_unstable();
+    kept
+}
+
+async fn installation() -> (TempDir, Node) {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), "eu");
+    let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
+        config.master_key_command = vec!["echo".into(), "ab".repeat(32)];
+        config.log.segment_size = Size::mib(1);
+        config.listen.kafka = Some(free_address().to_string());
+        config.listen.console = Some(free_address().to_string());
+        config.listen.global = Some(free_address().to_string());
+    });
+    node.user("root", &["administer"]).await;
+    node.user("ann", &["read open", "consume open", "read links"]).await;
+    (dir, node)
+}
+
+async fn write_and_hide(node: &Node) {
+    let client = node.root();
+    for (stream, subject, ..) in STREAMS {
+        let category = anabranch_core::event::category(stream);
+        let [mut old, new] =
+            ["old", "new"].map(|age| event(category).payload(format!("\"<~{stream}/{age}~>\"")));
+        if !subject.is_empty() {
+            old = old.metadata("$subject", subject);
+        }
+        client.append(stream, [old, new]).await.unwrap();
+        let mut kurrent = crate::kurrentdb::Kurrent::over(node.channel(Some("root")));
+        for revision in 0..2 {
+            kurrent
+                .append(&format!("links-{stream}"), revision, "$>", &format!("{revision}@{stream}"))
+                .await
+                .unwrap();
+        }
+    }
+    for (_, _, command, _) in STREAMS.iter().filter(|row| !row.2.is_empty()) {
+        node.done(command);
+    }
+    eventually("the rules have deleted", || {
+        words(&node.done("read --category open")) == kept("open")
+    });
+}
+
+/// Reads in every way, and returns what is wrong.
+async fn faults(node: &Node, stage: &str) -> Vec<String> {
+    let mut faults = Vec::new();
+    // The global order and the offsets follow the log, so events may come late. None may ever be too many.
+    let mut patience = SOON;
+    for (user, category) in
+        [("root", "open"), ("root", "secret"), ("ann", "open"), ("ann", "secret")]
+    {
+        let reader = Reader::new(node, user, category);
+        let allowed = kept(if user == "root" { "" } else { "open" });
+        let is_forbidden = (user, category) == ("ann", "secret");
+        let wanted = if is_forbidden { Vec::new() } else { kept(category) };
+        for way in Way::all() {
+            let began = Instant::now();
+            loop {
+                let read = tokio::time::timeout(SOON, reader.read(way))
+                    .await
+                    .unwrap_or_else(|late| Err(late.into()));
+                let error = read.as_ref().err().map(|error| format!("{error:#}"));
+                let found = words(read.as_deref().unwrap_or_default());
+                let leaks = found.iter().any(|word| !allowed.iter().any(|one| one == word));
+                let is_whole = found.iter().filter(|word| word.starts_with(category)).eq(&wanted);
+                if !leaks
+                    && is_whole
+                    && error
+                        .as_ref()
+                        .is_none_or(|error| is_forbidden && error.contains("no role of ann"))
+                {
+                    break;
+                }
+                if leaks || began.elapsed() >= patience {
+                    faults.push(format!(
+                        "{stage}, {way:?}, {user} reads {category}: {found:?} {error:?}"
+                    ));
+                    patience = Duration::ZERO;
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+    faults
+}
+
+fn start_again(node: &mut Node) {
+    node.process.spawn(anabranch::<&str>([]));
+    node.await_done("append probe Probed");
+}
+
+async fn archive(node: &mut Node, folder: PathBuf) {
+    for _ in 0..3 {
+        node.root()
+            .append("padding-1", event("Padded").payload(vec![b'x'; 600_000]))
+            .await
+            .unwrap();
+    }
+    node.done("delete padding-1");
+    node.process.stop();
+    std::fs::create_dir(&folder).unwrap();
+    let mut config = node.config.clone();
+    config.log.compact_every = Span::millis(100);
+    config.archive = Some(Archive {
+        to: folder.display().to_string(),
+        after: Span::millis(0),
+        ..Archive::default()
+    });
+    std::fs::write(node.process.config(), config.to_toml()).unwrap();
+    start_again(node);
+    eventually("the events have moved", || !is_in_log(&node.process, "<~open-last"));
+    // No cache has them then.
+    node.process.stop();
+    start_again(node);
+}
+
+fn restore(node: &mut Node, dir: &Path) {
+    let [place, keys] = ["backup", "keys"].map(|name| dir.join(name).display().to_string());
+    at(&node.process, &format!("backup create {place} --keys {keys}"));
+    destroy(&mut node.process);
+    node.config.node = 2;
+    node.config.nodes[0].id = 2;
+    std::fs::write(node.process.config(), node.config.to_toml()).unwrap();
+    at(&node.process, &format!("restore {place} --as installation --keys {keys}"));
+    start_again(node);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_way_to_read_shows_the_same_events() {
+    let (dir, mut node) = installation().await;
+    write_and_hide(&node).await;
+    let check = async |node: &Node, stage: &str| {
+        let faults = faults(node, stage).await;
+        assert!(faults.is_empty(), "{}", faults.join("\n"));
+    };
+    check(&node, "as written").await;
+    archive(&mut node, dir.path().join("archive")).await;
+    check(&node, "compacted and archived").await;
+    restore(&mut node, dir.path());
+    check(&node, "restored").await;
+
+    let file = dir.path().join("all.ndjson").display().to_string();
+    node.done(&format!("export {file}"));
+    let (_dir, other) = installation().await;
+    other.done(&format!("import {file}"));
+    check(&other, "exported and imported").await;
+}

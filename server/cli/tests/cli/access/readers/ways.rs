@@ -1,0 +1,251 @@
+//! The ways to read the events of a category.
+
+use anabranch_client::{Event, Filter, Message, Outcome};
+use anabranch_proto::kurrentdb::persistent_subscriptions_client::PersistentSubscriptionsClient;
+use anabranch_proto::kurrentdb::read_response::Content;
+use anabranch_proto::kurrentdb::streams_client::StreamsClient;
+use anabranch_proto::kurrentdb::{self as wire, Empty};
+use anabranch_server::kurrentdb::event::named;
+use anyhow::{Context, Result, ensure};
+use futures_util::{StreamExt, stream};
+
+use super::*;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Target {
+    Streams,
+    Category,
+    Type,
+    All,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Mode {
+    Forwards,
+    Backwards,
+    Subscription,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Way {
+    Native(Target, Order, Mode),
+    Group { upcast: bool },
+    Kurrent(Target, Order, Mode),
+    Links,
+    Persistent,
+    Kafka,
+    Console(Target, &'static str),
+    Export(&'static str),
+}
+
+impl Way {
+    pub fn all() -> Vec<Self> {
+        let mut all = vec![Self::Links, Self::Persistent, Self::Kafka];
+        all.extend([false, true].map(|upcast| Self::Group { upcast }));
+        for (order, name) in [(Order::Regional, "regional"), (Order::Global, "global")] {
+            all.push(Self::Export(name));
+            for target in [Target::Streams, Target::Category, Target::Type, Target::All] {
+                all.extend((target != Target::Type).then_some(Self::Console(target, name)));
+                for mode in [Mode::Forwards, Mode::Backwards, Mode::Subscription] {
+                    all.extend([
+                        Self::Native(target, order, mode),
+                        Self::Kurrent(target, order, mode),
+                    ]);
+                }
+            }
+        }
+        all
+    }
+}
+
+/// A user who wants the events of a category. Their type has the same name.
+pub struct Reader<'a> {
+    node: &'a Node,
+    user: &'a str,
+    category: &'a str,
+    client: Client,
+    regional: Channel,
+    global: Channel,
+}
+
+fn payload(event: &Event) -> String {
+    String::from_utf8_lossy(&event.payload).into_owned()
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(node: &'a Node, user: &'a str, category: &'a str) -> Self {
+        let client = node.builder().login(Login::password(user, PASSWORD)).build().unwrap();
+        let global = node.channel_to(
+            format!("https://{}", node.config.listen.global.as_ref().unwrap()),
+            Some(user),
+        );
+        Self { node, user, category, client, regional: node.channel(Some(user)), global }
+    }
+
+    pub async fn read(&self, way: Way) -> Result<String> {
+        let (Way::Native(Target::Streams, ..)
+        | Way::Kurrent(Target::Streams, ..)
+        | Way::Console(Target::Streams, _)
+        | Way::Links) = way
+        else {
+            return self.read_one(way, self.category).await;
+        };
+        let mut all = String::new();
+        for (stream, ..) in STREAMS.iter().filter(|row| row.0.starts_with(self.category)) {
+            all += &self.read_one(way, stream).await?;
+        }
+        Ok(all)
+    }
+
+    async fn read_one(&self, way: Way, name: &str) -> Result<String> {
+        let Self { node, user, .. } = self;
+        match way {
+            Way::Native(target, order, mode) => self.native(name, target, order, mode).await,
+            Way::Group { upcast } => self.group(upcast).await,
+            Way::Kurrent(target, order, mode) => {
+                match self.kurrent(name, target, order, mode).await {
+                    Err(status)
+                        if status
+                            .metadata()
+                            .get("exception")
+                            .is_some_and(|name| name == "stream-deleted") =>
+                    {
+                        Ok(String::new())
+                    }
+                    read => Ok(read?),
+                }
+            }
+            Way::Links => Ok(self
+                .kurrent(&format!("links-{name}"), Target::Streams, Order::Regional, Mode::Forwards)
+                .await?),
+            Way::Persistent => self.persistent().await,
+            Way::Kafka => sockets::kafka(node, user, name),
+            Way::Console(target, order) => {
+                let query = match target {
+                    Target::Streams => format!("order={order}&stream={name}"),
+                    Target::Category => format!("order={order}&category={name}"),
+                    Target::Type | Target::All => format!("order={order}"),
+                };
+                sockets::console(node, user, &query)
+            }
+            Way::Export(order) => {
+                let output = node.run(&format!("export - --order {order} --user {user}"));
+                ensure!(output.status.success(), text(&output.stderr));
+                Ok(text(&output.stdout))
+            }
+        }
+    }
+
+    async fn native(&self, name: &str, target: Target, order: Order, mode: Mode) -> Result<String> {
+        let client = &self.client;
+        let (read, subscribe) = match target {
+            Target::Streams => (client.read_stream(name), client.subscribe_stream(name)),
+            Target::Category => (client.read_category(name), client.subscribe_category(name)),
+            Target::Type | Target::All => (client.read_all(), client.subscribe_all()),
+        };
+        let filter = Filter::new().types((target == Target::Type).then_some(name));
+        if mode != Mode::Subscription {
+            let read = if mode == Mode::Backwards { read.backwards() } else { read };
+            return Ok(read
+                .order(order)
+                .filter(filter)
+                .collect()
+                .await?
+                .iter()
+                .map(payload)
+                .collect());
+        }
+        let mut subscription = subscribe.order(order).filter(filter).start();
+        let mut all = String::new();
+        loop {
+            match subscription.next().await.context("it has ended")?? {
+                Message::Event(event) => all += &payload(&event),
+                Message::CaughtUp => return Ok(all),
+                _ => {}
+            }
+        }
+    }
+
+    async fn group(&self, upcast: bool) -> Result<String> {
+        let group = self.client.group("readers").upcast(upcast);
+        group.create().category(self.category).await?;
+        let member = group.member();
+        let mut all = String::new();
+        while group.describe(None).await?.lag_events > 0 {
+            let fetched = member.fetch(100).await?;
+            all.extend(fetched.iter().map(|one| payload(&one.event)));
+            member
+                .settle(&Vec::from_iter(
+                    fetched.into_iter().map(|one| (one.receipt, Outcome::Done)),
+                ))
+                .await?;
+        }
+        group.delete().await?;
+        Ok(all)
+    }
+
+    async fn kurrent(
+        &self,
+        name: &str,
+        target: Target,
+        order: Order,
+        mode: Mode,
+    ) -> Result<String, tonic::Status> {
+        let backwards = mode == Mode::Backwards;
+        let [start, end] = [!backwards, backwards].map(|is| is.then_some(Empty {}));
+        let source = match target {
+            Target::Streams => Some(name.to_owned()),
+            Target::Category => Some(format!("$ce-{name}")),
+            Target::Type => Some(format!("$et-{name}")),
+            Target::All => None,
+        };
+        let options = Some(wire::read_request::Options {
+            all: source.is_none().then(|| wire::AllStart { start, end, ..Default::default() }),
+            resolve_links: source.is_some(),
+            stream: source.map(|name| wire::StreamStart {
+                stream: named(&name),
+                start,
+                end,
+                revision: None,
+            }),
+            backwards,
+            subscription: (mode == Mode::Subscription).then_some(Empty {}),
+            ..Default::default()
+        });
+        let channel = if order == Order::Global { &self.global } else { &self.regional };
+        let mut answers = StreamsClient::new(channel.clone())
+            .read(wire::ReadRequest { options })
+            .await?
+            .into_inner();
+        let mut all = String::new();
+        while let Some(answer) = answers.message().await?
+            && !matches!(answer.content, Some(Content::CaughtUp(_)))
+        {
+            all += &format!("{answer:?}");
+        }
+        Ok(all)
+    }
+
+    async fn persistent(&self) -> Result<String> {
+        let mut client = PersistentSubscriptionsClient::new(self.regional.clone());
+        let source = named(&format!("$ce-{}", self.category));
+        let group = rand::random::<u64>().to_string();
+        let options = Some(wire::configure_request::Options {
+            old_stream: source.clone(),
+            group: group.clone(),
+            settings: Some(wire::Settings { resolve_links: true, ..Default::default() }),
+            ..Default::default()
+        });
+        client.create(wire::ConfigureRequest { options }).await?;
+        let join =
+            Some(wire::consume_request::Join { stream: source, group, slots: 100, uuids: None });
+        let requests = stream::iter([wire::ConsumeRequest { join, ..Default::default() }])
+            .chain(stream::pending());
+        let mut answers = client.read(requests).await?.into_inner();
+        let mut all = String::new();
+        while !all.contains("-last/new") {
+            all += &format!("{:?}", answers.message().await?.context("it has ended")?);
+        }
+        Ok(all)
+    }
+}
