@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anabranch_backup::Anchor;
 use anabranch_core::DecodeError;
@@ -24,12 +25,17 @@ use anabranch_log::{Log, Record, RecordKind};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::encoding::{
     committed_from, put_maybe_log_id, put_vote, take_maybe_log_id, take_vote, vote_from,
 };
+use super::group::RaftGroup;
 use super::storage::log_id;
 use super::types::{LogId, Vote, index_of};
+
+/// Time after a start in which a node that is behind expects a leader to bring it up to date.
+const LEADER_WITHIN: Duration = Duration::from_secs(3);
 
 /// The end of the history that a node knows to be committed.
 #[derive(Debug, Clone, Copy)]
@@ -82,7 +88,19 @@ struct Inner {
     /// Newest entry that another voter has called committed.
     committed_elsewhere: Mutex<Option<LogId>>,
     has_asked_all: AtomicBool,
+    started: Instant,
     halted: OnceLock<Diverged>,
+}
+
+impl RaftGroup {
+    /// Returns true if another voter has shown a longer committed history, and no leader is there to send it.
+    pub fn is_left_behind(&self) -> bool {
+        let history = &self.peers().history.0;
+        let Some(theirs) = *history.committed_elsewhere.lock() else { return false };
+        super::restore::committed_index(&history.log) < index_of(&theirs)
+            && history.started.elapsed() > LEADER_WITHIN
+            && !self.is_in_touch()
+    }
 }
 
 impl History {
@@ -92,6 +110,7 @@ impl History {
             voters,
             committed_elsewhere: Mutex::default(),
             has_asked_all: AtomicBool::default(),
+            started: Instant::now(),
             halted: OnceLock::new(),
         }))
     }

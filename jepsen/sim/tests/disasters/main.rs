@@ -267,6 +267,20 @@ fn the_last_copy_survives_nodes_of_both_kinds() {
 }
 
 #[test]
+fn an_older_disk_is_not_served_beside_a_survivor_without_a_quorum() {
+    // This seed has five nodes.
+    for_seeds(47..48, |seed| {
+        let mut trial = Trial::start(seed, 1);
+        trial.strike(&[Fate::RolledBack]);
+        let pair = [trial.nodes[0], trial.nodes[1]];
+        trial.restart(&pair);
+        trial.wait(2 * ELECTION);
+        let shown = trial.read(pair[1]);
+        assert!(shown.is_none_or(|shown| shown.is_superset(&trial.acknowledged)));
+    });
+}
+
+#[test]
 fn recovery_keeps_an_event_that_is_newer_than_the_commit_mark() {
     for_seeds(70..72, |seed| {
         let mut trial = Trial::start(seed, 1);
@@ -288,9 +302,6 @@ fn every_planted_bug_is_found() {
     for bug in Bug::OF_DISASTERS {
         let mut tests = std::process::Command::new(std::env::current_exe().unwrap());
         let ran = tests.arg("older_disks").env("DISASTER_BUG", bug.name()).output().unwrap();
-        assert!(
-            String::from_utf8_lossy(&ran.stdout).contains("shows only"),
-            "{bug:?} is not found"
-        );
+        assert!(String::from_utf8_lossy(&ran.stdout).contains("1 failed"), "{bug:?} is not found");
     }
 }

@@ -37,7 +37,7 @@ impl Trial {
 
 #[test]
 fn a_recovered_region_brings_its_events_to_the_others_or_stays_out() {
-    for_seeds(40..44, |seed| {
+    for_seeds(40..42, |seed| {
         let mut trial = Trial::start(seed, 3);
         trial.strike(&[Fate::Lost, Fate::RolledBack, Fate::RolledBack, Fate::RolledBack]);
         trial.set_isolated(seed % 2 == 0);

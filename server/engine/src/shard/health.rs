@@ -24,8 +24,13 @@ impl Shard {
                  (docs/runbooks/lost-majority.md)",
             );
         }
-        self.raft().is_healing().then_some(
-            "the disk of this node was set back, and the node has not caught up (docs/runbooks/lost-disk.md)",
+        if self.raft().is_healing() {
+            return Some(
+                "the disk of this node was set back, and the node has not caught up (docs/runbooks/lost-disk.md)",
+            );
+        }
+        self.raft().is_left_behind().then_some(
+            "another node holds a longer history, and no leader is there to send it (docs/runbooks/lost-majority.md)",
         )
     }
 
