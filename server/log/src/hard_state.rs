@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode, SALT_BYTES_MAX};
 use crate::error::OpenError;
 
 /// State that belongs to Raft. The log does not read either part. An empty part was never set.
@@ -55,6 +55,8 @@ pub(crate) struct HardStateFile {
     generation: u64,
     /// Slot that may be overwritten; the other one is synced.
     free: u64,
+    /// True if slots are written as [salted blocks](DiskFile::write_salted).
+    pub(crate) is_salted: bool,
 }
 
 /// The file as found when the log was opened.
@@ -90,7 +92,7 @@ impl HardStateFile {
         file.sync()?;
         disk.rename(&new, &path(dir))?;
         disk.sync_dir(dir)?;
-        Ok(Self { file, log, generation: 2, free: 0 })
+        Ok(Self { file, log, generation: 2, free: 0, is_salted: false })
     }
 
     /// Opens the file of an existing log.
@@ -106,10 +108,17 @@ impl HardStateFile {
             return Err(OpenError::HardStateDamaged { path });
         }
         let mut found = [None, None];
+        let mut is_salted = false;
         for (index, found) in found.iter_mut().enumerate() {
             let mut bytes = vec![0; SLOT_BYTES as usize];
             file.read_exact_at(index as u64 * SLOT_BYTES, &mut bytes).map_err(io)?;
             *found = decode(&bytes);
+            if found.is_none() {
+                bytes.truncate(bytes.len() - SALT_BYTES_MAX);
+                file.read_salted(index as u64 * SLOT_BYTES, &mut bytes).map_err(io)?;
+                *found = decode(&bytes);
+                is_salted |= found.is_some();
+            }
         }
         if found.iter().flatten().any(|(owner, _)| *owner != log) {
             return Err(OpenError::Foreign { path });
@@ -120,10 +129,13 @@ impl HardStateFile {
             return Err(OpenError::HardStateDamaged { path });
         };
         // The slot may not have been synced before the crash, or its sync may have failed. From here on it is
-        // relied on, so it is written again: otherwise a sync might not write it.
-        file.write_all_at(index * SLOT_BYTES, &[&encode(log, &slot)]).map_err(io)?;
+        // relied on, so it is written again: otherwise a sync might not write it. The very same bytes go to the
+        // disk, with their salt, so a crash cannot tear them.
+        let mut bytes = vec![0; encode(log, &slot).len() + SALT_BYTES_MAX];
+        file.read_exact_at(index * SLOT_BYTES, &mut bytes).map_err(io)?;
+        file.write_all_at(index * SLOT_BYTES, &[&bytes]).map_err(io)?;
         file.sync().map_err(io)?;
-        let file = Self { file, log, generation: slot.generation, free: 1 - index };
+        let file = Self { file, log, generation: slot.generation, free: 1 - index, is_salted };
         Ok(FoundHardState { file, slot, one_copy_lost })
     }
 
@@ -136,7 +148,11 @@ impl HardStateFile {
         self.generation += 1;
         let generation = self.generation;
         let slot = encode(self.log, &Slot { state: state.clone(), acknowledged, generation });
-        self.file.write_all_at(self.free * SLOT_BYTES, &[&slot])
+        if self.is_salted {
+            self.file.write_salted(self.free * SLOT_BYTES, &slot)
+        } else {
+            self.file.write_all_at(self.free * SLOT_BYTES, &[&slot])
+        }
     }
 
     /// Makes durable what was written.

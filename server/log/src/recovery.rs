@@ -100,6 +100,7 @@ pub(crate) fn open(
         files: Default::default(),
         open_segments: Default::default(),
         syncs: Default::default(),
+        salts: Default::default(),
         monotonic: Default::default(),
         disk,
     });

@@ -17,6 +17,9 @@ use std::sync::Arc;
 pub use memory::MemoryDisk;
 pub use real::RealDisk;
 
+/// Most bytes that [`DiskFile::write_salted`] adds to a block.
+pub const SALT_BYTES_MAX: usize = 32;
+
 /// Way to open a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
@@ -82,6 +85,15 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// `StorageFull` if there is no room; any first part may have been written.
     fn write_all_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()>;
+    /// Overwrites a block within the file. An encrypted file uses a new key stream each time, and needs up to
+    /// [`SALT_BYTES_MAX`] more bytes for that. Only [`read_salted`](Self::read_salted) can read the block.
+    fn write_salted(&self, offset: u64, block: &[u8]) -> io::Result<()> {
+        self.write_all_at(offset, &[block])
+    }
+    /// Fills `buf` with the block at `offset`. Bytes beyond its end are arbitrary.
+    fn read_salted(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(offset, buf)
+    }
     /// Makes the file's content and length durable.
     ///
     /// # Errors

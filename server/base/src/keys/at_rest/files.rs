@@ -3,12 +3,14 @@
 //! ```text
 //!   number of the data key (4) | salt (16) | ChaCha20 of the content
 //! ```
+//!
+//! A salted block within a file has the same layout, with a head of its own.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use anabranch_log::disk::{Disk, DiskFile, Lock, OpenMode};
+use anabranch_log::disk::{Disk, DiskFile, Lock, OpenMode, SALT_BYTES_MAX};
 use chacha20::ChaCha20;
 use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use parking_lot::Mutex;
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use super::{AtRest, Purpose, random};
 
 const HEAD_BYTES: u64 = 20;
+const _: () = assert!(HEAD_BYTES as usize <= SALT_BYTES_MAX);
 
 type Head = [u8; HEAD_BYTES as usize];
 
@@ -65,11 +68,11 @@ impl EncryptedFile {
         Ok(*known.insert(head))
     }
 
-    /// Gives an empty file a new key, so that its new content shares nothing with an earlier one.
+    /// Draws a new key, so that a new content shares nothing with an earlier one.
     fn new_head(&self) -> Head {
         let mut head: Head = random(&*self.keys.seeds);
         head[..4].copy_from_slice(&self.keys.newest());
-        *self.head.lock().insert(head)
+        head
     }
 
     /// Encrypts or decrypts the bytes at an offset.
@@ -97,7 +100,7 @@ impl DiskFile for EncryptedFile {
 
     fn write_all_at(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let len = self.len()?;
-        let head = if len == 0 { self.new_head() } else { self.head()? };
+        let head = if len == 0 { *self.head.lock().insert(self.new_head()) } else { self.head()? };
         // A gap must read as zeroes.
         let start = offset.min(len);
         // After a failed sync, callers write a file again from its beginning. The head needs that too.
@@ -107,6 +110,20 @@ impl DiskFile for EncryptedFile {
         parts.iter().for_each(|part| bytes.extend_from_slice(part));
         self.turn(&head, start, &mut bytes[skipped..])?;
         self.plain.write_all_at(HEAD_BYTES + start - skipped as u64, &[&bytes])
+    }
+
+    fn write_salted(&self, offset: u64, block: &[u8]) -> io::Result<()> {
+        let head = self.new_head();
+        let mut bytes = [&head[..], block].concat();
+        self.turn(&head, 0, &mut bytes[head.len()..])?;
+        self.plain.write_all_at(HEAD_BYTES + offset, &[&bytes])
+    }
+
+    fn read_salted(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        let mut head = Head::default();
+        self.plain.read_exact_at(HEAD_BYTES + offset, &mut head)?;
+        self.plain.read_exact_at(2 * HEAD_BYTES + offset, buf)?;
+        self.turn(&head, 0, buf)
     }
 
     fn sync(&self) -> io::Result<()> {
