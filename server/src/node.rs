@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::signing::Scheme;
-use anabranch_core::{Incarnation, ShardId};
+use anabranch_core::{Format, Incarnation, ShardId};
 use anabranch_gossip::{
     Callers, Gossip, GossipConfig, LiveTls, ReadOn, Served, Source, Tuning, WallClock,
 };
@@ -86,6 +86,8 @@ pub struct Environment {
     pub scheme: Arc<dyn Scheme>,
     /// Words to other regions. Tests make a hostile region with it.
     pub tell: Tell,
+    /// Newest format that the node reads. Tests make an older release with it.
+    pub reads: Format,
 }
 
 impl Environment {
@@ -99,6 +101,7 @@ impl Environment {
             gossip: Arc::new(anabranch_gossip::Environment::udp),
             scheme: Arc::new(Ed25519),
             tell: Arc::new(|source| source),
+            reads: Format::NEWEST,
         }
     }
 }
@@ -179,7 +182,7 @@ impl Node {
         let gossip_world = open_gossip(&config, &environment).await?;
         let (publish, gossip_known) = watch::channel(None);
         let identity = Identity::new(config.region.clone(), config.node);
-        let identity = Arc::new(identity.of_cluster(&config.cluster));
+        let identity = Arc::new(identity.of_cluster(&config.cluster).reading(environment.reads));
         let traces = match &config.collector {
             Some(to) => Traces::to(to, &environment.net, config.region.as_str(), config.node.0)?,
             None => Traces::default(),

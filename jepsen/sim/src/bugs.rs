@@ -33,6 +33,7 @@ pub fn all(seed: u64) -> Vec<String> {
     let may_lie = (crate::cluster::LEAN_FROM..crate::cluster::DELETING_FROM).contains(&seed);
     let bugs = Bug::ALL
         .iter()
+        .filter(|bug| !Bug::OF_UPGRADES.contains(bug))
         .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
         .filter(|bug| !Bug::OF_DISASTERS.contains(bug))
         .filter(|bug| may_lie || !Bug::OF_SIGNATURES.contains(bug))

@@ -54,6 +54,10 @@ impl Liar {
 }
 
 impl Source for Liar {
+    fn format(&self) -> anabranch_core::Format {
+        self.honest.format()
+    }
+
     fn digests(&self) -> Vec<Digest> {
         let mut digests = self.honest.digests();
         let Some((own, others)) = digests.split_first_mut() else { return digests };

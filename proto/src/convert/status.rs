@@ -23,6 +23,26 @@ pub async fn status_of_all<E, F: Future<Output = Result<StatusResponse, E>>>(
     Ok(all)
 }
 
+impl StatusResponse {
+    /// Returns the release of the node that has answered, for people. Releases up to 0.2.0 all call themselves 0.1.0.
+    pub fn release(&self) -> &str {
+        if self.format == 0 { UNANNOUNCED } else { &self.version }
+    }
+}
+
+impl crate::v1::NodeStatus {
+    /// Returns the release of the node for people, if it was heard.
+    pub fn release(&self) -> Option<&str> {
+        (self.reads > 0).then_some(if self.version.is_empty() {
+            UNANNOUNCED
+        } else {
+            &self.version
+        })
+    }
+}
+
+const UNANNOUNCED: &str = "0.2.0 or older";
+
 /// Returns one status for all shards. Counts are added up, and the worst state stands for all. Leader, term
 /// and nodes are those of the first shard. The leader is 0 if any shard lacks one.
 pub fn whole_status(shards: Vec<StatusResponse>) -> StatusResponse {
@@ -48,6 +68,7 @@ fn add(mut all: StatusResponse, shard: StatusResponse) -> StatusResponse {
         *sum = sum.saturating_add(more);
     }
     all.leader = if shard.leader == 0 { 0 } else { all.leader };
+    all.format = all.format.min(shard.format);
     all.stamp = all.stamp.max(shard.stamp);
     all.remembered_after_unix_ms = all.remembered_after_unix_ms.max(shard.remembered_after_unix_ms);
     all.frontier.get_or_insert_default().dots.extend(shard.frontier.unwrap_or_default().dots);

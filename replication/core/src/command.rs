@@ -15,6 +15,7 @@ use crate::bundle::{Bundle, BundleHeader};
 use crate::codec::{DecodeError, Put, Reader, varint_len};
 use crate::digest::Digest;
 use crate::event::Request;
+use crate::format::Format;
 use crate::id::{Incarnation, Origin, RegionName};
 use crate::retention::Deleted;
 use crate::signing::Secret;
@@ -76,6 +77,11 @@ pub enum Command {
         /// Secret to sign with.
         secret: Secret,
     },
+    /// The log may use the features of a format from now on. Nodes that do not read it must not go past this entry.
+    Finalize {
+        /// New format of the log, unless it has a later one.
+        format: Format,
+    },
 }
 
 /// Genesis of a region with one shard.
@@ -91,6 +97,7 @@ const GENESIS_WITH_SECRET: u8 = 7;
 /// Import whose digests may have signatures.
 const IMPORT_SIGNED: u8 = 8;
 const SIGN: u8 = 9;
+const FINALIZE: u8 = 10;
 
 impl PlacedBundle {
     fn encoded_len(&self) -> usize {
@@ -193,8 +200,17 @@ impl Command {
                 out.put_byte(SIGN);
                 out.put(&secret.0);
             }
+            Self::Finalize { format } => out.put(&[FINALIZE, format.0]),
         }
         out.into()
+    }
+
+    /// Returns the format if these bytes are a [`Finalize`](Self::Finalize). Decodes no other command.
+    pub fn finalizes(encoded: &[u8]) -> Option<Format> {
+        match encoded {
+            [FINALIZE, format] => Some(Format(*format)),
+            _ => None,
+        }
     }
 
     /// Reads what [`encode`](Self::encode) wrote. The bundles share `bytes`. Their chain hashes are
@@ -233,6 +249,7 @@ impl Command {
             CLOSE => Self::Close { stamp: Stamp(reader.u64("close stamp")?) },
             RENEW => Self::Renew { incarnation: Incarnation(reader.u128("incarnation")?) },
             SIGN => Self::Sign { secret: Secret(reader.array("secret")?) },
+            FINALIZE => Self::Finalize { format: Format(reader.byte("format")?) },
             value => {
                 return Err(DecodeError::Invalid { what: "command kind", value: value.into() });
             }
@@ -246,9 +263,11 @@ impl Command {
         match self {
             Self::Local { placed, .. } => std::slice::from_ref(placed),
             Self::Import { bundles, .. } => bundles,
-            Self::Genesis { .. } | Self::Close { .. } | Self::Renew { .. } | Self::Sign { .. } => {
-                &[]
-            }
+            Self::Genesis { .. }
+            | Self::Close { .. }
+            | Self::Renew { .. }
+            | Self::Sign { .. }
+            | Self::Finalize { .. } => &[],
         }
     }
 

@@ -47,6 +47,10 @@ pub trait Declare: Sized {
     fn category(&self) -> &str;
     /// Returns the version. The highest version applies.
     fn version(&self) -> u32;
+    /// Returns true if a stored payload names the format that its content needs.
+    fn is_marked_in(&self, _payload: &Json) -> bool {
+        true
+    }
 
     /// Returns the stream that holds a category's declarations.
     fn stream_of(category: &str) -> String {
@@ -66,6 +70,10 @@ pub trait Declare: Sized {
         let json: Json = serde_json::from_slice(payload).map_err(NoDeclaration::NoJson)?;
         let bad = |problem| NoDeclaration::Bad { what: Self::WHAT, problem };
         let declaration = Self::from_json(&json).map_err(bad)?;
+        // An event that an earlier release has ignored must not begin to count.
+        if !declaration.is_marked_in(&json) {
+            return Err(NoDeclaration::Format);
+        }
         if Self::stream_of(declaration.category()) == stream {
             Ok(declaration)
         } else {
@@ -173,6 +181,9 @@ pub enum NoDeclaration<B: Error + 'static> {
         #[source]
         problem: B,
     },
+    /// The payload does not name the format that its content needs.
+    #[error("its `format` is missing, or is not the one that its content needs")]
+    Format,
     /// The event is in the stream of another category.
     #[error("it is about {0}, which does not belong in this stream")]
     Elsewhere(String),

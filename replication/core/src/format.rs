@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::refusal::{Invalid, Refusal};
+
 /// Level of everything that nodes must understand alike. A node reads all formats up to its newest one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Format(pub u8);
@@ -11,6 +13,19 @@ impl Format {
     pub const BASE: Self = Self(2);
     /// Newest format that this release reads.
     pub const NEWEST: Self = Self(3);
+
+    /// Returns true if a log of this format may use a feature.
+    pub fn allows(self, feature: Feature) -> bool {
+        self >= feature.since
+    }
+
+    /// Checks that a node which `reads` formats up to that one understands this one.
+    ///
+    /// # Errors
+    /// [`TooNew`].
+    pub fn check_readable(self, reads: Self) -> Result<(), TooNew> {
+        if self <= reads { Ok(()) } else { Err(TooNew { format: self, reads }) }
+    }
 }
 
 impl Default for Format {
@@ -23,4 +38,47 @@ impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
+}
+
+/// Something that earlier releases would misread. It is refused until the log has its format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Feature {
+    /// First format that has it.
+    pub since: Format,
+    name: &'static str,
+}
+
+impl Feature {
+    /// Numbers in the statements of aggregates that are not plain 64-bit integers.
+    pub const FRACTIONS: Self = Self::new(3, "a fraction, exponent or huge number in a statement");
+    /// A new key stream for each write of an encrypted hard state.
+    pub const SALTED_HARD_STATE: Self = Self::new(3, "a salted hard state");
+
+    const fn new(since: u8, name: &'static str) -> Self {
+        assert!(since <= Format::NEWEST.0);
+        Self { since: Format(since), name }
+    }
+
+    /// Returns the refusal of a request whose `field` uses the feature too early. `obstacles` name nodes and regions.
+    pub fn refusal(self, field: &str, obstacles: &[String]) -> Refusal {
+        let Self { since, name } = self;
+        let obstacles: String = obstacles.iter().flat_map(|obstacle| ["; ", obstacle]).collect();
+        let problem = format!(
+            "{name} needs format {since}{obstacles}; once all nodes are upgraded, run `anabranch upgrade finalize`"
+        );
+        Refusal::NotNow(Invalid::new(field, problem, 0, 0))
+    }
+}
+
+/// Error: a log has a format that this node does not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the installation is finalized at format {format}, but this node reads formats up to {reads}; start it with a \
+     newer release (docs/upgrading.md)"
+)]
+pub struct TooNew {
+    /// Format of the log.
+    pub format: Format,
+    /// Newest format that the node reads.
+    pub reads: Format,
 }

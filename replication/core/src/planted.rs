@@ -36,6 +36,10 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// An upgrade is finalized although a node has not reported its release (law of upgrades).
+    UnheardNodeIgnored = "unheard-node-ignored",
+    /// A finalized log gives its events to a log of an older format (law of upgrades).
+    OlderFormatServed = "older-format-served",
     /// The global order delivers an event while another shard can still bring an earlier one (law 6).
     ShardsNotAwaited = "shards-not-awaited",
     /// A shard stamps its events without regard to the other shards (law 10).
@@ -328,6 +332,9 @@ impl Bug {
         Self::AnyRegionSettles,
         Self::SettledOnItsWayMissed,
     ];
+
+    /// Bugs about upgrades. The simulation's test `upgrades` finds them.
+    pub const OF_UPGRADES: &[Self] = &[Self::UnheardNodeIgnored, Self::OlderFormatServed];
 
     /// Bugs about the members. The random model of this crate finds them: it makes thousands of
     /// changes in the time in which the simulation makes one.

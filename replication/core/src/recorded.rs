@@ -116,6 +116,7 @@ fn secrets_and_signatures_keep_their_bytes() {
     };
     for (name, command) in [
         ("command-genesis-with-secret", &genesis),
+        ("command-finalize", &Command::Finalize { format: crate::Format(3) }),
         ("command-sign", &Command::Sign { secret }),
         ("command-import-signed", &import),
     ] {

@@ -34,6 +34,7 @@ mod requests;
 mod restore;
 mod signatures;
 mod streams;
+mod upgrade;
 
 pub use checkpoint::Snapshot;
 pub use fingerprint::{BUCKETS, Fingerprint, bucket_of};
@@ -48,12 +49,12 @@ use crate::atlas::access::{self, Access};
 use crate::atlas::members::{Members, Vote};
 use crate::bundle::{Bundle, Chain};
 use crate::class::{Change, Declared, Homes};
-use crate::codec::DecodeError;
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::declared::{Declare, Versions};
 use crate::digest::Digest;
 use crate::event::{EventRef, Request, RequestRef};
+use crate::format::Format;
 use crate::groups::{Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
@@ -80,9 +81,6 @@ pub enum Outcome {
 /// Reason why a command was refused. It is the same on every node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The bytes are not a valid command.
-    #[error("the entry is not a valid command: {0}")]
-    Undecodable(#[from] DecodeError),
     /// The log has no genesis command yet.
     #[error("the log has no genesis command yet")]
     NoGenesis,
@@ -180,6 +178,7 @@ impl OriginHead {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Region {
     identity: Option<Identity>,
+    format: Format,
     /// Next regional position. It equals the number of events held.
     position: u64,
     /// Highest stamp that the log holds or has promised. Later events of this region get higher ones.
@@ -238,6 +237,7 @@ impl Region {
             Command::Close { stamp } => self.close(*stamp),
             Command::Renew { incarnation } => self.renew(*incarnation),
             Command::Sign { secret } => self.sign(secret),
+            Command::Finalize { format } => self.finalize(*format),
         };
         let held = self.frontier.events();
         assert_eq!(self.position, held, "positions are dense: one for each event in the frontier");

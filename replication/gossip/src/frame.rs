@@ -7,7 +7,7 @@
 
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::signing::SignedHead;
-use anabranch_core::{DecodeError, Digest, NodeId, Origin, RegionName, Seq, ShardId};
+use anabranch_core::{DecodeError, Digest, Format, NodeId, Origin, RegionName, Seq, ShardId};
 use bytes::{Buf, Bytes, BytesMut};
 
 /// Version of the wire. Both hellos must carry the same one. Version 2 added questions.
@@ -85,6 +85,9 @@ pub enum Frame {
     },
     /// Server to puller: digests and heartbeat.
     Report(Report),
+    /// Both directions: the sender's log has this format now. Never sent for [`Format::BASE`], because release 0.2.0
+    /// ends the session at this frame.
+    Format(Format),
 }
 
 const HELLO: u8 = 1;
@@ -94,6 +97,7 @@ const BUNDLE: u8 = 4;
 const REPORT: u8 = 5;
 /// Report with signatures. Only a log that signs sends it.
 const REPORT_SIGNED: u8 = 6;
+const FORMAT: u8 = 7;
 
 impl Frame {
     /// Returns the bytes of the frame, including its length.
@@ -118,6 +122,7 @@ impl Frame {
                 out.put(bundle);
             }
             Self::Report(report) => report.encode(&mut out),
+            Self::Format(format) => out.put(&[FORMAT, format.0]),
         }
         let len = u32::try_from(out.len() - LENGTH_BYTES).expect("bundles are a few megabytes");
         out[..LENGTH_BYTES].copy_from_slice(&len.to_le_bytes());
@@ -139,6 +144,7 @@ impl Frame {
             },
             UNWANT => Self::Unwant { id: WantId(reader.u32("want id")?) },
             BUNDLE => Self::Bundle { id: WantId(reader.u32("want id")?), bundle: reader.rest() },
+            FORMAT => Self::Format(Format(reader.byte("format")?)),
             kind @ (REPORT | REPORT_SIGNED) => Self::Report(Report::decode(kind, &mut reader)?),
             value => return Err(DecodeError::Invalid { what: "frame kind", value: value.into() }),
         };

@@ -53,6 +53,7 @@ fn name_of(frame: &Frame) -> &'static str {
         Frame::Hello(Hello { origin: Some(_), .. }) => "frame-hello",
         Frame::Hello(Hello { origin: None, .. }) => "frame-hello-without-log",
         Frame::Want { .. } => "frame-want",
+        Frame::Format(_) => "frame-format",
         Frame::Unwant { .. } => "frame-unwant",
         Frame::Bundle { .. } => "frame-bundle",
         Frame::Report(Report { heads, .. }) if heads.is_empty() => "frame-report",
@@ -81,6 +82,7 @@ fn frames() -> [Frame; 7] {
         hello(None),
         Frame::Want { id: WantId(1), origin: eu.clone(), from: Seq(300) },
         Frame::Unwant { id: WantId(1) },
+        Frame::Format(anabranch_core::Format(3)),
         Frame::Bundle { id: WantId(2), bundle: history("eu", 1, 2)[0].encoded().clone() },
         Frame::Report(Report {
             clock_unix_ms: 1_800_000_000_000,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::signing::SignedHead;
-use anabranch_core::{Bundle, Digest, Origin, RegionName, Seq, ShardId};
+use anabranch_core::{Bundle, Digest, Format, Origin, RegionName, Seq, ShardId};
 use bytes::Bytes;
 use tokio::sync::watch;
 
@@ -57,6 +57,11 @@ pub trait Source: Send + Sync + 'static {
     /// Returns `None` until the log has its first command, and again once the region has removed this
     /// node. Sessions that others have opened end then.
     fn origin(&self) -> Option<Origin>;
+
+    /// Returns the format of this log. Only logs that have reached it get bundles.
+    fn format(&self) -> Format {
+        Format::BASE
+    }
 
     /// Returns the newest known digest of every origin, for relaying. The region's own digest comes
     /// first.

@@ -59,6 +59,9 @@ impl Service for Api {
         let definition = Definition::from_json(&json)
             .map_err(|error| invalid("definition", &error.to_string(), 0, 0))?;
         self.check(&request, &Verb::Declare.on(Streams::Category(definition.category.clone())))?;
+        if let Some(feature) = definition.needs() {
+            self.require(feature, "definition").await?;
+        }
         self.finish_defining(&request, &definition).await?;
         in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
     }

@@ -1,5 +1,8 @@
 //! The service `anabranch.v1.Cluster`.
 
+mod survey;
+mod upgrade;
+
 use std::collections::BTreeMap;
 
 use anabranch_base::env::is_address;
@@ -48,6 +51,23 @@ impl Cluster for Api {
         let made = account.long_work(move |_| api.fingerprint_of(&shard, &request.buckets)).await?;
         account.check()?;
         Ok(Response::new(made))
+    }
+
+    async fn upgrade(
+        &self,
+        request: Request<v1::UpgradeRequest>,
+    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+        self.check(&request, &Rule::OPERATE)?;
+        if !request.get_ref().finalize {
+            return Ok(Response::new(self.upgrade_status().await));
+        }
+        let finalizing = self.finalize(request.metadata());
+        if was_forwarded(request.metadata()) {
+            return finalizing.await;
+        }
+        self.gateway
+            .audited(&self.pass(request.extensions()), "finalize the upgrade", finalizing)
+            .await
     }
 
     async fn change_membership(

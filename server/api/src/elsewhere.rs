@@ -255,6 +255,24 @@ impl Api {
             .map_err(|error| Status::unavailable(format!("the answer of region {region}: {error}")))
     }
 
+    /// Returns the status of a shard in any region, from its leader if that can be reached.
+    pub(super) async fn status_in(
+        &self,
+        region: &RegionName,
+        shard: ShardId,
+        within: Duration,
+    ) -> Result<v1::StatusResponse, Status> {
+        let request = v1::StatusRequest { shard: shard.0.into() };
+        if region != self.gateway.identity().region() {
+            return self.call_in(region, STATUS, &request, within).await;
+        }
+        let message = request.encode_to_vec().into();
+        let call = Call { method: STATUS.to_owned(), message, ..Call::default() };
+        let way = Way { within: 2 * within, may_pass_on: true, may_relay: false };
+        let answer = self.answer_as_region(self.gateway.own_pass(), call, way).await?;
+        Message::decode(answer).map_err(|error| Status::unavailable(error.to_string()))
+    }
+
     /// Asks the coordinator of a region, which has the time `within` for its answer. The question may arrive twice.
     pub async fn coordinate_in(
         &self,

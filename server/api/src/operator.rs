@@ -50,6 +50,15 @@ impl Cluster for Operator {
         api.fingerprint(request).await
     }
 
+    async fn upgrade(
+        &self,
+        mut request: Request<v1::UpgradeRequest>,
+    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+        let (api, pass) = self.enter(&request)?;
+        request.extensions_mut().insert(pass);
+        api.upgrade(request).await
+    }
+
     /// Changes the members if this node is the leader. The leader must see the caller's certificate itself,
     /// so the request is not passed on.
     async fn change_membership(

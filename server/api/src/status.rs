@@ -13,7 +13,7 @@ use anabranch_gossip::LinkState;
 use anabranch_log::Lack;
 use anabranch_proto::convert::{incarnation_bytes, invalid};
 use anabranch_proto::v1;
-use anabranch_raft::{GroupStatus, Node};
+use anabranch_raft::{GroupStatus, Identity, Node};
 use bytes::Bytes;
 use tonic::Status;
 
@@ -59,7 +59,7 @@ impl Api {
             last_index: group.last_index,
             applied_index: group.applied,
             global_position: order.position,
-            nodes: nodes(&group),
+            nodes: nodes(&group, self.gateway.identity()),
             regions,
             outside,
             log_bytes: shard.log_bytes(),
@@ -81,6 +81,7 @@ impl Api {
                 region.frontier().iter().filter(|(life, _)| region.membership().is_former(life));
             status.former =
                 former.map(|(life, seq)| (&Dot { origin: life.clone(), seq }).into()).collect();
+            status.format = region.format().0.into();
             status.position = region.position();
             status.stamp = region.last_stamp().0;
             status.frontier = Some(region.frontier().into());
@@ -305,16 +306,23 @@ fn marks(state: &ShardState) -> Vec<v1::GlobalMark> {
     newest_first.take(MARKS_MAX).map(wire).collect()
 }
 
-fn nodes(group: &GroupStatus) -> Vec<v1::NodeStatus> {
+fn nodes(group: &GroupStatus, identity: &Identity) -> Vec<v1::NodeStatus> {
     let node = |voter: bool| {
         move |(id, node): (&u64, &Node)| {
             let follower = group.followers.get(id);
+            let announced = identity.announced(*id);
+            let announced = announced.as_ref();
             v1::NodeStatus {
                 node: *id,
                 address: node.api_address.clone(),
                 voter,
                 matched_index: follower.map(|follower| follower.matched),
                 lag_entries: follower.map(|follower| follower.lag),
+                version: announced
+                    .map(|node| String::from_utf8_lossy(&node.version).into_owned())
+                    .unwrap_or_default(),
+                reads: announced.map_or(0, |node| node.reads.0.into()),
+                silent_ms: announced.map(|node| short_ms(node.at.elapsed()).into()),
             }
         }
     };

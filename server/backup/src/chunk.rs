@@ -11,6 +11,8 @@ const VERSION: u8 = 1;
 const BLANK: u8 = 1;
 const COMMAND: u8 = 2;
 const MEMBERSHIP: u8 = 3;
+/// Command that finalizes. Release 0.2.0 would restore it and pass over it, but refuses this kind.
+const FINALIZE: u8 = 4;
 
 /// Description of one chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +35,7 @@ impl Chunk {
             assert_eq!(record.index, index, "a log has no gaps");
             out.put_byte(match record.kind {
                 RecordKind::Blank => BLANK,
+                RecordKind::Command if Command::finalizes(&record.payload).is_some() => FINALIZE,
                 RecordKind::Command => COMMAND,
                 RecordKind::Membership => MEMBERSHIP,
             });
@@ -65,7 +68,7 @@ fn decode_record(reader: &mut Reader, index: u64) -> Result<Record, DecodeError>
     let what = "kind of an entry";
     let kind = match reader.byte(what)? {
         BLANK => RecordKind::Blank,
-        COMMAND => RecordKind::Command,
+        COMMAND | FINALIZE => RecordKind::Command,
         MEMBERSHIP => RecordKind::Membership,
         value => return Err(DecodeError::Invalid { what, value: value.into() }),
     };

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_core::DecodeError;
 use anabranch_core::codec::{Put, Reader};
+use anabranch_core::{DecodeError, Format};
 use bytes::Bytes;
 use openraft::impls::Vote as OpenraftVote;
 
@@ -68,20 +68,29 @@ pub(super) fn take_vote(reader: &mut Reader) -> Result<Vote, DecodeError> {
     Ok(OpenraftVote { leader_id: LeaderId { term, node_id }, committed })
 }
 
-/// Encodes a vote for the hard state.
-pub(super) fn vote_bytes(vote: &Vote) -> Bytes {
+/// Encodes a vote for the hard state. In a finalized log, the format is its version.
+pub(super) fn vote_bytes(vote: &Vote, format: Format) -> Bytes {
     let mut out = Vec::with_capacity(24);
-    put_version(&mut out);
+    out.put_byte(if format > Format::BASE { format.0 } else { VERSION });
     put_vote(&mut out, vote);
     out.into()
+}
+/// Returns the format in the bytes of [`vote_bytes`].
+pub(super) fn format_of_vote(bytes: &[u8]) -> Format {
+    bytes.first().map_or(Format::BASE, |version| Format(*version).max(Format::BASE))
 }
 /// Decodes the bytes of [`vote_bytes`]. Empty bytes mean that no vote was ever saved.
 pub(super) fn vote_from(bytes: Bytes) -> Result<Option<Vote>, DecodeError> {
     if bytes.is_empty() {
         return Ok(None);
     }
+    let is_finalized = format_of_vote(&bytes) > Format::BASE;
     let mut reader = Reader::new(bytes);
-    take_version(&mut reader, "version of the vote")?;
+    if is_finalized {
+        reader.byte("format")?;
+    } else {
+        take_version(&mut reader, "version of the vote")?;
+    }
     let vote = take_vote(&mut reader)?;
     reader.finish("the vote")?;
     Ok(Some(vote))
@@ -202,7 +211,11 @@ mod tests {
     #[test]
     fn everything_kept_on_disk_comes_back() {
         let vote = Vote { leader_id: LeaderId { term: 7, node_id: 300 }, committed: true };
-        assert_eq!(vote_from(vote_bytes(&vote)), Ok(Some(vote)));
+        for (format, version) in [(Format::BASE, 1), (Format(3), 3)] {
+            let bytes = vote_bytes(&vote, format);
+            assert_eq!((bytes[0], format_of_vote(&bytes)), (version, format));
+            assert_eq!(vote_from(bytes), Ok(Some(vote)));
+        }
         assert_eq!(vote_from(Bytes::new()), Ok(None));
         let committed = id(3, 2, 1 << 40);
         assert_eq!(committed_from(committed_bytes(&committed)), Ok(Some(committed)));

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use anabranch_base::env::Net;
 use anabranch_base::keys::{KeyError, Keys};
-use anabranch_core::ShardId;
+use anabranch_core::format::TooNew;
+use anabranch_core::{Format, ShardId};
 use anabranch_gossip::LiveTls;
 use anabranch_log::{Log, Room};
 use anabranch_proto::internal::Frame;
@@ -27,6 +28,7 @@ use tokio_util::task::TaskTracker;
 use super::config::{GroupConfig, InvalidTimings};
 use super::encoding::vote_from;
 use super::fatal::Fatal;
+use super::formats::format_of;
 use super::healing::{self, Accounts, Debt};
 use super::history::{Diverged, History};
 use super::identity::Identity;
@@ -87,6 +89,9 @@ pub enum StartError {
     /// The timings contradict each other.
     #[error(transparent)]
     Timings(#[from] InvalidTimings),
+    /// The log needs a newer release.
+    #[error(transparent)]
+    Format(#[from] TooNew),
     /// The machine's checkpoint has no valid resume mark.
     #[error("failed to open the state machine: {0}")]
     Machine(#[source] io::Error),
@@ -128,6 +133,7 @@ impl RaftGroup {
         net: Arc<dyn Net>,
         tls: Option<LiveTls>,
     ) -> Result<Self, StartError> {
+        format_of(&log).check_readable(config.identity.reads())?;
         let settings = Arc::new(config.openraft()?);
         let fatal = Fatal::new();
         let passages = Passages::default();
@@ -211,6 +217,12 @@ impl RaftGroup {
             peers: factory,
         };
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Stops the shard if the leader's log has a format that this node does not read.
+    pub(super) fn check_format(&self, format: Format) -> Result<(), TooNew> {
+        let checked = format.check_readable(self.identity().reads());
+        checked.inspect_err(|error| self.inner.fatal.raise(&error.to_string()))
     }
 
     /// Returns the shard.

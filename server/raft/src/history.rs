@@ -115,6 +115,10 @@ impl History {
         }))
     }
 
+    pub(super) fn log(&self) -> &Log {
+        &self.0.log
+    }
+
     /// Returns this node's witness. An unreadable hard state stops the shard elsewhere.
     pub(super) fn witness(&self) -> Witness {
         let state = self.0.log.hard_state();

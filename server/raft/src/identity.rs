@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::{Incarnation, NodeId, RegionName, ShardId};
+use anabranch_core::{Format, Incarnation, NodeId, RegionName, ShardId};
 use anabranch_proto::internal::Frame;
 use bytes::Bytes;
 use parking_lot::RwLock;
+use tokio::time::Instant;
+
+use super::formats::{Announced, region_and_format};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Names of this node and its region, and the incarnation of each shard's log. All shards share it.
 #[derive(Debug)]
@@ -14,16 +19,52 @@ pub struct Identity {
     region: RegionName,
     node: NodeId,
     incarnations: RwLock<BTreeMap<ShardId, Incarnation>>,
+    reads: Format,
+    /// Releases of the other nodes of the region.
+    announced: RwLock<BTreeMap<u64, Announced>>,
 }
 
 impl Identity {
     /// Returns the identity of a node whose logs may still be empty, and then belong to no incarnation yet.
     pub fn new(region: RegionName, node: NodeId) -> Self {
-        Self { cluster: String::new(), region, node, incarnations: RwLock::default() }
+        Self {
+            cluster: String::new(),
+            region,
+            node,
+            incarnations: RwLock::default(),
+            reads: Format::NEWEST,
+            announced: RwLock::default(),
+        }
     }
     /// Adds the name of the cluster.
     pub fn of_cluster(self, cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), ..self }
+    }
+    /// Sets the newest format that this node reads.
+    pub fn reading(self, reads: Format) -> Self {
+        Self { reads, ..self }
+    }
+    /// Returns the newest format that this node reads.
+    pub fn reads(&self) -> Format {
+        self.reads
+    }
+    /// Returns the release of a node of the region, if it was heard. A leader hears all nodes that run.
+    pub fn announced(&self, node: u64) -> Option<Announced> {
+        if node == self.node.0 {
+            return Some(Announced {
+                version: VERSION.into(),
+                reads: self.reads,
+                at: Instant::now(),
+            });
+        }
+        self.announced.read().get(&node).cloned()
+    }
+    /// Notes the release of the node that has sent a frame.
+    pub(super) fn hear(&self, frame: &Frame) {
+        let reads = Format(u8::try_from(frame.reads).unwrap_or(u8::MAX)).max(Format::BASE);
+        // A copy, so that the rest of the message is freed.
+        let version = Bytes::copy_from_slice(&frame.version);
+        self.announced.write().insert(frame.from, Announced { version, reads, at: Instant::now() });
     }
     /// Returns the name of the cluster.
     pub fn cluster(&self) -> &str {
@@ -62,6 +103,8 @@ impl Identity {
             from: self.node.0,
             to,
             body,
+            version: VERSION.into(),
+            reads: self.reads.0.into(),
             ..Frame::default()
         }
     }
@@ -78,7 +121,7 @@ impl Identity {
             let ours = self.cluster.clone();
             return Err(Misdirected::Cluster { theirs, ours });
         }
-        if frame.region != self.region.as_str() {
+        if region_and_format(frame).0 != self.region.as_str() {
             let theirs = frame.region.clone();
             let ours = self.region.clone();
             return Err(Misdirected::Region { theirs, ours });

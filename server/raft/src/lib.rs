@@ -7,18 +7,20 @@
 //! - network.rs and pipeline.rs send messages to the other nodes, and service.rs receives them.
 //! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
 //! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
+//! - formats.rs keeps older releases away from a finalized log.
 //! - vacancy.rs replaces a leader whose process has ended.
 //! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
 //!
 //! Two decisions shape all of this. The log is never purged, so there are no Raft snapshots: a node that is
 //! far behind, or empty, catches up by replication. And the bytes of a command are final when it is proposed;
-//! nothing here reads them.
+//! nothing here changes them.
 
 mod caller;
 mod commit_mark;
 mod config;
 mod encoding;
 mod fatal;
+mod formats;
 mod group;
 mod healing;
 mod history;
@@ -43,6 +45,7 @@ mod vacancy;
 mod wire;
 
 pub use config::{GroupConfig, InvalidTimings, Timings};
+pub use formats::Announced;
 pub use group::{RaftGroup, StartError};
 pub use history::Diverged;
 pub use identity::{Identity, Misdirected};

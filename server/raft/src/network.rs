@@ -22,6 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::caller::Alarm;
+use super::formats::{format_of, with_format};
 use super::healing::{Accounts, Debt};
 use super::history::{History, Witness};
 use super::identity::Identity;
@@ -143,7 +144,7 @@ impl Peer {
             owed: account.owed,
             keys: self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).unwrap_or_default(),
             whole: self.whole.load(Ordering::Relaxed),
-            ..self.frame(wire::append_request(request))
+            ..with_format(self.frame(wire::append_request(request)), format_of(self.history.log()))
         }
     }
 
@@ -174,7 +175,8 @@ impl Peer {
     }
 
     /// Notes that the node accepted something.
-    pub(super) fn on_heard(&mut self) {
+    pub(super) fn on_heard(&mut self, answer: &Frame) {
+        self.identity.hear(answer);
         self.link.on_heard();
         self.refused = None;
     }
@@ -302,7 +304,7 @@ impl Peer {
         let deadline = option.soft_ttl();
         match tokio::time::timeout(deadline, call(client)).await {
             Ok(Ok(response)) => {
-                self.on_heard();
+                self.on_heard(response.get_ref());
                 let Frame { body, members_without, .. } = response.into_inner();
                 self.members_without.fetch_max(members_without, Ordering::Relaxed);
                 Ok(body)

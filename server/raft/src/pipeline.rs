@@ -271,7 +271,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Session<'_, S> {
     }
 
     fn on_reply(&mut self, frame: Frame) -> Result<Option<AppendReply>, RpcError> {
-        self.peer.on_heard();
+        self.peer.on_heard(&frame);
         let reply = wire::take_append_reply(frame.body);
         let reply = reply.map_err(|error| self.peer.on_nonsense(&error))?;
         match (&reply, self.sending.vote) {

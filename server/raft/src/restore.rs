@@ -10,6 +10,8 @@ use super::commit_mark::outcome;
 use super::encoding::{
     committed_bytes, committed_from, membership_bytes, membership_from, vote_bytes, vote_from,
 };
+use super::formats::format_of;
+pub use super::formats::note_format;
 use super::storage::log_id;
 use super::types::{Membership, Node, Vote, index_of};
 
@@ -50,7 +52,7 @@ pub async fn commit_all(log: &Log, take_over: Option<TakeOver>) -> Result<(), Lo
         records.extend((last.index + 1..).zip(entries).map(record));
     }
     let last = records.last().map_or(last, Record::id);
-    outcome(|done| log.save_vote(vote_bytes(&vote), done)).await?;
+    outcome(|done| log.save_vote(vote_bytes(&vote, format_of(log)), done)).await?;
     log.save_committed(last.index, committed_bytes(&log_id(last)))?;
     outcome(|done| log.append(records, done)).await?;
     outcome(|done| log.sync_hard_state(done)).await

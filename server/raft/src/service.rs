@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::{Alarm, address};
+use super::formats::region_and_format;
 use super::group::RaftGroup;
 use super::history::{Diverged, Witness};
 use super::identity::{Identity, Misdirected};
@@ -70,6 +71,7 @@ impl RaftService {
             group.peers().history.halt(frame.from);
         }
         admitted.map_err(|error| refuse(&error))?;
+        self.identity.hear(frame);
         let group = group.ok_or_else(|| refuse(&Misdirected::Shard { shard: frame.shard }))?;
         group.peers().history.check().map_err(diverged)?;
         Ok(group)
@@ -218,6 +220,8 @@ impl Incoming {
                 "the sender or the shard changed within a stream",
             ));
         }
+        let readable = self.group.check_format(region_and_format(&frame).1);
+        readable.map_err(|error| Status::failed_precondition(error.to_string()))?;
         let request = wire::take_append_request(frame.body);
         let request = request.map_err(|error| undecodable(&error))?;
         let caller = (self.from, self.address);

@@ -21,6 +21,7 @@ use super::encoding::{
     committed_bytes, committed_from, membership_bytes, membership_from, vote_bytes, vote_from,
 };
 use super::fatal::Fatal;
+use super::formats::{format_of, note_format};
 use super::machine::no_snapshots;
 use super::passage::Passages;
 use super::restore::committed_index;
@@ -262,7 +263,7 @@ impl RaftLogStorage<TypeConfig> for Storage {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (done, saved) = self.reader.done();
-        self.reader.log.save_vote(vote_bytes(vote), done);
+        self.reader.log.save_vote(vote_bytes(vote, format_of(&self.reader.log)), done);
         self.reader.wait("save the vote", saved).await
     }
 
@@ -286,6 +287,8 @@ impl RaftLogStorage<TypeConfig> for Storage {
         let records: Vec<Record> = entries.into_iter().map(record).collect();
         let last = records.last().map_or(0, |record| record.index);
         self.passages.written.note(last);
+        let noted = note_format(&self.reader.log, &records).await;
+        noted.map_err(|error| self.reader.stop("save the format", &error))?;
         self.reader.space(&records).await;
         let synced = self.passages.synced.clone();
         let reader = self.reader.clone();

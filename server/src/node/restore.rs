@@ -174,6 +174,7 @@ impl Restore {
             self.claim.folder.record(self.shard, origin.incarnation)?;
         }
         self.await_written().await?;
+        crate::raft::restore::note_format(&self.log, &records).await?;
         let (done, written) = oneshot::channel();
         self.log.append(records, Box::new(move |result| drop(done.send(result))));
         self.written = Some(written);

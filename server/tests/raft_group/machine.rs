@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use anabranch_core::DecodeError;
 use anabranch_core::region::{Outcome, Refused};
 use anabranch_server::raft::{Machine, MachineFailed, Resume};
 use bytes::Bytes;
@@ -81,7 +80,7 @@ impl Machine for Tallying {
 
 fn outcome(command: &[u8]) -> Outcome {
     match command {
-        REFUSED => Outcome::Refused(Refused::Undecodable(DecodeError::Text { what: "test" })),
+        REFUSED => Outcome::Refused(Refused::NoGenesis),
         _ => Outcome::Accepted,
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anabranch_core::RegionName;
 use anabranch_core::signing::Insecure;
+use anabranch_core::{Format, RegionName};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
@@ -56,6 +56,8 @@ pub struct Seat {
     pub gate: Gate,
     /// True while the node lies to other regions.
     pub is_hostile: Arc<AtomicBool>,
+    /// Newest format that the node reads, from its next start on.
+    pub reads: Mutex<Format>,
     /// Goals that an operator at this node has for other regions. Nothing is asked for while it is empty.
     pub regions: watch::Sender<BTreeMap<RegionName, Goal>>,
     /// Goals that this node has last reported as reached.
@@ -114,6 +116,7 @@ impl Seat {
             clock,
             gate,
             is_hostile: Arc::default(),
+            reads: Mutex::new(Format::NEWEST),
             regions,
             reached: Mutex::default(),
             seed,
@@ -308,6 +311,7 @@ impl Seat {
                     is_hostile.load(Ordering::Relaxed)
                 })
             }),
+            reads: *self.reads.lock(),
             clock: Arc::new(self.clock.clone()),
             net: Arc::new(SimNet::new(gate.clone())),
             seeds: Arc::new(SimSeeds::new(seed, &host, life)),

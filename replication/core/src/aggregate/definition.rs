@@ -10,6 +10,7 @@ use super::operation::{Action, EVENT_TYPE};
 use super::statement::{BadStatement, RESERVED, Statement};
 use super::value::Value;
 use crate::declared::Declare;
+use crate::format::Feature;
 use crate::json::Number;
 use crate::planted::Bug;
 use crate::rights;
@@ -272,6 +273,10 @@ impl Definition {
     pub(super) fn ordered(&self) -> impl Iterator<Item = (&String, &Value)> {
         ordered(&self.fields)
     }
+    /// Returns the newest gated feature that it uses. Its JSON then names the format, as `format`.
+    pub fn needs(&self) -> Option<Feature> {
+        self.on.values().flatten().any(Statement::has_fraction).then_some(Feature::FRACTIONS)
+    }
     /// Returns true if any field is ordered.
     pub fn has_ordered(&self) -> bool {
         self.ordered().next().is_some()
@@ -294,7 +299,7 @@ impl Definition {
         let object = json.as_object().ok_or_else(|| form("the definition", "is not an object"))?;
         if let Some(unknown) = object
             .keys()
-            .find(|key| !["category", "version", "fields", "on"].contains(&key.as_str()))
+            .find(|key| !["category", "version", "fields", "on", "format"].contains(&key.as_str()))
         {
             return Err(form(
                 unknown,
@@ -416,12 +421,16 @@ impl Definition {
             statements.iter().map(|statement| Json::from(statement.text())).collect()
         };
         let on = self.on.iter().map(|(event, statements)| (event.clone(), texts(statements)));
-        serde_json::json!({
+        let mut json = serde_json::json!({
             "category": self.category,
             "version": self.version,
             "fields": fields.collect::<Map<_, _>>(),
             "on": on.collect::<Map<_, _>>(),
-        })
+        });
+        if let Some(feature) = self.needs() {
+            json["format"] = feature.since.0.into();
+        }
+        json
     }
 }
 
@@ -443,6 +452,9 @@ impl Declare for Definition {
     }
     fn version(&self) -> u32 {
         self.version
+    }
+    fn is_marked_in(&self, payload: &Json) -> bool {
+        payload.get("format") == self.needs().map(|feature| Json::from(feature.since.0)).as_ref()
     }
 }
 

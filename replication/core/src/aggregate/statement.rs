@@ -234,6 +234,14 @@ impl Verb {
 }
 
 impl Statement {
+    /// Returns true if a number is written in another way than as a 64-bit integer.
+    pub(super) fn has_fraction(&self) -> bool {
+        tokens(&self.text).into_iter().flatten().any(|(at, token)| {
+            let rest = &self.text[at..];
+            matches!(token, Token::Number(_)) && rest[..number_len(rest)].parse::<i64>().is_err()
+        })
+    }
+
     /// Reads a statement about one of `fields`.
     ///
     /// # Errors
@@ -563,7 +571,7 @@ impl Expr {
 enum Token<'a> {
     Word(&'a str),
     Sign(&'a str),
-    Number(i64),
+    Number(Number),
     Text(String),
 }
 
@@ -585,10 +593,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, BadStatement> {
             let len = word_len(rest);
             (Token::Word(&rest[..len]), len)
         } else if first.is_ascii_digit() {
-            let len = rest.find(|char: char| !char.is_ascii_digit()).unwrap_or(rest.len());
-            if rest[len..].starts_with('.') {
-                return Err(wrong(at, "a number in a statement must be whole"));
-            }
+            let len = number_len(rest);
             let number = rest[..len].parse().map_err(|_| wrong(at, "the number is too large"))?;
             (Token::Number(number), len)
         } else if first == '"' {
@@ -607,6 +612,19 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, BadStatement> {
         at += len;
     }
     Ok(tokens)
+}
+
+/// Returns the length of the number at the start, with its fraction and exponent.
+fn number_len(rest: &str) -> usize {
+    let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
+    let part = |at: usize, marks: &[&str]| {
+        let lens = marks.iter().filter_map(|mark| {
+            let len = digits(rest[at..].strip_prefix(mark)?);
+            (len > 0).then_some(mark.len() + len)
+        });
+        at + lens.max().unwrap_or(0)
+    };
+    part(part(digits(rest), &["."]), &["e", "e+", "e-", "E", "E+", "E-"])
 }
 
 /// Returns the length of the word at the start. A word has letters, digits and `_`, and may have a
@@ -723,7 +741,7 @@ impl<'a> Parser<'a> {
     fn term(&mut self) -> Result<Expr, BadStatement> {
         let token = self.take().cloned();
         Ok(match token {
-            Some(Token::Number(number)) => Expr::Constant(Value::from(number)),
+            Some(Token::Number(number)) => Expr::Constant(Value::Number(number)),
             Some(Token::Text(text)) => Expr::Constant(Value::from(&*text)),
             Some(Token::Word("true")) => Expr::Constant(Value::Bool(true)),
             Some(Token::Word("false")) => Expr::Constant(Value::Bool(false)),
@@ -733,7 +751,7 @@ impl<'a> Parser<'a> {
                 Expr::Exists(self.path()?)
             }
             Some(Token::Sign("-")) => match self.take() {
-                Some(Token::Number(number)) => Expr::Constant(Value::from(-number)),
+                Some(Token::Number(number)) => Expr::Constant(Value::Number(-number.clone())),
                 _ => return Err(self.wrong_last("a number is needed after '-'")),
             },
             Some(Token::Sign("$")) => Expr::Path(self.path()?),
@@ -795,7 +813,12 @@ impl<'a> Parser<'a> {
                 }
             } else if self.accept(&Token::Sign("[")) {
                 match self.take().cloned() {
-                    Some(Token::Number(at)) => steps.push(Step::At(at as usize)),
+                    Some(Token::Number(at)) => {
+                        let at = at
+                            .as_i64()
+                            .ok_or_else(|| self.wrong_last("a whole number is needed"))?;
+                        steps.push(Step::At(at as usize));
+                    }
                     Some(Token::Text(name)) => steps.push(Step::Name(name)),
                     _ => return Err(self.wrong_last("a number or a text is needed after '['")),
                 }
@@ -875,6 +898,7 @@ mod tests {
         for (text, wanted) in [
             ("n += $.a - 2 + 4", Action::Increment(7.into())),
             ("n -= $.a", Action::Increment((-5).into())),
+            ("n += -0.25 + 1.5e-1 when $.a > 4.99", Action::Increment("-0.1".parse().unwrap())),
             ("n += -3", Action::Increment((-3).into())),
             (r#"last = $.b["c d"][2].e"#, Action::Set("x".into())),
             ("last = $.b", Action::Set(Value::first(r#"{"c d":[1,2,{"e":"x"}]}"#).unwrap())),
@@ -924,8 +948,8 @@ mod tests {
             ("n += #", "at byte 5: '#' is not allowed here"),
             ("n += @now", "at byte 6: @stream, @type"),
             (r#"tags add "x"#, "at byte 9: the text has no closing quote"),
-            ("n += 99999999999999999999", "at byte 5: the number is too large"),
-            ("n += 1.5", "at byte 5: a number in a statement must be whole"),
+            ("n += 1e99999999999999999999", "at byte 5: the number is too large"),
+            ("n += $[1.5]", "at byte 7: a whole number is needed"),
             ("m += 1", "there is no field \"m\""),
             ("grown -= 1", "field grown is a g-counter, which does not support \"increment\""),
             ("list add 1", "field list is a list, which does not support \"add\""),

@@ -19,6 +19,7 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::declared::Versions;
 use crate::digest::Digest;
+use crate::format::Format;
 use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::order::Final;
@@ -29,6 +30,8 @@ use crate::stamp::Stamp;
 
 /// Version of the format. Earlier ones lack groups, retention or the rights of other regions, so they are not read.
 const VERSION: u8 = 9;
+/// Version for a log that is finalized. Its format follows, and then all of [`VERSION`].
+const FINALIZED: u8 = 10;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -75,7 +78,11 @@ impl Region {
     /// Takes a copy of the present state.
     pub fn snapshot(&self) -> Snapshot {
         let mut before_streams = Vec::with_capacity(4096);
-        before_streams.put_byte(VERSION);
+        if self.format == Format::BASE {
+            before_streams.put_byte(VERSION);
+        } else {
+            before_streams.put(&[FINALIZED, self.format.0]);
+        }
         self.encode_identity(&mut before_streams);
         before_streams.put_u64(self.position);
         before_streams.put_u64(self.last_stamp.0);
@@ -118,10 +125,13 @@ impl Region {
     pub fn decode_checkpoint(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let version = reader.byte("checkpoint version")?;
-        if version != VERSION {
+        if version != VERSION && version != FINALIZED {
             return Err(DecodeError::Invalid { what: "checkpoint version", value: version.into() });
         }
         let mut region = Self::new();
+        if version == FINALIZED {
+            region.format = Format(reader.byte("format")?);
+        }
         region.decode_identity(&mut reader)?;
         region.position = reader.u64("position")?;
         region.last_stamp = Stamp(reader.u64("last stamp")?);

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::overlay::{OnItsWay, Overlay};
 use super::{Draft, Expected, Sequencer, Submission};
+use crate::aggregate::Definition;
 use crate::class::{self, Change, Declared, Entry, Home, Lookup};
-use crate::declared::Versions;
+use crate::declared::{Declare, Versions};
 use crate::event::{Event, category};
 use crate::groups::{self, Record};
 use crate::id::{Dot, RegionName, ShardId};
@@ -242,6 +243,7 @@ impl Sequencer {
             .or_else(|| self.elsewhere(region, submission))
             .or_else(|| self.check_retention(region, submission).err())
             .or_else(|| self.short(region, submission))
+            .or_else(|| too_new(region, submission))
             .or_else(|| leap(region, submission))
     }
 
@@ -468,6 +470,18 @@ impl Sequencer {
             }
         }
     }
+}
+
+/// Refuses an event that uses a feature which the log's format lacks.
+fn too_new(region: &Region, submission: &Submission) -> Option<Refusal> {
+    let events =
+        submission.request.events.iter().filter(|event| event.kind == Definition::EVENT_TYPE);
+    events
+        .filter_map(|event| {
+            Definition::read(&event.stream, &event.kind, &event.payload).ok()?.needs()
+        })
+        .find(|feature| !region.format().allows(*feature))
+        .map(|feature| feature.refusal("events", &[]))
 }
 
 /// Refuses a declaration that skips a version.

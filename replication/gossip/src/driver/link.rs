@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::{Bundle, Origin, RegionName, ShardId};
+use anabranch_core::{Bundle, Format, Origin, RegionName, ShardId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -21,7 +21,7 @@ use super::stream::FrameReader;
 use super::{LinkError, Shared, now, timing, transport, until};
 use crate::block::{BLOCK_WIRE_BYTES_MAX, Block, BlockError};
 use crate::config::PeerRegion;
-use crate::frame::Report;
+use crate::frame::{Frame, Report};
 use crate::plan::Assignment;
 use crate::session::SessionError;
 use crate::session::puller::{Action, BLOCKS_HELD_MAX, Input, Puller};
@@ -192,6 +192,8 @@ struct Session<'a> {
     blocks: mpsc::Receiver<Result<Block, BlockError>>,
     assignment: watch::Receiver<Assignment>,
     connected: bool,
+    /// Format of this log, as the other side knows it.
+    told: Format,
     /// Guard that lets questions use this session. Set once the session is open.
     line: Option<OpenLine<'a>>,
     /// Number of the attempt that opened the session.
@@ -234,6 +236,7 @@ impl<'a> Session<'a> {
             blocks,
             assignment: link.assignment.clone(),
             connected: false,
+            told: Format::BASE,
             line: None,
             number,
             pulse: Pulse::new(now(), heartbeat),
@@ -252,38 +255,50 @@ impl<'a> Session<'a> {
             self.carry_out(action).await?;
         }
         tokio::select! {
-            biased;
-            changed = self.assignment.changed(), if self.connected => match changed {
-                Ok(()) => self.adjust_wants()?,
-                Err(_) => return Err(LinkError::NotLeader),
-            },
-            Some(block) = self.blocks.recv() => {
-                let block = block.map_err(SessionError::from)?;
-                self.link.board().block_arrived(&self.link.peer.region);
-                self.puller.handle(now(), Input::Block(block))?;
-            }
-            filled = self.frames.fill(), if self.puller.reads_frames() => {
-                filled?;
-                self.take_frames().await?;
-            }
-            _ = self.look.tick() => {
-                self.want_dropped()?;
-                if !self.is_doubted()? {
-                    self.dialling = None;
-                } else if self.dialling.is_none() {
-                    self.dialling = Some(self.link.dial(self.number + 1).boxed());
+                    biased;
+                    changed = self.assignment.changed(), if self.connected => match changed {
+                        Ok(()) => self.adjust_wants()?,
+                        Err(_) => return Err(LinkError::NotLeader),
+                    },
+                    Some(block) = self.blocks.recv() => {
+                        let block = block.map_err(SessionError::from)?;
+                        self.link.board().block_arrived(&self.link.peer.region);
+                        self.puller.handle(now(), Input::Block(block))?;
+                    }
+                    filled = self.frames.fill(), if self.puller.reads_frames() => {
+                        filled?;
+                        self.take_frames().await?;
+                    }
+                    _ = self.look.tick() => {
+        self.tell_format().await?;
+                        self.want_dropped()?;
+                        if !self.is_doubted()? {
+                            self.dialling = None;
+                        } else if self.dialling.is_none() {
+                            self.dialling = Some(self.link.dial(self.number + 1).boxed());
+                        }
+                    }
+                    dialled = dialled(&mut self.dialling) => {
+                        self.dialling = None;
+                        // The silent node may have spoken since the last look.
+                        if let (number, Ok(connection)) = dialled && self.is_doubted()? {
+                            *self.spare = Some((number, connection));
+                            return Err(LinkError::Replaced);
+                        }
+                    }
+                    () = until(self.puller.deadline()) => self.puller.handle(now(), Input::Elapsed)?,
+                    error = self.connection.closed() => return Err(error.into()),
                 }
-            }
-            dialled = dialled(&mut self.dialling) => {
-                self.dialling = None;
-                // The silent node may have spoken since the last look.
-                if let (number, Ok(connection)) = dialled && self.is_doubted()? {
-                    *self.spare = Some((number, connection));
-                    return Err(LinkError::Replaced);
-                }
-            }
-            () = until(self.puller.deadline()) => self.puller.handle(now(), Input::Elapsed)?,
-            error = self.connection.closed() => return Err(error.into()),
+        Ok(())
+    }
+
+    /// Tells the other side if the format of this log has risen.
+    async fn tell_format(&mut self) -> Result<(), LinkError> {
+        let format = self.link.shared.shards[&self.link.shard].source.format();
+        if self.told < format {
+            self.told = format;
+            let frame = Frame::Format(format).encode();
+            self.send.write_all(&frame).await.map_err(|_| LinkError::Ended)?;
         }
         Ok(())
     }
@@ -361,11 +376,13 @@ impl<'a> Session<'a> {
                 let address = self.connection.remote_address();
                 self.link.board().up(region, &hello, address, counts_votes(self.connection));
                 self.connected = true;
+                self.tell_format().await?;
                 self.adjust_wants()?;
             }
             Action::Offer(bundles) => self.offer(bundles).await?,
             Action::Release(blocks) => self.room.add_permits(blocks),
             Action::Report(report) => self.take_report(report),
+            Action::Format(format) => self.link.board().format(region, format),
         }
         Ok(())
     }

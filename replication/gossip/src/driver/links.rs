@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use anabranch_core::{Context, Digest, NodeId, Origin, RegionName, Seq};
+use anabranch_core::{Context, Digest, Format, NodeId, Origin, RegionName, Seq};
 use tokio::sync::Notify;
 
 use super::now;
@@ -51,6 +51,8 @@ pub struct LinkStatus {
     pub address: Option<SocketAddr>,
     /// Log that the region ran in its last session.
     pub life: Option<Origin>,
+    /// Format of that log.
+    pub format: Format,
     /// True if that node counts votes about the members. Earlier versions do not.
     pub counts_votes: bool,
     /// Events that the region last said it holds.
@@ -82,6 +84,7 @@ struct Info {
     node: Option<NodeId>,
     address: Option<SocketAddr>,
     life: Option<Origin>,
+    format: Format,
     counts_votes: bool,
     digest: Option<Digest>,
     rtt: Option<Duration>,
@@ -175,6 +178,7 @@ impl Board {
             // The region may have begun anew, with lower stamps.
             info.digest.take_if(|known| hello.origin.as_ref() != Some(&known.origin));
             info.life.clone_from(&hello.origin);
+            info.format = Format::BASE;
             info.connected = true;
             info.changed_at = Some(now());
             info.heard_at = Some(now());
@@ -184,6 +188,10 @@ impl Board {
             info.sessions += 1;
         });
         self.stirred.notify_one();
+    }
+
+    pub(super) fn format(&self, region: &RegionName, format: Format) {
+        self.with(region, |_, info| info.format = format);
     }
 
     pub(super) fn down(&self, region: &RegionName, error: String) {
@@ -253,6 +261,7 @@ impl State {
             node: info.node,
             address: info.address,
             life: info.life.clone(),
+            format: info.format,
             counts_votes: info.counts_votes,
             holds,
             digest: info.digest.clone(),

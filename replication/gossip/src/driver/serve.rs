@@ -4,7 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use anabranch_core::{Bundle, Origin, RegionName, Seq};
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::{Bundle, Format, Origin, RegionName, Seq};
 use quinn::{Connection, Incoming, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -91,6 +92,8 @@ struct Session<'a> {
     source: Arc<dyn Source>,
     /// Log that the hello has named.
     life: Origin,
+    /// Format of that log, as the other side knows it.
+    told: Format,
     changed: watch::Receiver<u64>,
     server: Server,
     answering: Answering,
@@ -137,6 +140,7 @@ impl<'a> Session<'a> {
             connection,
             source,
             life,
+            told: Format::BASE,
             changed,
             server,
             answering,
@@ -200,6 +204,10 @@ impl<'a> Session<'a> {
                 self.write(&std::mem::take(&mut out)).await?;
             }
         }
+        if self.told < self.source.format() {
+            self.told = self.source.format();
+            out.append(&mut Frame::Format(self.told).encode());
+        }
         self.write(&out).await
     }
 
@@ -220,10 +228,13 @@ impl<'a> Session<'a> {
     fn read(&self, request: ReadRequest) -> Reading {
         let source = self.source.clone();
         let asker = self.answering.from.clone();
+        let format = self.server.their_format();
         match self.shared.config.tuning.read_on {
-            ReadOn::Session => Box::pin(async move { read(&*source, &asker, request) }),
+            ReadOn::Session => Box::pin(async move { read(&*source, &asker, format, request) }),
             ReadOn::BlockingPool => Box::pin(async move {
-                match tokio::task::spawn_blocking(move || read(&*source, &asker, request)).await {
+                match tokio::task::spawn_blocking(move || read(&*source, &asker, format, request))
+                    .await
+                {
                     Ok(read) => read,
                     Err(error) => match error.try_into_panic() {
                         Ok(panic) => std::panic::resume_unwind(panic),
@@ -276,10 +287,15 @@ async fn read_done(reading: &mut Option<Reading>) -> Result<Input, SourceError> 
 fn read(
     source: &dyn Source,
     asker: &RegionName,
+    their_format: Format,
     request: ReadRequest,
 ) -> Result<Input, SourceError> {
     let ReadRequest { id, origin, from, max_bytes } = request;
     let mut bundles = source.read_origin(&origin, from, max_bytes)?;
+    // Checked after the read, because the log may have been finalized during it.
+    if their_format < source.format() && !planted::is(Bug::OlderFormatServed) {
+        bundles.clear();
+    }
     if let Some(end) = source.withheld(asker, &origin) {
         bundles.retain(|bundle| bundle.last() < end);
     }

@@ -12,6 +12,7 @@ pub(crate) mod testing;
 
 use std::time::Duration;
 
+use anabranch_core::format::TooNew;
 use anabranch_core::{DecodeError, Origin, RegionName, Seq, ShardId};
 
 use crate::block::BlockError;
@@ -31,6 +32,9 @@ pub enum SessionError {
         /// Version of this node.
         ours: u16,
     },
+    /// The log of the other side has a format that this node does not read.
+    #[error(transparent)]
+    Format(#[from] TooNew),
     /// The other side belongs to another installation.
     #[error("remote belongs to cluster {theirs:?}, this node belongs to {ours:?}")]
     Cluster {

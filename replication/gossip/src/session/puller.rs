@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use anabranch_core::{Bundle, Chain, Origin, RegionName, Seq};
+use anabranch_core::{Bundle, Chain, Format, Origin, RegionName, Seq};
 
 use super::{SessionError, check_hello};
 use crate::block::Block;
@@ -63,6 +63,8 @@ pub enum Action {
     Release(usize),
     /// Hand on this report of the other side.
     Report(Report),
+    /// The log of the other side has this format. It sends no events until this log has it too.
+    Format(Format),
 }
 
 /// Wanted origin.
@@ -202,6 +204,11 @@ impl Puller {
             (None, _) => Err(SessionError::OutOfPlace { frame: "a frame before the hello" }),
             (Some(_), Frame::Report(report)) => self.handle_report(report),
             (Some(_), Frame::Bundle { id, bundle }) => self.handle_bundle(now, id, bundle),
+            (Some(_), Frame::Format(format)) => {
+                format.check_readable(Format::NEWEST)?;
+                self.actions.push_back(Action::Format(format));
+                Ok(())
+            }
             (Some(_), Frame::Hello(_)) => Err(SessionError::OutOfPlace { frame: "second hello" }),
             (Some(_), Frame::Want { .. } | Frame::Unwant { .. }) => {
                 Err(SessionError::OutOfPlace { frame: "want from the server" })

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use anabranch_core::{Bundle, Origin, RegionName, Seq};
+use anabranch_core::{Bundle, Format, Origin, RegionName, Seq};
 
 use super::{SessionError, WANTS_MAX, check_hello};
 use crate::block::Block;
@@ -108,6 +108,7 @@ pub struct Server {
     region: RegionName,
     tuning: Tuning,
     theirs: Option<Hello>,
+    their_format: Format,
     wants: BTreeMap<WantId, Outflow>,
     /// Wants in the order in which they are read next.
     turns: VecDeque<WantId>,
@@ -129,6 +130,7 @@ impl Server {
             region,
             tuning,
             theirs: None,
+            their_format: Format::BASE,
             wants,
             turns,
             reading: None,
@@ -156,6 +158,11 @@ impl Server {
         self.read_on();
         self.report(now);
         Ok(())
+    }
+
+    /// Returns the format that the puller's log is known to have.
+    pub fn their_format(&self) -> Format {
+        self.their_format
     }
 
     /// Returns the next task for the driver, oldest first.
@@ -186,6 +193,11 @@ impl Server {
             (Some(_), Frame::Unwant { id }) => {
                 self.wants.remove(&id);
                 self.turns.retain(|turn| *turn != id);
+                Ok(())
+            }
+            (Some(_), Frame::Format(format)) => {
+                self.their_format = format;
+                self.handle_changed(now);
                 Ok(())
             }
             (Some(_), Frame::Hello(_)) => Err(SessionError::OutOfPlace { frame: "second hello" }),

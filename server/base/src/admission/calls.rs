@@ -11,7 +11,7 @@ const PATH: &str = "/anabranch.v1.";
 const KURRENTDB_READ: &str = "/event_store.client.streams.Streams/Read";
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 43] = [
+const METHODS: [(&str, &str); 44] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -55,6 +55,7 @@ const METHODS: [(&str, &str); 43] = [
     ("Cluster", "Fingerprint"),
     ("Cluster", "ChangeMembership"),
     ("Cluster", "ChangeRegion"),
+    ("Cluster", "Upgrade"),
 ];
 
 /// A method of the API.

@@ -36,6 +36,7 @@ mod streams;
 mod subscribe;
 mod times;
 mod transactions;
+mod upgrade;
 mod verify;
 
 use std::error::Error;
@@ -110,6 +111,8 @@ enum Command {
     Restore(restore::Args),
     Recover(recover::Args),
     Members(members::Args),
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
     #[command(subcommand)]
     Regions(regions::Command),
     #[command(subcommand)]
@@ -218,6 +221,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Restore(args) => restore::run(args).await,
         Command::Recover(args) => recover::run(args).await,
         Command::Members(args) => members::run(args).await,
+        Command::Upgrade(command) => upgrade::run(command).await,
         Command::Regions(command) => regions::run(command).await,
         Command::Certs(command) => certs::run(command),
         Command::Dev(args) => return crate::demo::dev::run(args).await,

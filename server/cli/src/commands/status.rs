@@ -83,7 +83,8 @@ pub async fn ask(
 
 /// Describes the status of a node in lines of text.
 fn as_text(endpoint: &str, status: &StatusResponse) -> String {
-    let StatusResponse { region, node, term, version, .. } = status;
+    let StatusResponse { region, node, term, .. } = status;
+    let version = status.release();
     let leader = match status.leader {
         0 => "no leader".to_owned(),
         leader if leader == *node => "leader".to_owned(),
@@ -114,6 +115,12 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         );
     }
     text += &remembered(status);
+    if status.nodes.iter().any(|node| node.reads > status.format) {
+        text += &format!(
+            "  format {} is in use; a newer one is not finalized yet (anabranch upgrade status)\n",
+            status.format
+        );
+    }
     let waits = match status.blocked_by.as_slice() {
         [] => String::new(),
         regions => format!(", waits for {}", regions.join(", ")),
@@ -171,7 +178,7 @@ pub fn ask_the_leader(status: &StatusResponse) -> Option<String> {
 
 /// Returns a table of the nodes of a region.
 pub fn nodes(nodes: &[NodeStatus], leader: u64) -> Table {
-    let mut table = table(&["node", "address", "role", "log up to", "behind"]);
+    let mut table = table(&["node", "address", "role", "log up to", "behind", "version"]);
     for node in nodes {
         let role = match (node.node == leader, node.voter) {
             (true, _) => "leader",
@@ -186,6 +193,7 @@ pub fn nodes(nodes: &[NodeStatus], leader: u64) -> Table {
             role.to_owned(),
             known(node.matched_index),
             known(node.lag_entries),
+            clean(node.release().unwrap_or("-")),
         ]);
     }
     table
@@ -242,6 +250,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "voter": node.voter,
         "matched_index": node.matched_index,
         "lag_entries": node.lag_entries,
+        "version": node.release(),
     })
 }
 
@@ -270,6 +279,7 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "shard": status.shard,
         "incarnation": to_hex(&status.incarnation),
         "version": status.version,
+        "format": status.format,
         "leader": status.leader,
         "leader_address": status.leader_address,
         "term": status.term,

@@ -14,6 +14,7 @@ mod birth;
 mod collect;
 mod may_write;
 mod turns;
+mod upgrade;
 mod votes;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ use self::answers::Waiter;
 use self::collect::collect;
 use self::may_write::{Aside, Memory, changes_class};
 use self::turns::{Fact, Look, ON_THEIR_WAY, Turn, Turns, may_promise};
+use self::upgrade::Upgrade;
 use self::votes::Votes;
 use super::append::{AppendError, weight};
 use super::fitness::{Fitness, WORD, Watch};
@@ -198,6 +200,7 @@ impl Lead {
         // it comes again.
         self.wishes.take();
         self.wishes.take_secret();
+        self.wishes.take_format();
         self.warn_if_unsigned();
         self.inlet.set(Some(Importer::new(self.drift_max).checking(Arc::clone(&self.scheme))));
         self.pull(true);
@@ -218,8 +221,10 @@ impl Lead {
             over: false,
         };
         let gathering = gather(Arc::clone(&self.inlet), (*self.gossip).clone(), self.raft.shard());
+        let upgrading = Upgrade::of(self).run(term);
         tokio::select! {
             biased;
+            never = upgrading => match never {},
             () = reign.run(self, leadership) => {}
             never = gathering => match never {},
         }

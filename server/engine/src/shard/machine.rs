@@ -1,12 +1,13 @@
 //! State machine that Raft applies committed commands to, and its checkpoints.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use anabranch_base::keys::Keys;
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::Mark;
-use anabranch_core::region::{Outcome, Refused, Region, Snapshot};
+use anabranch_core::region::{Outcome, Region, Snapshot};
 use anabranch_core::{Command, ShardId};
 use anabranch_log::derived::Checkpoints;
 use anabranch_log::store::Sealing;
@@ -40,7 +41,17 @@ impl RegionMachine {
         checkpointer: Arc<Checkpointer>,
         resume: Option<Bytes>,
     ) -> Self {
+        state.siblings().note_format(state.region(Region::format));
         Self { state, identity, checkpointer, resume, unsaved_bytes: 0 }
+    }
+
+    /// Decodes a command. Passing over one that other nodes apply would make the replicas diverge.
+    fn understand(&self, bytes: Bytes) -> Result<Command, Box<dyn Error + Send + Sync>> {
+        let command = Command::decode(bytes)?;
+        if let Command::Finalize { format } = command {
+            format.check_readable(self.identity.reads())?;
+        }
+        Ok(command)
     }
 
     /// Starts the work that follows an apply and may wait for the disk.
@@ -50,6 +61,7 @@ impl RegionMachine {
         {
             self.identity.learn(shard, born);
         }
+        self.state.siblings().note_format(self.state.region(Region::format));
         if sealing == Sealing::Due {
             let store = self.state.store().clone();
             anabranch_base::env::in_background(move || {
@@ -83,24 +95,19 @@ impl Machine for RegionMachine {
         resume: &Resume,
     ) -> Result<Vec<Outcome>, MachineFailed> {
         let bytes = commands.iter().map(|(_, bytes)| bytes.len()).sum();
-        let decoded: Vec<_> = commands
-            .into_iter()
-            .map(|(entry, bytes)| (entry, Command::decode(bytes).map(Arc::new)))
-            .collect();
-        let sound: Vec<_> = decoded
-            .iter()
-            .filter_map(|(entry, command)| Some((*entry, Arc::clone(command.as_ref().ok()?))))
-            .collect();
+        let decoded = commands.into_iter().map(|(entry, bytes)| match self.understand(bytes) {
+            Ok(command) => Ok((entry, Arc::new(command))),
+            Err(source) => Err(MachineFailed {
+                reason: format!("this release does not understand entry {entry}"),
+                source: Some(source),
+            }),
+        });
+        let decoded = decoded.collect::<Result<Vec<_>, _>>()?;
         let (outcomes, sealing) = self
             .checkpointer
-            .between_checkpoints(resume, || self.state.apply(&sound, resume.index));
+            .between_checkpoints(resume, || self.state.apply(&decoded, resume.index));
         self.after(bytes, sealing);
-        let mut outcomes = outcomes.into_iter();
-        let answer = |(_, command): (u64, Result<_, DecodeError>)| match command {
-            Ok(_) => outcomes.next().expect("one outcome a command"),
-            Err(error) => Outcome::Refused(Refused::Undecodable(error)),
-        };
-        Ok(decoded.into_iter().map(answer).collect())
+        Ok(outcomes)
     }
 }
 

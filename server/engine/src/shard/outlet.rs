@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anabranch_base::env::Clock;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::signing::{Scheme, SignedHead, Signer};
-use anabranch_core::{Bundle, Chain, Digest, Origin, RegionName, Seq};
+use anabranch_core::{Bundle, Chain, Digest, Format, Origin, RegionName, Seq};
 use anabranch_gossip::{ClockTrust, PeerRegion, Source, SourceError};
 use anabranch_raft::RaftGroup;
 use parking_lot::Mutex;
@@ -84,6 +84,10 @@ impl Source for Outlet {
         // A node that has left its Raft group, or has halted, gets no new events. No other region should pull from it.
         let origin = self.state.region(|region| region.origin().cloned());
         origin.filter(|_| !self.raft.has_left() && self.raft.diverged().is_none())
+    }
+
+    fn format(&self) -> Format {
+        self.state.region(|region| region.format())
     }
 
     fn digests(&self) -> Vec<Digest> {

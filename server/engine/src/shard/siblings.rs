@@ -1,41 +1,58 @@
-//! The one thing that the shards of a node share while they write: the stamp of their newest event.
+//! The things that the shards of a node share while they write: their highest format, and the stamp of their newest event.
 //!
 //! A leader stamps its appends above it, so an effect comes after its cause in another shard. And an idle leader promises
 //! its time up to it, so the global order can pass the events of the other shards.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 
-use anabranch_core::Stamp;
+use anabranch_core::{Format, Stamp};
 use tokio::sync::watch;
 
 /// The other shards of a node. The default has none. Clones share the stamp.
 #[derive(Debug, Clone, Default)]
-pub struct Siblings(Option<watch::Sender<Stamp>>);
+pub struct Siblings {
+    newest: Option<watch::Sender<Stamp>>,
+    format: Arc<AtomicU8>,
+}
 
 impl Siblings {
     /// Returns what `shards` shards share.
     pub fn new(shards: u16) -> Self {
-        Self((shards > 1).then(|| watch::Sender::new(Stamp::ZERO)))
+        Self {
+            newest: (shards > 1).then(|| watch::Sender::new(Stamp::ZERO)),
+            format: Arc::default(),
+        }
     }
 
     /// Returns the stamp of the newest event in any shard, or zero if there is only one shard.
     pub fn newest(&self) -> Stamp {
-        self.0.as_ref().map_or(Stamp::ZERO, |newest| *newest.borrow())
+        self.newest.as_ref().map_or(Stamp::ZERO, |newest| *newest.borrow())
+    }
+
+    /// Returns the highest format of any shard.
+    pub(super) fn format(&self) -> Format {
+        Format(self.format.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn note_format(&self, format: Format) {
+        self.format.fetch_max(format.0, Ordering::Relaxed);
     }
 
     pub(super) fn exist(&self) -> bool {
-        self.0.is_some()
+        self.newest.is_some()
     }
 
     pub(super) fn note(&self, stamp: Stamp) {
-        if let Some(newest) = self.0.as_ref().filter(|newest| *newest.borrow() < stamp) {
+        if let Some(newest) = self.newest.as_ref().filter(|newest| *newest.borrow() < stamp) {
             newest.send_modify(|known| *known = stamp.max(*known));
         }
     }
 
     /// Waits until a shard holds an event above `stamp`.
     pub(super) async fn pass(&self, stamp: Stamp) {
-        match &self.0 {
+        match &self.newest {
             Some(newest) => drop(newest.subscribe().wait_for(|newest| *newest > stamp).await),
             None => pending().await,
         }

@@ -48,7 +48,8 @@ impl Size {
             Command::Genesis { .. }
             | Command::Close { .. }
             | Command::Renew { .. }
-            | Command::Sign { .. } => (false, 0),
+            | Command::Sign { .. }
+            | Command::Finalize { .. } => (false, 0),
         };
         Self { is_import, events, bytes: bytes as u64 }
     }

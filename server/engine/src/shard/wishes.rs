@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anabranch_core::Format;
 use anabranch_core::atlas::members::Change;
 use parking_lot::Mutex;
 
@@ -12,6 +13,8 @@ pub(super) struct Wishes {
     ballot: Mutex<Option<Ballot>>,
     /// True if the log is to get a secret.
     secret: AtomicBool,
+    /// Format to finalize.
+    format: Mutex<Option<Format>>,
 }
 
 /// Ballot to open.
@@ -32,6 +35,12 @@ impl Wishes {
     }
     pub(super) fn take(&self) -> Option<Ballot> {
         self.ballot.lock().take()
+    }
+    pub(super) fn put_format(&self, format: Format) {
+        *self.format.lock() = Some(format);
+    }
+    pub(super) fn take_format(&self) -> Option<Format> {
+        self.format.lock().take()
     }
     pub(super) fn put_secret(&self) {
         self.secret.store(true, Ordering::Relaxed);

@@ -64,7 +64,8 @@ impl Frontier {
             Command::Genesis { .. }
             | Command::Close { .. }
             | Command::Renew { .. }
-            | Command::Sign { .. } => true,
+            | Command::Sign { .. }
+            | Command::Finalize { .. } => true,
             Command::Local { placed, .. } => {
                 let bundle = &placed.bundle;
                 self.head(bundle.origin()).continued_by(bundle)

@@ -103,7 +103,7 @@ impl Store {
             };
             next = last.index + 1;
             for record in records.iter().filter(|record| record.kind == RecordKind::Command) {
-                // Commands that cannot be decoded were refused when they were applied.
+                // Earlier releases have refused commands that they could not decode.
                 match Command::decode(record.payload.clone()) {
                     Ok(command) if scan.offer(record.index, &command) => {}
                     Ok(_) => tracing::debug!(entry = record.index, "skipped a refused command"),

@@ -137,7 +137,7 @@ async fn the_reason_of_a_refusal_is_reported_once_until_the_node_accepts_somethi
     let mut peer = peer_of(Endless(Ok(None)), &mut tasks).await;
     let news = ["its disk was lost", "its disk was lost", "it is another node"];
     assert_eq!(news.map(|reason| peer.is_news(reason)), [true, false, true]);
-    peer.on_heard();
+    peer.on_heard(&Frame::default());
     assert!(peer.is_news("it is another node"));
 }
 

@@ -25,15 +25,21 @@ impl Lead {
         term: u64,
         leadership: &mut watch::Receiver<Leadership>,
     ) -> bool {
-        let incarnation = if self.is_guest {
-            Incarnation::of_guest(self.seeds.next_u64())
-        } else {
-            Incarnation::of_founder(self.seeds.next_u64(), Format::NEWEST)
-        };
-        let origin = Origin { region: self.region.clone(), incarnation, shard: self.raft.shard() };
         let bearing = async {
             let members =
                 if self.is_guest { self.await_invitation().await } else { self.members.clone() };
+            // Once the log is born, an empty log of a voter means that the voter has lost its disk.
+            let waits_for = |nodes: &[u64]| {
+                tracing::info!(region = %self.region, ?nodes, "the new region waits for its first nodes");
+            };
+            self.raft.voters_are_there(waits_for).await;
+            let incarnation = if self.is_guest {
+                Incarnation::of_guest(self.seeds.next_u64())
+            } else {
+                Incarnation::of_founder(self.seeds.next_u64(), self.read_by_all())
+            };
+            let origin =
+                Origin { region: self.region.clone(), incarnation, shard: self.raft.shard() };
             let secret = Some(self.secret());
             self.bear(term, &Command::Genesis { origin, members, shards: self.shards, secret })
                 .await
@@ -45,6 +51,12 @@ impl Lead {
             _ = leadership.wait_for(|now| !now.ready || now.term != term) => false,
             born = bearing => born,
         }
+    }
+
+    /// Returns the newest format that all voters are known to read.
+    fn read_by_all(&self) -> Format {
+        let reads = |node| self.raft.identity().announced(node).map(|node| node.reads);
+        self.raft.status().voters.into_keys().map(reads).min().flatten().unwrap_or_default()
     }
 
     fn secret(&self) -> Secret {
@@ -65,11 +77,6 @@ impl Lead {
     }
 
     async fn bear(&self, term: u64, genesis: &Command) -> bool {
-        // Once the log is born, an empty log of a voter means that the voter has lost its disk.
-        let waits_for = |nodes: &[u64]| {
-            tracing::info!(region = %self.region, ?nodes, "the new region waits for its first nodes");
-        };
-        self.raft.voters_are_there(waits_for).await;
         let proposed = self.raft.propose_in(term, genesis.encode()).await;
         let born = matches!(proposed, Ok(Proposed { outcome: Outcome::Accepted, .. }));
         if born && let Command::Genesis { origin, members, .. } = genesis {

@@ -1,0 +1,130 @@
+//! Finalizes an upgrade, and refuses new features until then (docs/upgrading.md).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anabranch_core::atlas::members::Status as Part;
+use anabranch_core::format::Feature;
+use anabranch_core::{Region, ShardId};
+use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
+use anabranch_proto::convert::refusal_status;
+use anabranch_proto::v1::cluster_client::ClusterClient;
+use anabranch_proto::v1::{UpgradeRequest, UpgradeResponse};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
+
+use super::survey::sum_up;
+use crate::Api;
+use crate::append::within;
+use crate::elsewhere::other_leader;
+use crate::refusal::{not_leader, unknown};
+
+/// Silence after which a node counts as not heard.
+const HEARD_WITHIN: Duration = Duration::from_secs(3);
+/// Time that a leader has to tell its status.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Time that a request waits for its format. This node may be a moment behind, or the installation just born.
+const FORMAT_WITHIN: Duration = Duration::from_secs(2);
+/// Pause between two surveys.
+const ASK_EVERY: Duration = Duration::from_millis(250);
+
+impl Api {
+    /// Refuses a request whose `field` uses a feature, unless all shards allow it.
+    ///
+    /// The sequencer's check is not enough: the leader may run an older release.
+    pub(crate) async fn require(&self, feature: Feature, field: &str) -> Result<(), Status> {
+        for shard in self.gateway.shards().iter() {
+            let allows = || shard.state().region(Region::format).allows(feature);
+            let mut applied = shard.state().applied();
+            let waiting = async { while !allows() && applied.changed().await.is_ok() {} };
+            let _ = timeout(FORMAT_WITHIN, waiting).await;
+            if !allows() {
+                let obstacles = self.upgrade_status().await.obstacles;
+                return Err(refusal_status(feature.refusal(field, &obstacles)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn upgrade_status(&self) -> UpgradeResponse {
+        self.survey(HEARD_WITHIN).await
+    }
+
+    /// Asks every shard of every region that is not sealed. Parked regions and guests will read what is written.
+    async fn survey(&self, heard_within: Duration) -> UpgradeResponse {
+        let identity = self.gateway.identity();
+        let mut logs = BTreeSet::new();
+        for shard in self.gateway.shards().iter() {
+            shard.state().region(|region| {
+                let members = region.membership();
+                let names = members.invited().map(|(name, _)| name).chain(members.all());
+                let names = names.filter(|name| members.status(name) != Some(Part::Sealed));
+                logs.extend(
+                    names.chain([identity.region()]).map(|name| (name.clone(), shard.id())),
+                );
+            });
+        }
+        let answers = join_all(logs.into_iter().map(|(region, shard)| async move {
+            let status = self.status_in(&region, shard, ANSWER_WITHIN).await;
+            (region, status)
+        }));
+        sum_up(&answers.await, identity.reads(), heard_within)
+    }
+
+    /// Finalizes the first shard at its leader, and waits until all shards and regions have followed.
+    pub(super) async fn finalize(
+        &self,
+        call: &MetadataMap,
+    ) -> Result<Response<UpgradeResponse>, Status> {
+        let began = Instant::now();
+        // The answer has to reach the caller in time, too.
+        let within = within(call).unwrap_or(self.gateway.settings().membership_within) * 9 / 10;
+        let shard = self.gateway.shards().get(ShardId(0))?;
+        let leadership = shard.raft().leadership();
+        if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(call)) {
+            let leaders = self.gateway.leaders();
+            let mut leader = ClusterClient::new(leaders.channel(&address)?);
+            // An older leader does not know the call, so it could not say what is wrong.
+            self.check_all_nodes().await?;
+            let left = within.saturating_sub(began.elapsed());
+            let asked = leader.upgrade(passed_on(UpgradeRequest { finalize: true }, left));
+            return leaders.hear(&address, leadership, began + within, asked).await;
+        }
+        self.check_all_nodes().await?;
+        if !leadership.borrow().ready {
+            return Err(not_leader("this node does not lead the shard", None));
+        }
+        let format = self.gateway.identity().reads();
+        shard.call_for_format(format);
+        loop {
+            sleep(ASK_EVERY).await;
+            let now = self.upgrade_status().await;
+            if now.format >= u32::from(format.0) {
+                return Ok(Response::new(now));
+            }
+            if began.elapsed() >= within {
+                let why = format!("not all regions have format {format} yet; ask again");
+                return Err(unknown(why, began.elapsed()));
+            }
+        }
+    }
+
+    /// Refuses unless every node announces the newest format from now on, or that format is decided already.
+    async fn check_all_nodes(&self) -> Result<(), Status> {
+        let began = Instant::now();
+        let state = self.gateway.shards().get(ShardId(0))?.state();
+        loop {
+            sleep(ASK_EVERY).await;
+            let UpgradeResponse { newest, obstacles, .. } = self.survey(began.elapsed()).await;
+            if obstacles.is_empty() || newest <= u32::from(state.region(Region::format).0) {
+                return Ok(());
+            }
+            if began.elapsed() >= HEARD_WITHIN {
+                let why = format!("format {newest} cannot be finalized: {}", obstacles.join("; "));
+                return Err(Status::failed_precondition(why));
+            }
+        }
+    }
+}

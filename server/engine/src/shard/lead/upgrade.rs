@@ -1,0 +1,78 @@
+//! Raises the format of the log. An operator finalizes one log, and all other shards and regions follow.
+//!
+//! The command assigns no numbers, so it goes past the sequencer.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_core::{Command, Format, Region};
+use anabranch_gossip::Gossip;
+use anabranch_log::Log;
+use anabranch_raft::RaftGroup;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::Lead;
+use crate::shard::wishes::Wishes;
+use crate::shard::{Shard, ShardState};
+
+/// Pause between two looks for a higher format.
+const LOOK_EVERY: Duration = Duration::from_millis(25);
+
+pub(super) struct Upgrade {
+    state: Arc<ShardState>,
+    raft: RaftGroup,
+    log: Log,
+    wishes: Arc<Wishes>,
+    gossip: watch::Receiver<Option<Gossip>>,
+}
+
+impl Upgrade {
+    pub(super) fn of(lead: &Lead) -> Self {
+        Self {
+            state: Arc::clone(&lead.state),
+            raft: lead.raft.clone(),
+            log: lead.log.clone(),
+            wishes: Arc::clone(&lead.wishes),
+            gossip: (*lead.gossip).clone(),
+        }
+    }
+
+    /// Finalizes every format that becomes due in this term.
+    pub(super) async fn run(self, term: u64) -> Infallible {
+        let identity = self.raft.identity();
+        while self.state.region(Region::format) < identity.reads() {
+            let format = self.due().min(identity.reads());
+            if format > self.state.region(Region::format)
+                && self.log.lack().is_none()
+                && self.raft.propose_in(term, Command::Finalize { format }.encode()).await.is_ok()
+            {
+                tracing::info!(region = %identity.region(), shard = %self.raft.shard(), %format, "finalized the log");
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        std::future::pending().await
+    }
+
+    fn due(&self) -> Format {
+        // Gossip reads the state while it holds the lock of the links. So the links are read first.
+        let links = self.gossip.borrow().as_ref().map(|gossip| gossip.links(self.raft.shard()));
+        let here =
+            self.wishes.take_format().unwrap_or_default().max(self.state.siblings().format());
+        self.state.region(|region| {
+            let followed = links.iter().flatten().filter(|link| {
+                link.life.as_ref().is_some_and(|life| region.follows_format_of(life))
+            });
+            followed.map(|link| link.format).fold(here.max(region.founded_with()), Format::max)
+        })
+    }
+}
+
+impl Shard {
+    /// Asks the leader of the shard to finalize a format, for the whole installation. The caller has checked that
+    /// all nodes read it. Has an effect only on the node that leads.
+    pub fn call_for_format(&self, format: Format) {
+        self.inner.wishes.put_format(format);
+    }
+}
