@@ -1,0 +1,226 @@
+#!/usr/bin/env python3
+"""Rolls nine real nodes from the last release to a new binary, back, and forth again, under load. Then finalizes.
+
+Usage: upgrade-test.py NEW_BINARY
+
+ANABRANCH_OLD names a binary of the last release. Without it, that release is built from git.
+UPGRADE_PORT is the first of 100 ports on loopback.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+LAST_RELEASE = "62a1b47"
+REGIONS = ["eu", "us", "asia"]
+IDS = [1, 2, 3]
+NODES = [(region, number) for number in IDS for region in REGIONS]
+PORT = int(os.environ.get("UPGRADE_PORT", "21000"))
+PATIENCE_SECONDS = 180
+FRACTION = {"category": "shop", "version": 1, "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}
+
+Node = tuple[str, int]
+
+
+def last_release() -> Path:
+    if named := os.environ.get("ANABRANCH_OLD"):
+        return Path(named).resolve()
+    root = Path(__file__).resolve().parent.parent
+    tree = root / "target" / f"release-{LAST_RELEASE}"
+    tree.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x"], input=subprocess.check_output(["git", "archive", LAST_RELEASE], cwd=root), cwd=tree, check=True)
+    subprocess.run(["cargo", "build", "--locked", "-p", "anabranch-cli", "--target-dir", "target"], cwd=tree, check=True)
+    return tree / "target/debug/anabranch"
+
+
+def address(node: Node, port: str) -> str:
+    return f"127.0.0.1:{PORT + 10 * NODES.index(node) + ['api', 'raft', 'gossip'].index(port)}"
+
+
+def nodes_of(region: str) -> list[Node]:
+    return [(region, number) for number in IDS]
+
+
+def name(node: Node) -> str:
+    return f"{node[0]}-{node[1]}"
+
+
+def config(node: Node) -> str:
+    region, number = node
+    lines = ['cluster = "upgrade"', f'region = "{region}"', f"node = {number}", f'data-dir = "{name(node)}"']
+    if region == "us":
+        lines += ['disk-key-file = "disk.key"']
+    lines += ["[access]", "enabled = false"]
+    lines += ["[tls]", 'ca = "ca.pem"', f'cert = "{region}.pem"', f'key = "{region}-key.pem"']
+    for member in nodes_of(region):
+        lines += ["[[nodes]]", f"id = {member[1]}", *(f'{port} = "{address(member, port)}"' for port in ["api", "raft", "gossip"])]
+    for other in REGIONS:
+        if other != region:
+            lines += ["[[regions]]", f'name = "{other}"', f"gossip = {[address(peer, 'gossip') for peer in nodes_of(other)]}"]
+    return "\n".join(lines) + "\n"
+
+
+def until(what: str, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not is_done():
+        assert time.monotonic() < deadline, f"waited in vain until {what}"
+        time.sleep(0.3)
+
+
+class Drill:
+    """Nodes and clients in the current folder."""
+
+    def __init__(self, old: Path, new: Path) -> None:
+        self.old = old
+        self.new = new
+        self.processes: dict[Node, subprocess.Popen[bytes]] = {}
+        self.acknowledged: dict[str, list[str]] = {region: [] for region in REGIONS}
+        self.quiet = threading.Event()
+
+    def ask(self, nodes: list[Node], command: str) -> subprocess.CompletedProcess[str]:
+        env = {"ANABRANCH_ENDPOINT": ",".join(f"http://{address(node, 'api')}" for node in nodes)}
+        return subprocess.run([self.new, *command.split()], env=env, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
+
+    def succeeds(self, nodes: list[Node], command: str, saying: str = "") -> None:
+        def has_succeeded() -> bool:
+            answer = self.ask(nodes, command)
+            return answer.returncode == 0 and saying in answer.stdout
+
+        until(f"`{command}` succeeds at {nodes}", has_succeeded)
+
+    def refuses(self, node: Node, command: str, saying: str) -> None:
+        def says_why() -> bool:
+            answer = self.ask([node], command)
+            print(f"  {command}: {answer.stderr.strip()}")
+            assert answer.returncode != 0, f"`{command}` was not refused"
+            return saying in answer.stderr
+
+        until(f"`{command}` says {saying}", says_why)
+
+    def stop(self, node: Node) -> None:
+        if process := self.processes.get(node):
+            # An orderly stop leaves a checkpoint for the other release, and a crash leaves the tail of a log.
+            (process.kill if node[1] == 2 else process.terminate)()
+            process.wait(PATIENCE_SECONDS)
+
+    def start(self, node: Node, binary: Path) -> None:
+        self.stop(node)
+        with Path(f"{name(node)}.log").open("ab") as log:
+            self.processes[node] = subprocess.Popen([binary, "serve", "--config", f"{name(node)}.toml"], env={}, stdout=log, stderr=log)
+
+    def load(self, region: str) -> None:
+        while not self.quiet.wait(0.2):
+            stream = f"shop-{region}{time.monotonic_ns()}"
+            if self.ask(nodes_of(region), f"append {stream} Sold").returncode == 0:
+                self.acknowledged[region].append(stream)
+
+    def await_writes(self) -> None:
+        before = {region: len(streams) for region, streams in self.acknowledged.items()}
+        until("all regions write", lambda: all(len(self.acknowledged[region]) > before[region] + 1 for region in REGIONS))
+
+    def roll(self, nodes: list[Node], binary: Path) -> None:
+        print(f"rolling {', '.join(map(name, nodes))} to {binary}")
+        for node in nodes:
+            self.start(node, binary)
+            self.succeeds([node], "health")
+            self.await_writes()
+            self.succeeds([node], "append probe-1 Probed --regions 3")
+
+    def upgrade(self) -> None:
+        first = NODES[0]
+        self.await_writes()
+        self.roll(NODES[:-1], self.new)
+        for command in ["upgrade finalize", "aggregate define shop.json"]:
+            self.refuses(first, command, "node 3 of asia is too old")
+        self.succeeds([first], "delete probe-1")
+        self.roll(NODES[-1:], self.new)
+        self.refuses(first, "aggregate define shop.json", "anabranch upgrade finalize")
+        self.roll(NODES, self.old)
+        self.roll(NODES, self.new)
+        assert not any("cannot read the checkpoint" in log.read_text() for log in Path().glob("*.log"))
+        self.stop(("eu", 3))
+        self.refuses(first, "upgrade finalise", "node 3 of eu has not reported")
+        shutil.copytree("eu-3", "before")
+        self.roll([("eu", 3)], self.new)
+        self.succeeds([first], "upgrade finalize", "finalized at format")
+        self.succeeds([NODES[-1]], "aggregate define shop.json")
+        print(self.ask([first], "upgrade status").stdout)
+
+    def go_back_too_late(self) -> None:
+        for node in [("eu", 2), ("us", 2)]:
+            self.succeeds([node], "read --stream $definition-shop", "DefinitionDeclared")
+            self.start(node, self.old)
+            assert self.processes[node].wait(PATIENCE_SECONDS) != 0
+            print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
+            self.roll([node], self.new)
+        # With a folder from before, it starts. But it must get no further entry.
+        node = ("eu", 3)
+        self.stop(node)
+        shutil.rmtree("eu-3")
+        shutil.move("before", "eu-3")
+        self.start(node, self.old)
+        until("it refuses its leader", lambda: any("eu/format-" in log.read_text() for log in Path().glob("eu-*.log")))
+        until("it is not healthy", lambda: self.ask([node], "health").returncode != 0)
+        assert "DefinitionDeclared" not in self.ask([node], "read --stream $definition-shop").stdout
+        self.roll([node], self.new)
+
+    def check(self, node: Node) -> None:
+        acknowledged = {stream for streams in self.acknowledged.values() for stream in streams}
+
+        def holds_all() -> bool:
+            held = [json.loads(line)["stream"] for line in self.ask([node], "read --category shop --json").stdout.splitlines()]
+            assert len(held) == len(set(held)), f"{name(node)} holds an event twice"
+            return acknowledged <= set(held)
+
+        until(f"{name(node)} holds every acknowledged event", holds_all)
+        self.succeeds([node], f"aggregate get {min(acknowledged)}", "4.99")
+        print(f"{name(node)} holds all {len(acknowledged)} acknowledged events")
+
+    def run(self) -> None:
+        subprocess.run([self.old, "certs", "init", ".", "--regions", ",".join(REGIONS)], check=True, capture_output=True)
+        Path("disk.key").write_text(os.urandom(32).hex())
+        Path("shop.json").write_text(json.dumps(FRACTION))
+        for node in NODES:
+            Path(f"{name(node)}.toml").write_text(config(node))
+            self.start(node, self.old)
+        with ThreadPoolExecutor(len(REGIONS)) as pool:
+            loads = pool.map(self.load, REGIONS)
+            try:
+                self.upgrade()
+                self.go_back_too_late()
+            finally:
+                self.quiet.set()
+            list(loads)
+        for node in NODES:
+            self.check(node)
+        self.succeeds(NODES[:3], "verify")
+
+
+def main() -> None:
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    drill = Drill(last_release(), Path(sys.argv[1]).resolve())
+    folder = tempfile.mkdtemp(prefix="anabranch-upgrade-")
+    print(f"data and logs are in {folder}, and stay there if the test fails")
+    os.chdir(folder)
+    os.umask(0o077)
+    try:
+        drill.run()
+    finally:
+        for process in drill.processes.values():
+            process.kill()
+            process.wait()
+    shutil.rmtree(folder)
+    print("the upgrade test has passed")
+
+
+if __name__ == "__main__":
+    main()
