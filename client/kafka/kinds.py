@@ -31,7 +31,7 @@ def a_consumer_may_create_the_topic_of_a_category(world: World) -> Generator[str
             asia.append(topic, more := numbered("event", 40))
             same(values(map(Record.of, take(consumer, 41))), ["17", *more])
         world.await_topic(topic, partitions)
-        refused(lambda: us.write(topic, ["x"]), "TOPIC_EXCEPTION")
+        refused(lambda topic=topic: us.write(topic, ["x"]), "TOPIC_EXCEPTION")
 
     # A conversion that stops after its first step is finished by the next event.
     eu.create("halfway")

@@ -60,7 +60,10 @@ def the_first_offset_is_that_of_a_record(world: World) -> str:
     for _ in range(3):
         us.anabranch("append", "expiring-1", "Happened")
     partition = us.messages("expiring", 3)[0].partition()
-    first = lambda: us.offsets("expiring", OffsetSpec.earliest())[partition]
+
+    def first():
+        return us.offsets("expiring", OffsetSpec.earliest())[partition]
+
     us.anabranch("delete", "expiring-1", "--before", "2")
     assert fetch(us, "expiring", partition, 0)[:3] == (0, 2, 3)
     assert first() == 2
