@@ -5,7 +5,7 @@ default:
     @just --list --unsorted
 
 # Checks everything that a change must pass. Never writes to the sources.
-verify: fmt-check clippy deny doc test
+verify: fmt-check clippy lint deny doc test
 
 # Formats the code, and applies the safe suggestions of clippy.
 fix:
@@ -20,6 +20,10 @@ fmt-check:
 # Runs the lints. Any warning is an error.
 clippy:
     cargo clippy --workspace --all-targets -- -D warnings
+
+# Runs the linters and type checkers of Python, shell, JavaScript and TypeScript.
+lint:
+    scripts/lint.sh
 
 # Checks the dependencies: licences, sources, bans, duplicates; advisories if their database can be reached.
 deny:

@@ -9,7 +9,7 @@ pinned=0.14.2
 deny=$(command -v cargo-deny || true)
 if [ -z "$deny" ] || [ "$("$deny" --version)" != "cargo-deny $pinned" ]; then
     tools=target/tools
-    [ -d "$tools" ] || python3 -m venv "$tools"
+    [ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
     "$tools/bin/pip" -q install "cargo-deny==$pinned"
     deny=$tools/bin/cargo-deny
 fi
