@@ -66,6 +66,14 @@ bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
 
+# Runs the planted bugs and the full sweep, in which every kind of fault must strike often. For changes to the engine.
+soak: bugs
+    cargo run --release -p anabranch-sim -- --corpus --seeds 99961..100351 --seconds 32 --coverage
+    cargo run --release -p anabranch-sim -- --seeds 1000000..1000040 --seconds 32
+    cargo run --release -p anabranch-sim -- --seeds 2000020..2000040 --seconds 32
+    cargo run --release -p anabranch-sim -- --seeds 3000000..3000012 --seconds 32
+    cargo run --release -p anabranch-sim -- --seeds 4000004..4000012 --seconds 32
+
 # Runs the criterion benches of core and log, and writes the load generator's matrix into benches/suite.md.
 bench:
     cargo bench -p anabranch-bench
