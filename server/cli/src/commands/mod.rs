@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod certs;
 mod classes;
+mod completions;
 mod conflicts;
 mod connect;
 mod delete;
@@ -120,6 +121,7 @@ enum Command {
     /// Show what Anabranch does: three regions in one process lose a link and a node, and prove that
     /// nothing is lost
     Demo(crate::demo::DemoArgs),
+    Completions(completions::Args),
 }
 
 /// Outcome of a command, as an exit code for scripts.
@@ -224,6 +226,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Upgrade(command) => upgrade::run(command).await,
         Command::Regions(command) => regions::run(command).await,
         Command::Certs(command) => certs::run(command),
+        Command::Completions(args) => completions::run(args),
         Command::Dev(args) => return crate::demo::dev::run(args).await,
         Command::Demo(args) => return crate::demo::run(args).await,
     };
