@@ -1,17 +1,24 @@
 // Builds dist/: generates types from the .proto files, and compiles. npm runs this when it installs or packs.
 import { execSync } from "node:child_process";
-import { cpSync, existsSync } from "node:fs";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
 
 const run = (command) => execSync(command, { stdio: "inherit" });
 
 // `npm install FOLDER` links to the folder, and does not install the folder's own dependencies.
 if (!existsSync("node_modules/typescript")) run("npm ci --prefix . --include=dev --ignore-scripts --no-audit");
-cpSync("../../proto/anabranch", "dist/anabranch", { recursive: true });
-cpSync("src/details.proto", "dist/details.proto");
+for (const folder of ["dist", "src/generated"]) rmSync(folder, { recursive: true, force: true });
+
+const files = ["aggregates", "groups", "transactions"].map((name) => `anabranch/v1/${name}.proto`);
 // These options must match those in src/nodes.ts.
 run(
   "proto-loader-gen-types --longs=Number --enums=String --defaults --oneofs --importFileExtension=.js " +
-    "--grpcLib=@grpc/grpc-js -I dist -O src/generated " +
-    "anabranch/v1/aggregates.proto anabranch/v1/groups.proto anabranch/v1/transactions.proto details.proto",
+    `--grpcLib=@grpc/grpc-js -I ../../proto src -O src/generated ${files.join(" ")} details.proto`,
 );
+
+// The schema becomes a module, because a bundler would leave .proto files behind.
+const { default: protobuf } = await import("protobufjs");
+const schema = new protobuf.Root();
+schema.resolvePath = (_, file) => (file === "details.proto" ? `src/${file}` : `../../proto/${file}`);
+schema.loadSync([...files, "details.proto"]);
+writeFileSync("src/generated/schema.ts", `export const schema: object = ${JSON.stringify(schema)};\n`);
 run("tsc");

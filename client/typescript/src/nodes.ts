@@ -3,9 +3,8 @@
 // The most important rule: a refusal counts only if every earlier attempt was answered. An attempt without an
 // answer may still be on its way. After such an attempt, a write either succeeds or is unknown.
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { Client as Node, credentials, Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
-import { loadSync, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
+import { fromJSON, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
 import {
   Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, type Refusal, Refused, Unavailable, Unknown,
 } from "./errors.js";
@@ -13,13 +12,12 @@ import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.j
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
+import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
 import type { ClientOptions, Login, RetryKey } from "./types.js";
 
-const files = ["aggregates", "groups", "transactions"].map((name) => `anabranch/v1/${name}.proto`);
 // Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
-const proto = loadSync([...files, "details.proto"], {
-  includeDirs: [fileURLToPath(new URL(".", import.meta.url))],
+const proto = fromJSON(schema, {
   longs: Number,
   enums: String,
   defaults: true,
