@@ -88,6 +88,14 @@ compare:
 clients:
     scripts/clients.sh
 
+# Makes the packages of a release in target/packages: all, or some of `server python npm rust`.
+dist *parts:
+    scripts/dist.sh {{parts}}
+
+# Installs the server and the clients outside the checkout, and uses them: `just install-test python npm`.
+install-test *parts:
+    scripts/install-test.sh {{parts}}
+
 # Runs the Compose demo with the binary of this machine, and its drill. Installs Docker for that time.
 compose-drill:
     scripts/compose-drill.sh
