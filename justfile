@@ -65,6 +65,7 @@ bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 4000001..4000040 --seconds 32
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
+    cargo test --release -p anabranch-sim --features planted-bugs --test upgrades
 
 # Runs the planted bugs and the full sweep, in which every kind of fault must strike often. For changes to the engine.
 soak: bugs
@@ -87,6 +88,16 @@ compare:
 # Installs the Python and TypeScript packages, and tests them against nodes of their own.
 clients:
     scripts/clients.sh
+
+# Rolls nine real nodes from the last release to this one and back, under load.
+upgrade-test:
+    cargo build --release -p anabranch-cli
+    python3 scripts/upgrade-test.py target/release/anabranch
+
+# Compares the protos and the clients with those of each release.
+compat *args:
+    cargo build --release
+    scripts/compatibility.sh {{args}}
 
 # Makes the packages of a release in target/packages: all, or some of `server python npm rust`.
 dist *parts:
