@@ -7,6 +7,7 @@
 mod certificates;
 mod drain;
 mod error;
+mod inherited;
 mod recover;
 mod restore;
 
@@ -35,6 +36,7 @@ use tonic::service::Routes;
 
 pub use certificates::Certificates;
 pub use error::StartError;
+pub use inherited::{INHERITED_OPEN, looks_inherited};
 pub use recover::{LogEnd, RecoverError, Survivor};
 pub use restore::{Restore, RestoreError, Scope};
 
@@ -152,7 +154,7 @@ impl Node {
     }
 
     async fn put_together(
-        config: ValidConfig,
+        mut config: ValidConfig,
         mut environment: Environment,
     ) -> Result<Self, StartError> {
         environment.net = Routed::over(environment.net, &config.routes);
@@ -187,17 +189,25 @@ impl Node {
             Some(to) => Traces::to(to, &environment.net, config.region.as_str(), config.node.0)?,
             None => Traces::default(),
         };
+        let inheritance = inherited::Inheritance::begin(&mut config, &*environment.storage).await?;
         let known = gossip_known.clone();
         let parts = parts(&config, &environment, &identity, &tls, at_rest.as_ref(), known).await?;
         let states = Arc::clone(&parts.states);
         let shards = open_shards(&config, &folder, parts).await?;
+        let is_inherited = match inheritance.settle(&mut config, &shards[&ShardId(0)]).await {
+            Ok(is_inherited) => is_inherited,
+            Err(error) => {
+                close_all(&shards).await;
+                return Err(error.into());
+            }
+        };
         let gateway = Gateway::new(gateway::Parts {
             identity: Arc::clone(&identity),
             shards: shards.clone(),
             gossip: gossip_known,
             net: Arc::clone(&environment.net),
             clock: Arc::clone(&environment.clock),
-            tls: config.tls.api.then(|| api_tls(&config, &tls)),
+            tls: Some(api_tls(&config, &tls)),
             settings: api_settings(&config),
             seeds: Arc::clone(&environment.seeds),
             traces: traces.clone(),
@@ -287,6 +297,11 @@ impl Node {
         if let Some((at_rest, source)) = at_rest.zip(node.inner.config.disk_key.clone()) {
             tokio::spawn(
                 node.inner.ended.clone().run_until_cancelled_owned(at_rest.follow(source)),
+            );
+        }
+        if is_inherited {
+            tokio::spawn(
+                node.inner.ended.clone().run_until_cancelled_owned(inherited::keep_warning()),
             );
         }
         node.bootstrap();
@@ -692,7 +707,7 @@ fn api_tls(config: &ValidConfig, tls: &LiveTls) -> gateway::Tls {
     } else {
         Callers::Anonymous
     };
-    gateway::Tls { certificates: tls.clone(), callers }
+    gateway::Tls { certificates: tls.clone(), callers, is_required: config.tls.api }
 }
 
 /// Stores the reason of a failure. Only the first reason counts.

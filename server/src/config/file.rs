@@ -137,7 +137,7 @@ pub struct Tls {
     /// Certificates that are refused, and revocation lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub withdrawn: Option<PathBuf>,
-    /// True if clients are served over TLS too.
+    /// True if clients must use TLS. Otherwise each client chooses.
     pub api: bool,
     /// True if clients must show a certificate.
     pub client_certificates: bool,

@@ -21,6 +21,22 @@ pub fn dial_node(
     address: &str,
     tls: Option<LiveTls>,
 ) -> Channel {
+    dial_api(endpoint, net, address, tls.map_or(Dialled::Plain, Dialled::Tls))
+}
+
+/// Protection of a connection to another node.
+#[derive(Clone)]
+pub enum Dialled {
+    /// None.
+    Plain,
+    /// TLS.
+    Tls(LiveTls),
+    /// TLS, or none if the handshake fails. The other node may require TLS already, or be too old to offer it.
+    TlsOrPlain(LiveTls),
+}
+
+/// Returns a channel like [`dial`], to the API of a node of this region.
+pub fn dial_api(endpoint: &Endpoint, net: &Arc<dyn Net>, address: &str, tls: Dialled) -> Channel {
     let net = Arc::clone(net);
     let address = address.to_owned();
     endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
@@ -30,8 +46,12 @@ pub fn dial_node(
         async move {
             let stream = net.connect(&address).await?;
             match &tls {
-                Some(tls) => super::tls::connect(tls, stream).await.map(TokioIo::new),
-                None => Ok(TokioIo::new(stream)),
+                Dialled::Tls(tls) => super::tls::connect(tls, stream).await.map(TokioIo::new),
+                Dialled::TlsOrPlain(tls) => match super::tls::connect(tls, stream).await {
+                    Ok(secured) => Ok(TokioIo::new(secured)),
+                    Err(_) => net.connect(&address).await.map(TokioIo::new),
+                },
+                Dialled::Plain => Ok(TokioIo::new(stream)),
             }
         }
     }))

@@ -18,7 +18,7 @@ mod tls;
 
 pub use blocking::{Awaited, blocking, blocking_while_awaited, in_background};
 pub use clock::{Clock, SystemClock};
-pub use dial::{dial, dial_node};
+pub use dial::{Dialled, dial, dial_api, dial_node};
 pub use ed25519::Ed25519;
 pub use files::{connections_max, forbid_core_dumps, raise_open_files};
 pub use net::{BoxStream, ByteStream, Listener, Net, TokioNet, is_address};

@@ -23,6 +23,8 @@ pub enum Secured {
     No,
     /// TLS, and HTTP/2 within it.
     Always(LiveTls, Callers),
+    /// TLS for those who begin with it, and HTTP/2.
+    Offered(LiveTls),
     /// TLS for those who begin with it, and HTTP/1.1.
     ForBrowsers(LiveTls),
 }
@@ -56,13 +58,15 @@ impl Secured {
 
     async fn accept(&self, mut connection: Connection) -> io::Result<Connection> {
         let address = connection.remote().address;
+        let is_optional = matches!(self, Self::Offered(_) | Self::ForBrowsers(_));
+        if is_optional && connection.peek().await? != HANDSHAKE {
+            return Ok(connection);
+        }
         let (tls, config) = match self {
             Self::No => return Ok(connection),
             Self::Always(tls, callers) => (tls, tls.now().tcp_server_config(*callers)),
+            Self::Offered(tls) => (tls, tls.now().tcp_server_config(Callers::Anonymous)),
             Self::ForBrowsers(tls) => {
-                if connection.peek().await? != HANDSHAKE {
-                    return Ok(connection);
-                }
                 let mut config = tls.now().tcp_server_config(Callers::Anonymous);
                 config.iter_mut().for_each(|config| config.alpn_protocols.clear());
                 (tls, config)

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_server::config::{Config, Overrides};
-use anabranch_server::env::{OffsetClock, forbid_core_dumps, raise_open_files};
-use anabranch_server::node::{Certificates, Environment, Node};
+use anabranch_server::env::{OffsetClock, RealStorage, forbid_core_dumps, raise_open_files};
+use anabranch_server::node::{Certificates, Environment, INHERITED_OPEN, Node, looks_inherited};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
 
@@ -75,22 +75,26 @@ fn is_open_to_all(path: &Path) -> bool {
 
 /// Runs a node until a signal arrives or the node fails.
 pub async fn run(args: Args) -> Result<Exit> {
-    let mut config = Config::read(&args.config)?;
+    let (mut config, names_access) = Config::read_noting_access(&args.config)?;
     args.overrides.apply(&mut config);
-    config.tls.api |= config.access.enabled;
     let is_open = !config.access.enabled;
-    let effective = config.clone().for_showing().to_toml();
+    let mut effective = config.clone().for_showing();
     let has_secrets = !is_open || config.master_key()?.is_some() || config.disk_key()?.is_some();
     let key = config.tls.key.clone();
     let data_dir = config.data_dir.clone();
     let log_format = config.log_format;
-    let config = config.validate()?;
+    let config =
+        if names_access { config.validate()? } else { config.validate_inheriting_access()? };
     if args.check {
         Certificates::read(&config)?.check(&config)?;
         if is_open {
             eprintln!("warning: {OPEN}");
+        } else if looks_inherited(&config, &RealStorage) {
+            eprintln!("warning: {INHERITED_OPEN}");
+            effective.access.enabled = false;
         }
-        print!("{effective}");
+        effective.tls.api |= effective.access.enabled || effective.tls.client_certificates;
+        print!("{}", effective.to_toml());
         return Ok(Exit::Done);
     }
     log_to_stderr(config.log_level(), log_format);

@@ -10,9 +10,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::env::{Net, dial_node};
+use anabranch_base::env::{Dialled, Net, dial_api};
 use anabranch_core::{Refusal, ShardId};
-use anabranch_gossip::LiveTls;
 use anabranch_proto::convert::{cause, never_sent, refusal_status, sources};
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_raft::{Leadership, Node};
@@ -23,7 +22,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-use super::{Append, AppendError, Appended, Call, Failed, Gateway, wire};
+use super::{Append, AppendError, Appended, Call, Failed, Gateway, Tls, wire};
 use crate::shard::Shard;
 pub(super) use shown::once_shown;
 
@@ -49,13 +48,14 @@ const LAST_WORD: Duration = Duration::from_millis(100);
 /// Connections to nodes that are, or were, the leader.
 pub struct Leaders {
     net: Arc<dyn Net>,
-    tls: Option<LiveTls>,
+    tls: Dialled,
     connect_within: Duration,
     channels: Mutex<BTreeMap<String, Channel>>,
 }
 
 impl Leaders {
-    pub fn new(net: Arc<dyn Net>, tls: Option<LiveTls>, connect_within: Duration) -> Self {
+    pub fn new(net: Arc<dyn Net>, tls: Option<&Tls>, connect_within: Duration) -> Self {
+        let tls = tls.map_or(Dialled::Plain, Tls::to_leaders);
         Self { net, tls, connect_within, channels: Mutex::default() }
     }
 
@@ -102,7 +102,7 @@ impl Leaders {
             .connect_timeout(self.connect_within)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE);
-        Ok(dial_node(&endpoint, &self.net, address, self.tls.clone()))
+        Ok(dial_api(&endpoint, &self.net, address, self.tls.clone()))
     }
 }
 

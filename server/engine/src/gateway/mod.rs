@@ -144,11 +144,7 @@ impl Gateway {
     pub fn new(parts: Parts) -> Self {
         let Parts { identity, shards, gossip, net, clock, seeds, tls, settings, traces } = parts;
         let inner = Inner {
-            leaders: Leaders::new(
-                net,
-                tls.as_ref().map(|tls| tls.certificates.clone()),
-                settings.connect_within,
-            ),
+            leaders: Leaders::new(net, tls.as_ref(), settings.connect_within),
             admission: Admission::new(settings.held_bytes_max),
             seeds,
             door: Default::default(),
@@ -234,9 +230,7 @@ impl Gateway {
             let account = gateway.admission().account(Caller::Address(from.ip()));
             account.connection().map(|held| Box::new((held, gateway.connected(from))) as Kept)
         };
-        let secured = self
-            .tls()
-            .map_or(Secured::No, |tls| Secured::Always(tls.certificates.clone(), tls.callers));
+        let secured = self.tls().map_or(Secured::No, Tls::of_callers);
         secured.apply(connections(listener, whose, self.settings().connections_max, admit))
     }
 

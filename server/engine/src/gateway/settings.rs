@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anabranch_base::env::{Dialled, Secured};
 use anabranch_core::{Limits, limits};
 use anabranch_gossip::{Callers, LiveTls};
 use anabranch_views::read::Tuning;
@@ -62,4 +63,18 @@ pub struct Tls {
     pub certificates: LiveTls,
     /// Callers that are accepted.
     pub callers: Callers,
+    /// False if every caller is accepted, with or without TLS.
+    pub is_required: bool,
+}
+
+impl Tls {
+    pub(super) fn of_callers(&self) -> Secured {
+        let ours = self.certificates.clone();
+        if self.is_required { Secured::Always(ours, self.callers) } else { Secured::Offered(ours) }
+    }
+
+    pub(super) fn to_leaders(&self) -> Dialled {
+        let ours = self.certificates.clone();
+        if self.is_required { Dialled::Tls(ours) } else { Dialled::TlsOrPlain(ours) }
+    }
 }
