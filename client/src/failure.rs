@@ -6,6 +6,7 @@ use std::time::Duration;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{never_sent, read_refusal, refusal_of, sources};
+use anabranch_proto::v1::refusal::producer_fault::Kind;
 use anabranch_proto::v1::refusal::{Invalid, Reason};
 use tonic::{Code, ConnectError, Status};
 
@@ -141,6 +142,10 @@ impl Failure {
             Reason::Forgotten(forgotten) => {
                 let until_unix_ms = forgotten.until_unix_ms;
                 Self::Final(AppendError::Forgotten { until_unix_ms })
+            }
+            // A node of release 0.1 does not say up to which time it has forgotten.
+            Reason::Producer(fault) if fault.kind() == Kind::Forgotten => {
+                Self::Final(AppendError::Forgotten { until_unix_ms: 0 })
             }
             Reason::RegionsShort(short) => {
                 let appended = short.appended.ok_or(()).and_then(|wire| {
@@ -292,8 +297,10 @@ mod tests {
         let Failure::Final(AppendError::Forgotten { until_unix_ms: 7 }) = forgotten else {
             panic!("{forgotten:?}");
         };
-        let kind = refusal::producer_fault::Kind::Fenced as i32;
-        let fenced = with(Reason::Producer(refusal::ProducerFault { kind, epoch: 3 }));
+        let old = refusal::ProducerFault { kind: Kind::Forgotten.into(), epoch: 0, sequence: 9 };
+        assert!(matches!(with(Reason::Producer(old)), Failure::Final(error) if error.is_unknown()));
+        let kind = Kind::Fenced as i32;
+        let fenced = with(Reason::Producer(refusal::ProducerFault { kind, epoch: 3, sequence: 0 }));
         let Failure::Final(AppendError::Refused(Refusal::Fenced { epoch: 3 })) = fenced else {
             panic!("{fenced:?}");
         };

@@ -48,6 +48,7 @@ mod classes;
 mod client;
 mod conflicts;
 mod connect;
+mod deprecated;
 mod error;
 mod event;
 mod failure;
@@ -94,6 +95,8 @@ pub use conflicts::{
     Concurrency, ConflictFeed, ConflictNews, ConflictPage, Conflicts, Counted, DeclaredPolicy,
     FoundConflict, PoliciesKnown, PolicySet, SetPolicyError,
 };
+#[allow(deprecated)]
+pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
