@@ -10,7 +10,7 @@ use anabranch_client::{Client, Event, From, Order, ReadError};
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::{Context, Cursor};
 use anabranch_server::kurrentdb::link::{GONE, PIN, pin_of, target_in};
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use indicatif::HumanCount;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -25,6 +25,8 @@ const SHOW_EVERY: u64 = 1_000;
 const REST_WITHIN: Duration = Duration::from_secs(5);
 /// Pause before the rest is requested again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+const NO_SOURCES: &str = "the file does not say which events were concurrent, because a node of release 0.1 did not \
+                          tell; an import may give other aggregates";
 
 /// Write events to a history file
 ///
@@ -90,12 +92,23 @@ async fn export(
     let progress = Progress::new("exporting", status.position);
     let mut from = args.bounds.place().unwrap_or(From::Start);
     let mut count = 0;
+    let mut has_sources = true;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
         let read = client.read_all().filter(args.bounds.filter()).with_sources();
         let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
-            let mut entry = entry(event.map_err(explain)?)?;
+            let mut entry = entry(event.map_err(explain)?);
+            // A node of release 0.1 ignores the dates.
+            if !args.bounds.includes(entry.unix_ms) {
+                continue;
+            }
+            if has_sources && entry.source.is_none() {
+                has_sources = false;
+                eprintln!("warning: from line {} on, {NO_SOURCES}", count + 1);
+            }
+            // An import takes lines without a source last, so a later line with one would overtake them.
+            entry.source.take_if(|_| !has_sources);
             let pin = missing_pin(client, &entry).await.map_err(explain)?;
             entry.metadata.extend(pin.map(|pin| (PIN.to_owned(), pin)));
             if !taken(writer.write(&entry))? {
@@ -177,14 +190,15 @@ fn taken(result: Result<(), HistoryError>) -> Result<bool> {
 
 /// Converts an event to an entry. An event that was imported keeps the time and region of its first
 /// import.
-fn entry(event: Event) -> Result<Entry> {
+fn entry(event: Event) -> Entry {
     let unix_ms = event.happened_ms();
     let id = Some(event.id());
     let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
     metadata.remove(TIME_KEY);
     let region = metadata.remove(REGION_KEY).unwrap_or_else(|| dot.origin.region.to_string());
-    let anabranch_client::Source { context, identity, place } =
-        *source.context("the node is older than this command, and sends no sources of events")?;
-    let source = Some(Source { dot, stamp, place, context, identity });
-    Ok(Entry { region, unix_ms, stream, kind, payload, metadata, line: 0, id, source })
+    let source = source.map(|source| {
+        let anabranch_client::Source { context, identity, place } = *source;
+        Source { dot, stamp, place, context, identity }
+    });
+    Entry { region, unix_ms, stream, kind, payload, metadata, line: 0, id, source }
 }

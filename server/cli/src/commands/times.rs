@@ -35,6 +35,12 @@ impl Bounds {
         self.from.is_some().then(|| self.place().unwrap_or(From::Start))
     }
 
+    /// Returns true if a time is within the dates.
+    pub fn includes(&self, unix_ms: u64) -> bool {
+        let is_early = matches!(self.from, Some(Start::Date(start)) if unix_ms < start);
+        !is_early && self.to.is_none_or(|end| unix_ms < end)
+    }
+
     /// Returns the filter for the dates.
     pub fn filter(&self) -> Filter {
         let filter = self.to.map_or(Filter::new(), |end| Filter::new().before(end));
