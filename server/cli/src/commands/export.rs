@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use crate::history::{Entry, HistoryError, HistoryWriter, Source};
 use crate::screen::Progress;
-use anabranch_client::{Client, Event, From, Order, ReadError};
+use anabranch_client::{Client, Event, From, Order};
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::{Context, Cursor};
-use anabranch_server::kurrentdb::link::{GONE, PIN, pin_of, target_in};
 use anyhow::Result;
 use indicatif::HumanCount;
 use serde_json::json;
@@ -17,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Exit;
 use super::connect::{Connect, explain};
+use super::kurrentdb::Pins;
 use super::times::Bounds;
 
 /// Number of events between two updates of the progress.
@@ -89,6 +89,7 @@ async fn export(
 ) -> Result<Option<Exported>> {
     let status = client.status().await.map_err(explain)?;
     let held = Context::try_from(status.frontier.unwrap_or_default())?;
+    let mut pins = Pins::new(client, &args.connect);
     let progress = Progress::new("exporting", status.position);
     let mut from = args.bounds.place().unwrap_or(From::Start);
     let mut count = 0;
@@ -98,7 +99,9 @@ async fn export(
         let read = client.read_all().filter(args.bounds.filter()).with_sources();
         let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
-            let mut entry = entry(event.map_err(explain)?);
+            let mut event = event.map_err(explain)?;
+            pins.add_to(&mut event).await?;
+            let mut entry = entry(event);
             // A node of release 0.1 ignores the dates.
             if !args.bounds.includes(entry.unix_ms) {
                 continue;
@@ -109,8 +112,6 @@ async fn export(
             }
             // An import takes lines without a source last, so a later line with one would overtake them.
             entry.source.take_if(|_| !has_sources);
-            let pin = missing_pin(client, &entry).await.map_err(explain)?;
-            entry.metadata.extend(pin.map(|pin| (PIN.to_owned(), pin)));
             if !taken(writer.write(&entry))? {
                 return Ok(None);
             }
@@ -128,21 +129,6 @@ async fn export(
         // The global order catches up within moments, unless a region is cut off.
         sleep(ASK_AGAIN).await;
     }
-}
-
-/// Returns the pin for a link that has none. Its revision means nothing outside this region.
-async fn missing_pin(client: &Client, entry: &Entry) -> Result<Option<String>, ReadError> {
-    let target =
-        target_in(&entry.kind, &entry.payload).filter(|_| !entry.metadata.contains_key(PIN));
-    let Some((revision, stream)) = target else { return Ok(None) };
-    let next =
-        match client.read_stream(stream).from(From::Revision(revision)).limit(1).collect().await {
-            Ok(mut events) => events.pop(),
-            Err(error) if error.is_unreachable() => return Err(error),
-            // The name may not be valid, or the stream not for this user. An import names such links.
-            Err(_) => None,
-        };
-    Ok(next.map(|next| if next.revision == revision { pin_of(next.id()) } else { GONE.to_owned() }))
 }
 
 /// Returns the number of events in `held` that come after a place.
