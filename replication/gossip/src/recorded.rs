@@ -61,7 +61,7 @@ fn name_of(frame: &Frame) -> &'static str {
     }
 }
 
-fn frames() -> [Frame; 7] {
+fn frames() -> [Frame; 8] {
     let eu = origin("eu");
     let hello = |origin| {
         Frame::Hello(Hello {
