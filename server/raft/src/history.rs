@@ -93,11 +93,11 @@ struct Inner {
 }
 
 impl RaftGroup {
-    /// Returns true if another voter has shown a longer committed history, and no leader is there to send it.
+    /// Returns true if another voter has committed entries beyond this log, and no leader is there to send them.
     pub fn is_left_behind(&self) -> bool {
         let history = &self.peers().history.0;
         let Some(theirs) = *history.committed_elsewhere.lock() else { return false };
-        super::restore::committed_index(&history.log) < index_of(&theirs)
+        !history.log.range().contains(&index_of(&theirs))
             && history.started.elapsed() > LEADER_WITHIN
             && !self.is_in_touch()
     }
