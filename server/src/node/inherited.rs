@@ -1,7 +1,7 @@
 //! Keeps access control off for a data folder of release 0.1, which had none, while the file does not name `[access]`.
 //!
 //! Release 0.2 turns access control on for the same file, and writes no note of that. So a folder counts as inherited
-//! only if neither its files nor its log show a trace of a later release. This release leaves such traces itself,
+//! only if 0.1 has stopped on it in an orderly way, and its log shows no later release. This release changes both,
 //! and therefore keeps its verdict in the name of an empty file. Older releases ignore that file, but would refuse
 //! a new key in `identity.toml`.
 //!
@@ -32,9 +32,12 @@ use crate::shard::Shard;
 pub const INHERITED_OPEN: &str = "ACCESS CONTROL IS OFF, because the data folder is from release 0.1 and the \
     configuration has no [access]: whoever reaches this node may read, append and delete everything; see \
     docs/upgrading-from-0.1.md";
+const IN_DOUBT: &str = "access control is on, and there is no user: the log is from release 0.1, but a later release \
+    may have run on this data folder. To serve clients as 0.1 did, set `enabled = false` under [access]; see \
+    docs/upgrading-from-0.1.md";
 const WARN_EVERY: Duration = Duration::from_secs(600);
 
-/// Verdict that the files show no trace. The log is still to be checked.
+/// Verdict that the files are those of 0.1. The log is still to be checked.
 const UNDECIDED: &str = "access-undecided";
 /// Verdict that the folder is inherited.
 const OPEN: &str = "access-off-since-0.1";
@@ -79,6 +82,9 @@ impl Inheritance {
             self.record(config).await?;
         }
         let Some(tls_api) = config.inherited_tls_api.filter(|_| self.verdict == OPEN) else {
+            if config.inherited_tls_api.is_some() && first.state().region(is_log_of_0_1) {
+                tracing::error!("{IN_DOUBT}");
+            }
             return Ok(false);
         };
         config.access = None;
@@ -150,15 +156,10 @@ fn write(disk: &dyn Disk, verdict: &str) -> io::Result<()> {
     disk.sync_dir(Path::new(""))
 }
 
+/// Returns true if the last run was one of release 0.1. After a kill, the files of both releases are alike.
 fn are_files_of_0_1(disk: &Arc<dyn Disk>) -> io::Result<bool> {
-    let names = disk.list(Path::new(""))?;
-    let has = |name| names.iter().any(|found| found == name);
-    // Without its derived files, as after a restore, a folder has lost its traces.
-    if !has("states") || has("keys") || has("shard-1") || ends_in_zeroes(&**disk)? {
+    if ends_in_zeroes(&**disk)? {
         return Ok(false);
-    }
-    if !has(CHECKPOINTS) {
-        return Ok(true);
     }
     let unused = Arc::new(MemoryStates::default());
     let latest = FileCheckpoints::new(Arc::clone(disk), CHECKPOINTS, unused).latest("region-0");
@@ -166,7 +167,7 @@ fn are_files_of_0_1(disk: &Arc<dyn Disk>) -> io::Result<bool> {
     Ok(version.is_some_and(|version| version < CHECKPOINT_OF_0_2))
 }
 
-/// Returns true if the newest segment has zeroes ahead of its records. Release 0.1 wrote none.
+/// Returns true if the newest segment has zeroes ahead of its records. An orderly stop removes them.
 fn ends_in_zeroes(disk: &dyn Disk) -> io::Result<bool> {
     let names = disk.list(Path::new(LOG))?;
     let newest =
