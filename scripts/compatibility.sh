@@ -1,0 +1,132 @@
+#!/usr/bin/env bash
+# Compares the .proto files and the three clients with each release, and runs its examples (docs/compatibility.md).
+#
+#     scripts/compatibility.sh                   checks
+#     scripts/compatibility.sh record VERSION    records this checkout as a release
+#
+# Needs Python 3 with pip, Node.js with npm, and the results of `cargo build --release`, or another binary in $ANABRANCH
+# with cargo's folder `deps` beside it. The nodes use the ports from $PORT (25100) to 300 above it.
+set -euo pipefail
+shopt -s nullglob
+cd "$(dirname "$0")/.."
+[ $# = 0 ] || [[ $* =~ ^record\ [0-9]+\.[0-9]+\.[0-9]+$ ]] || { echo "usage: $0 [record VERSION]" >&2 && exit 2; }
+
+top=$PWD
+tools=$top/scripts/compatibility
+releases=$top/server/recorded/releases
+port=${PORT:-25100}
+ANABRANCH=$(realpath -e "${ANABRANCH:-target/release/anabranch}")
+export ANABRANCH PYTHONDONTWRITEBYTECODE=1
+work=$(mktemp -d)
+stop_nodes() {
+    for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
+    wait
+}
+trap 'stop_nodes; rm -rf "$work"' EXIT
+
+install() {
+    # A build writes beside its sources, so it gets a copy without the results of earlier builds.
+    tar -ch --exclude={target,node_modules,dist,generated,src/anabranch/v1} proto client LICENSE* | tar -x -C "$work"
+    cd "$work"
+    python3 -m venv --without-pip venv
+    PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
+        ./client/python griffe==2.5.0 grpcio-{tools,status,reflection,health-checking}==1.86.0
+    echo '{"type": "module"}' >package.json
+    npm install --silent --no-audit ./client/typescript @bufbuild/buf@1.76.0
+    PATH=$work/venv/bin:$work/node_modules/.bin:$work/client/typescript/node_modules/.bin:$PATH
+    python "$tools/rust_api.py" "$(dirname "$ANABRANCH")/deps" >rust.txt
+}
+
+# Prints the code blocks of one language in a page.
+code() {
+    awk -v fence='```'"$1" '/^```/ { inside = $0 == fence; next } inside' "$2"
+}
+
+record_clients() {
+    local release=$1 file
+    buf build proto --path proto/anabranch/v1 --exclude-source-info --as-file-descriptor-set -o "$release/proto.binpb"
+    cp rust.txt "$release"
+    for file in client/examples/{shared/mod,*}.rs; do
+        echo "mod $(basename "${file%/mod.rs}" .rs) {"
+        sed -E '/^ *(\/\/|$)/d; s/^mod shared;/use super::shared;/' "$file"
+        echo "}"
+    done >"$release/examples.rs"
+    python "$tools/python_api.py" record client/python/src "$release/python"
+    code python client/python/README.md >"$release/readme.py"
+    mkdir "$release/typescript"
+    for file in index client errors types; do
+        # Classes with private members are never compatible with each other.
+        grep -Ev '^ *(/?\*|private |#private)' "client/typescript/dist/$file.d.ts" >"$release/typescript/$file.d.ts"
+    done
+    code ts client/typescript/README.md >"$release/readme.mts"
+}
+
+# Prints one line for each break against a release.
+breaks() {
+    local release=$1
+    { buf breaking proto --against "$release/proto.binpb" || [ $? = 100 ]; } | sed -E 's/^[^:]*:[0-9]+:[0-9]+:/proto: /'
+    { grep -vxFf rust.txt "$release/rust.txt" || [ $? = 1 ]; } | sed 's/^/Rust: /'
+    [ -d "$release/python" ] || return 0
+    python "$tools/python_api.py" check client/python/src "$release/python"
+    rm -rf old
+    cp -r "$release/typescript" old
+    ln -s ../client/typescript/dist/generated old/generated
+    cp "$release/readme.mts" .
+    python "$tools/typescript_api.py" old >api.mts
+    tsc --strict --skipLibCheck --module nodenext --lib es2022 --types node \
+        --typeRoots client/typescript/node_modules/@types api.mts readme.mts >tsc.log ||
+        { sed -E "s/^[^ ]+ error /TypeScript: /; s|$work/||g" tsc.log | grep '^[^ ]'; }
+}
+
+# Starts new nodes with these flags, and gives their certificates the names that the examples use.
+start_nodes() {
+    stop_nodes
+    rm -rf nodes
+    "$ANABRANCH" dev --port "$port" --data nodes "$@" >nodes.log 2>&1 &
+    until "$ANABRANCH" health --endpoint "http://127.0.0.1:$((port + 1))" &>/dev/null; do
+        kill -0 $! || { cat nodes.log && exit 1; }
+        sleep 0.3
+    done
+    cp nodes/certs/ca.pem .
+    cp nodes/certs/eu.pem app.pem
+    cp nodes/certs/eu-key.pem app-key.pem
+}
+
+run_examples() {
+    local release=$1
+    if [ -e "$release/tour.py" ]; then
+        # Release 0.1 had no Python client, so this program has stubs of that release.
+        mkdir stubs
+        python -m grpc_tools.protoc --descriptor_set_in="$release/proto.binpb" --{,grpc_}python_out=stubs \
+            anabranch/v1/{types,events,cluster,conflicts}.proto
+        touch stubs/anabranch/__init__.py
+        start_nodes --regions 3
+        PYTHONPATH=stubs timeout 120 python "$release/tour.py" \
+            --endpoint "127.0.0.1:$((port + 1))" --other "127.0.0.1:$((port + 101))"
+    else
+        start_nodes
+        sed "s/:7101/:$((port + 1))/" "$release/readme.py" | timeout 120 python -
+        start_nodes
+        sed "s/:7101/:$((port + 1))/" readme.mjs | timeout 120 node --input-type=module
+    fi
+    stop_nodes
+}
+
+install
+if [ $# -gt 0 ]; then
+    mkdir "$releases/$2"
+    record_clients "$releases/$2"
+    cd "$top"
+    echo "mod v${2//./_} { include!(\"$2/examples.rs\"); }" >>"$releases/examples.rs"
+    ANABRANCH_RELEASE=$2 cargo test -p anabranch-cli --test compatibility -- --ignored --exact record
+    exit
+fi
+for release in "$releases"/*/; do
+    breaks "$release" >breaks.txt
+    if grep -vxFf <(cat "$release/changed.txt" 2>/dev/null) breaks.txt; then
+        echo "FAILED: the lines above break programs for $(basename "$release"); see docs/compatibility.md"
+        exit 1
+    fi
+    run_examples "$release"
+    echo "ok  $(basename "$release")"
+done

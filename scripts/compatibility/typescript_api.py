@@ -1,0 +1,29 @@
+"""Prints a module that compiles only if today's TypeScript client can stand in for the declarations in a folder."""
+import re
+import sys
+from pathlib import Path
+
+folder = Path(sys.argv[1])
+print(f'import type * as Old from "./{folder}/index.js";')
+print("""import type * as New from "anabranch";
+type Fits<Wanted, Given extends Wanted> = Given;""")
+# tsc lets a method narrow its parameters, and any function drop some. As tuples, they are compared strictly.
+# Each side has aliases of its own, or tsc would compare only their arguments.
+for side in ("Old", "New"):
+    print(f"type {side}Call<T> = T extends (...args: infer A) => infer R ? (args: A) => R : T;")
+    print(f"type {side}Members<T> = {{ [K in keyof T]: {side}Call<T[K]> }};")
+declarations = "".join(file.read_text() for file in sorted(folder.glob("*.d.ts")))
+for name in re.findall(r"^export type \{ (?:\w+ as )?(\w+) \}", declarations, re.M):
+    print(f"type Has{name} = New.{name};")
+for kind, name in re.findall(r"^export (?:declare )?(\w+) (\w+)", declarations, re.M):
+    old, new = f"Old.{name}", f"New.{name}"
+    if kind == "class":
+        print(f"type Made{name} = Fits<ConstructorParameters<typeof {new}>, ConstructorParameters<typeof {old}>>;")
+        print(f"type Used{name} = Fits<OldMembers<{old}>, NewMembers<{new}>>;")
+    elif kind == "interface":
+        # Without this, an optional field could be renamed.
+        print(f"type Keys{name} = Fits<keyof {new}, keyof {old}>;")
+    elif kind == "type":
+        print(f"type Has{name} = Fits<{new}, {old}>;")
+    else:
+        print(f"type Has{name} = Fits<OldCall<typeof {old}>, NewCall<typeof {new}>>;")

@@ -1,0 +1,88 @@
+//! Data folders of two regions that a release has filled, with the answers that it gave about them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Deserializer, Value};
+
+use crate::site::{REGIONS, Site, eventually};
+
+/// Questions whose answers depend only on the stored data.
+pub const QUESTIONS: [&str; 15] = [
+    "read --all --json",
+    "read --all --order global --json --endpoint $US",
+    "read --stream cart-1 --conflicts --json",
+    "export - --order global",
+    "streams cart --json",
+    "aggregate get stock-1 --json",
+    "aggregate get account-1 --json",
+    "aggregate query seats --json",
+    "conflicts list --json",
+    "conflicts policy --json",
+    "classes list user --json",
+    "schemas show payment",
+    "retention list",
+    "transactions list",
+    "access list",
+];
+const ARCHIVE: &str = "folders.tar.gz";
+
+pub fn record(mut site: Site, release: &Path) {
+    let answers = BTreeMap::from(QUESTIONS.map(|line| (line, site.done(line))));
+    fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
+    site.end("us", "KILL");
+    site.end("eu", "TERM");
+    let archive = release.join(ARCHIVE);
+    site.tool("tar", &["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers"]);
+}
+
+/// Returns a site with the folders and the settings of a release, without access control. No node runs.
+pub fn unpack(release: &Path) -> Site {
+    let site = Site::new();
+    site.tool("tar", &["-xzf", release.join(ARCHIVE).to_str().unwrap()]);
+    let settings = fs::read_to_string(site.path("settings")).unwrap();
+    let access = if settings.contains("access") { "" } else { "access.enabled = false" };
+    site.configure(&(settings + access));
+    site
+}
+
+/// Returns the JSON documents of an output, or else its lines.
+fn parts(output: &str) -> Vec<Value> {
+    let documents: Result<_, _> = Deserializer::from_str(output).into_iter::<Value>().collect();
+    documents.unwrap_or_else(|_| output.lines().map(Value::from).collect())
+}
+
+/// Returns true if `new` differs from `old` only by further fields.
+fn extends(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (_, Value::Object(old)) => old.iter().all(|(key, old)| extends(&new[key], old)),
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+#[test]
+fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
+    for release in crate::releases() {
+        let mut site = unpack(&release);
+        REGIONS.into_iter().for_each(|name| site.start(name));
+        let answers = fs::read(site.path("answers")).unwrap();
+        let answers: BTreeMap<String, String> = serde_json::from_slice(&answers).unwrap();
+        for (line, old) in answers {
+            eventually(|| {
+                let mut new = parts(&site.run(&line)?).into_iter();
+                let differs = |old: Value| {
+                    let new = new.next().unwrap_or_default();
+                    (!extends(&new, &old))
+                        .then(|| format!("{release:?}, {line}: {old} is now {new}"))
+                };
+                parts(&old).into_iter().find_map(differs).map_or(Ok(()), Err)
+            });
+        }
+        site.done("append user-1 Renamed --regions 2 --within 50");
+        site.done("verify --wait 50 --endpoint $EU,$US");
+    }
+}

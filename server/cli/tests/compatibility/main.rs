@@ -1,0 +1,72 @@
+//! Compares the binary with the recordings of earlier releases (docs/compatibility.md).
+
+mod facts;
+mod folders;
+mod inherited;
+#[path = "../../../tests/support/ports.rs"]
+mod ports;
+mod site;
+mod surface;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use facts::Facts;
+use site::{Site, eventually};
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+fn release(version: &str) -> PathBuf {
+    in_repository("server/recorded/releases").join(version)
+}
+
+fn releases() -> Vec<PathBuf> {
+    let entries = fs::read_dir(release("")).unwrap().map(|entry| entry.unwrap().path());
+    let folders: Vec<_> = entries.filter(|path| path.is_dir()).collect();
+    assert!(!folders.is_empty());
+    folders
+}
+
+#[test]
+fn flags_keep_their_names_variables_and_defaults() {
+    surface::flags(&Site::new()).cover("flags.txt").unwrap();
+}
+
+#[test]
+fn configuration_keys_keep_their_names_and_defaults() {
+    surface::configuration(&Site::new()).cover("configuration.txt").unwrap();
+}
+
+#[test]
+fn json_and_metrics_keep_their_names_and_types() {
+    let mut site = Site::new();
+    let mut facts = surface::fill(&mut site);
+    eventually(|| {
+        facts.0.extend(surface::outputs(&site).0);
+        facts.cover("outputs.txt")
+    });
+}
+
+#[test]
+#[ignore = "scripts/compatibility.sh runs it to record a release"]
+fn record() {
+    let [Ok(version), Ok(binary)] = ["ANABRANCH_RELEASE", "ANABRANCH"].map(env::var) else {
+        return;
+    };
+    let folder = release(&version);
+    let mut site = Site::of_release(binary.into());
+    surface::flags(&site).save(&folder.join("flags.txt"));
+    surface::configuration(&site).save(&folder.join("configuration.txt"));
+    let mut facts = surface::fill(&mut site);
+    // Only what lasts is recorded, because a later run may miss a passing state.
+    let look = |_| {
+        thread::sleep(Duration::from_secs(3));
+        surface::outputs(&site)
+    };
+    facts.0.extend((0..3).map(look).reduce(|all, one| Facts(&all.0 & &one.0)).unwrap().0);
+    facts.save(&folder.join("outputs.txt"));
+    folders::record(site, &folder);
+}

@@ -1,0 +1,145 @@
+//! A folder with the nodes `eu` and `us`, run by today's binary or by that of a release.
+//!
+//! Configurations are plain text here, because an older binary refuses the keys that `Config` prints.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+use crate::ports::free_address;
+
+pub const REGIONS: [&str; 2] = ["eu", "us"];
+
+pub struct Site {
+    /// Binary of the release that is being recorded.
+    release: Option<PathBuf>,
+    dir: TempDir,
+    /// Addresses of each region: API, Raft, gossip and console.
+    pub addresses: BTreeMap<&'static str, [SocketAddr; 4]>,
+    running: BTreeMap<String, Child>,
+}
+
+impl Site {
+    pub fn new() -> Self {
+        Self::of(None)
+    }
+
+    pub fn of_release(binary: PathBuf) -> Self {
+        Self::of(Some(binary))
+    }
+
+    fn of(release: Option<PathBuf>) -> Self {
+        let addresses = REGIONS.map(|name| (name, std::array::from_fn(|_| free_address()))).into();
+        let dir = tempfile::tempdir().unwrap();
+        let site = Self { release, dir, addresses, running: BTreeMap::new() };
+        site.run("certs init . --regions eu,us").unwrap();
+        fs::write(site.path("master.key"), "ab".repeat(32)).unwrap();
+        std::os::unix::fs::symlink(crate::in_repository("examples"), site.path("examples"))
+            .unwrap();
+        site
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Writes the files of both regions, with `more` as lines of dotted keys.
+    pub fn configure(&self, more: &str) {
+        for (name, other) in [("eu", "us"), ("us", "eu")] {
+            let [api, raft, gossip, console] = self.addresses[name];
+            let peer = self.addresses[other][2];
+            let more = more.replace("$CONSOLE", &console.to_string());
+            let text = format!(
+                "cluster = 'test'\nregion = '{name}'\nnode = 1\ndata-dir = '{name}'\n\
+                 tls.ca = 'ca.pem'\ntls.cert = '{name}.pem'\ntls.key = '{name}-key.pem'\n\
+                 nodes = [{{ id = 1, api = '{api}', raft = '{raft}', gossip = '{gossip}' }}]\n\
+                 regions = [{{ name = '{other}', gossip = ['{peer}'] }}]\n{more}"
+            );
+            fs::write(self.path(&format!("{name}.toml")), text).unwrap();
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let today = env!("CARGO_BIN_EXE_anabranch").as_ref();
+        let [eu, us] = REGIONS.map(|name| format!("http://{}", self.addresses[name][0]));
+        let line =
+            line.replace("$EU", &eu).replace("$US", &us).replace("$PAD", &"7".repeat(70_000));
+        let mut command = Command::new(self.release.as_deref().unwrap_or(today));
+        command.args(line.split_whitespace().map(|word| word.replace('~', " ")));
+        command.current_dir(&self.dir).env_clear().env("ANABRANCH_ENDPOINT", eu);
+        command
+    }
+
+    /// Runs a command, at `eu` by default, and returns its output or its error. `~` is a space within an argument.
+    pub fn run(&self, line: &str) -> Result<String, String> {
+        let output = self.command(line).output().unwrap();
+        if output.status.success() {
+            return Ok(String::from_utf8(output.stdout).unwrap());
+        }
+        Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
+    }
+
+    /// Repeats a command until it succeeds. The output is empty if the release that is recorded lacks the command.
+    pub fn done(&self, line: &str) -> String {
+        eventually(|| match self.run(line) {
+            Err(error) if self.release.is_some() && error.contains("Usage:") => Ok(String::new()),
+            result => result,
+        })
+    }
+
+    /// Starts the node of `NAME.toml`, and waits until it first reports its health.
+    pub fn start(&mut self, name: &str) {
+        let log = self.path(&format!("{name}.log"));
+        let mut command = self.command(&format!("serve --config {name}.toml"));
+        let process = command.stderr(File::create(&log).unwrap()).spawn().unwrap();
+        assert!(self.running.insert(name.to_owned(), process).is_none());
+        self.logged(name, "healthy");
+    }
+
+    /// Waits for words in a node's log.
+    pub fn logged(&self, name: &str, words: &str) {
+        eventually(|| {
+            let log = fs::read_to_string(self.path(&format!("{name}.log"))).unwrap();
+            if log.contains(words) { Ok(()) } else { Err(log) }
+        })
+    }
+
+    /// Ends a node with `TERM` or `KILL`.
+    pub fn end(&mut self, name: &str, signal: &str) {
+        let mut process = self.running.remove(name).unwrap();
+        self.tool("kill", &["-s", signal, &process.id().to_string()]);
+        process.wait().unwrap();
+    }
+
+    pub fn tool(&self, program: &str, args: &[&str]) {
+        assert!(
+            Command::new(program).args(args).current_dir(&self.dir).status().unwrap().success()
+        );
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for process in self.running.values_mut() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+/// Repeats an attempt until it succeeds, or fails with its last error.
+pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        }
+        std::thread::sleep(Duration::from_millis(300));
+    }
+}
