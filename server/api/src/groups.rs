@@ -99,6 +99,14 @@ impl Groups for Api {
         check_group("group", name).map_err(Failed::from)?;
         let seen = self.await_session_in_all(session_token.clone()).await?;
         let shards = self.gateway.shards();
+        if let (Some(Asked::Delete(_)), Some(id)) = (change, id)
+            && shards::is_deleted_by(shards.first(), name, id).await?
+        {
+            let session_token = token_of(shards.first(), seen);
+            return self
+                .copy_group(call, name, v1::GroupChanged { repeated: true, session_token })
+                .await;
+        }
         let is_concerned = |shard: &&Shard| {
             let concerns =
                 |asked| shard.state().region(|region| concerns(shard, region, name, asked));

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::Context;
 use anabranch_core::sequencer::Submission;
+use anabranch_core::{Context, EventId, groups};
 use anabranch_engine::gateway::{Append, Call, in_some_shards};
 use anabranch_engine::shard::{GroupStep, GroupSteps, Shard};
+use anabranch_log::index::Direction;
 use anabranch_proto::v1::GroupChanged;
 use tonic::{Response, Status};
 
@@ -16,6 +17,19 @@ use super::ARRIVAL_MS;
 use crate::Api;
 use crate::read::token_of;
 use crate::refusal::{of_read, unknown};
+
+/// Returns true if an earlier attempt of the change `id` has deleted the group.
+pub(super) async fn is_deleted_by(first: &Shard, name: &str, id: EventId) -> Result<bool, Status> {
+    let stream = groups::stream_of(name);
+    let last = first.state().region(|region| {
+        let head = region.stream(&stream).filter(|_| region.groups().named(name).is_err())?;
+        head.next_revision.checked_sub(1)
+    });
+    let Some(last) = last else { return Ok(false) };
+    let store = first.state().store().clone();
+    let read = blocking(move || store.read_applied(&stream, last, Direction::Forward, 1, 1)).await;
+    Ok(read.map_err(|error| of_read(error.into()))?.iter().any(|one| one.event.id == Some(id)))
+}
 
 impl Api {
     /// Takes the answer of the first shard, and returns it with a token for all.

@@ -90,6 +90,23 @@ async fn a_new_group_does_not_inherit_the_progress_of_a_half_deleted_one() {
 }
 
 #[tokio::test]
+async fn a_deletion_that_is_sent_again_succeeds_after_the_leaders_have_completed_it() {
+    let (_dir, node) = sharded();
+    node.done("groups create g --category job");
+    let delete = |id: u8| wire::ChangeGroupRequest {
+        group: "g".into(),
+        change: Some(Asked::Delete(Delete {})),
+        id: vec![id; 16].into(),
+        ..Default::default()
+    };
+    let mut groups = short_of_quota(&node, "ann").await;
+    stops_half_way(groups.change(delete(1)).await);
+    await_records(&node, "GroupDeleted", 1);
+    assert!(groups.change(delete(1)).await.unwrap().into_inner().repeated);
+    assert!(groups.change(delete(2)).await.unwrap_err().message().contains("does not exist"));
+}
+
+#[tokio::test]
 async fn a_hand_over_is_completed_and_a_forced_one_without_the_old_home() {
     let (_dir, regions) = two_regions_down();
     let [eu, mut us] = Node::start(regions, |config| config.shards = SHARDS);
