@@ -58,6 +58,8 @@ def config(node: Node) -> str:
     lines = ['cluster = "upgrade"', f'region = "{region}"', f"node = {number}", f'data-dir = "{name(node)}"']
     if region == "us":
         lines += ['disk-key-file = "disk.key"']
+    # Nine nodes share one machine, and may be debug builds.
+    lines += ["[raft]", 'heartbeat = "500ms"', 'election-min = "2s"', 'election-max = "3s"', "[log]", 'reserve-size = "64KiB"']
     lines += ["[access]", "enabled = false"]
     lines += ["[tls]", 'ca = "ca.pem"', f'cert = "{region}.pem"', f'key = "{region}-key.pem"']
     for member in nodes_of(region):
@@ -131,8 +133,8 @@ class Drill:
         for node in nodes:
             self.start(node, binary)
             self.succeeds([node], "health")
-            self.await_writes()
             self.succeeds([node], "append probe-1 Probed --regions 3")
+        self.await_writes()
 
     def upgrade(self) -> None:
         first = NODES[0]
