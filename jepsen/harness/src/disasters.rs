@@ -76,7 +76,7 @@ impl Trial<'_> {
                 self.restore(region, nodes).await?;
             } else {
                 self.strike(region, nodes, disaster).await?;
-                self.recover(region, nodes).await?;
+                self.recover(region, nodes, disaster).await?;
             }
             self.renew(region, nodes).await?;
         }
@@ -116,11 +116,13 @@ impl Trial<'_> {
         &mut self,
         region: usize,
         [survivor, one, other]: [usize; NODES],
+        disaster: Disaster,
     ) -> Result<()> {
         let saved = self.acknowledged.clone();
         let mut order = vec![one, other, one];
-        // A survivor that comes last meets the most harm.
-        order.insert(self.random.random_range(0..6).min(order.len()), survivor);
+        // Older disks do the most harm if they elect a leader before the survivor starts.
+        let earliest = if disaster == Disaster::RolledBack { 2 } else { 0 };
+        order.insert(self.random.random_range(earliest..=order.len()), survivor);
         for (nth, node) in order.into_iter().enumerate() {
             self.regions[region].kill(node).await?;
             self.regions[region].restart(node)?;
@@ -151,13 +153,16 @@ impl Trial<'_> {
         let first = nodes[0];
         let place = self.settings.cluster.folder.join("backup").display().to_string();
         let is_last_copy = self.random.random();
-        self.network.links.set_isolated(region, is_last_copy);
+        if is_last_copy {
+            self.network.links.set_isolated(region, true);
+        }
         self.append_some((region, first)).await?;
         let create = ["backup", "create", &place];
         self.until(async |trial| trial.regions[region].command(first, &create).await).await?;
         if !is_last_copy {
             self.append_some((region, first)).await?;
             self.await_whole(all_places()).await?;
+            self.network.links.set_isolated(region, true);
         }
         let region = &mut self.regions[region];
         for node in nodes {
