@@ -35,6 +35,10 @@ const slips = [
   () => client.save("slip", Promise.resolve()),
   () => client.consume("slip", undefined, AbortSignal.abort()),
   () => event("slip-1", "Made", {}, { expect: 5 }),
+  () => event("slip-1", "Made", Promise.resolve({ total: 1 })),
+  () => event("slip-1", "Made", { items: new Map([["tea", 1]]) }),
+  () => event("slip-1", "Made", new ArrayBuffer(1)),
+  () => event("slip-1", "Made", { total: NaN }),
   () => new Client([process.argv[2]], { timeout: 5 }),
 ];
 const missed = [];

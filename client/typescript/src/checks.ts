@@ -93,3 +93,15 @@ const event: Fields<Event> = {
 };
 export const eventOptions = shape<Event>(event);
 export const events = each(array, shape<Event>(event, ["stream", "type"]));
+
+const losses = [types.isPromise, types.isMap, types.isSet, types.isAnyArrayBuffer, types.isDataView, types.isGeneratorObject];
+const jsonValue = is("a JSON value", (value) =>
+  typeof value === "number" ? Number.isFinite(value) : typeof value !== "object" || !losses.some((fits) => fits(value)));
+
+/** Returns the JSON text. Refuses the values that `JSON.stringify` would turn into `{}` or `null`. */
+export function json(name: string, whole: unknown): string {
+  return JSON.stringify(whole, (key: string, value: unknown) => {
+    jsonValue(key ? `"${key}" in ${name}` : name, value);
+    return value;
+  });
+}

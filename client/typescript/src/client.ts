@@ -218,7 +218,7 @@ export class Client {
    */
   async prepare(stream: string, operations: object[], observed?: Uint8Array): Promise<NewEvent> {
     if (observed != null) check.bytes("observed", observed);
-    const texts = operations.map((each) => JSON.stringify(each));
+    const texts = operations.map((each) => check.json("an operation", each));
     const { answer } = await this.ask(Aggregates.Prepare, { stream, operations: texts, observed });
     const { type, payload, metadata } = answer.event!;
     return { stream, type, payload, metadata };
@@ -360,7 +360,7 @@ export class Client {
 }
 
 function toJson(value: unknown): Buffer {
-  return Buffer.from(JSON.stringify(value));
+  return Buffer.from(check.json("the value", value));
 }
 
 function toWire(event: NewEvent) {

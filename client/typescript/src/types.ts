@@ -50,6 +50,7 @@ export interface AppendOptions {
 export interface Selection {
   stream?: string;
   category?: string;
+  /** An empty list selects all types. */
   types?: string[];
   order?: "regional" | "global";
   /** True: old events come in the newest form of their schema. `types` selects by the stored type. */
@@ -82,7 +83,7 @@ export interface NewEvent {
 export function event(stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata">): NewEvent {
   if (more != null) check.eventOptions("more", more);
   const metadata = { "content-type": "application/json", ...more?.metadata };
-  return { stream, type, payload: Buffer.from(JSON.stringify(data)), metadata, id: more?.id };
+  return { stream, type, payload: Buffer.from(check.json("data", data)), metadata, id: more?.id };
 }
 
 /** Event that was read. */
