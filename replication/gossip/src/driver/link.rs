@@ -255,40 +255,40 @@ impl<'a> Session<'a> {
             self.carry_out(action).await?;
         }
         tokio::select! {
-                    biased;
-                    changed = self.assignment.changed(), if self.connected => match changed {
-                        Ok(()) => self.adjust_wants()?,
-                        Err(_) => return Err(LinkError::NotLeader),
-                    },
-                    Some(block) = self.blocks.recv() => {
-                        let block = block.map_err(SessionError::from)?;
-                        self.link.board().block_arrived(&self.link.peer.region);
-                        self.puller.handle(now(), Input::Block(block))?;
-                    }
-                    filled = self.frames.fill(), if self.puller.reads_frames() => {
-                        filled?;
-                        self.take_frames().await?;
-                    }
-                    _ = self.look.tick() => {
-        self.tell_format().await?;
-                        self.want_dropped()?;
-                        if !self.is_doubted()? {
-                            self.dialling = None;
-                        } else if self.dialling.is_none() {
-                            self.dialling = Some(self.link.dial(self.number + 1).boxed());
-                        }
-                    }
-                    dialled = dialled(&mut self.dialling) => {
-                        self.dialling = None;
-                        // The silent node may have spoken since the last look.
-                        if let (number, Ok(connection)) = dialled && self.is_doubted()? {
-                            *self.spare = Some((number, connection));
-                            return Err(LinkError::Replaced);
-                        }
-                    }
-                    () = until(self.puller.deadline()) => self.puller.handle(now(), Input::Elapsed)?,
-                    error = self.connection.closed() => return Err(error.into()),
+            biased;
+            changed = self.assignment.changed(), if self.connected => match changed {
+                Ok(()) => self.adjust_wants()?,
+                Err(_) => return Err(LinkError::NotLeader),
+            },
+            Some(block) = self.blocks.recv() => {
+                let block = block.map_err(SessionError::from)?;
+                self.link.board().block_arrived(&self.link.peer.region);
+                self.puller.handle(now(), Input::Block(block))?;
+            }
+            filled = self.frames.fill(), if self.puller.reads_frames() => {
+                filled?;
+                self.take_frames().await?;
+            }
+            _ = self.look.tick() => {
+                self.tell_format().await?;
+                self.want_dropped()?;
+                if !self.is_doubted()? {
+                    self.dialling = None;
+                } else if self.dialling.is_none() {
+                    self.dialling = Some(self.link.dial(self.number + 1).boxed());
                 }
+            }
+            dialled = dialled(&mut self.dialling) => {
+                self.dialling = None;
+                // The silent node may have spoken since the last look.
+                if let (number, Ok(connection)) = dialled && self.is_doubted()? {
+                    *self.spare = Some((number, connection));
+                    return Err(LinkError::Replaced);
+                }
+            }
+            () = until(self.puller.deadline()) => self.puller.handle(now(), Input::Elapsed)?,
+            error = self.connection.closed() => return Err(error.into()),
+        }
         Ok(())
     }
 
