@@ -28,7 +28,7 @@ const CONTENT_TYPE: &str = "content-type";
 const CREATED: &str = "created";
 /// Keys of our metadata for theirs, if it is text and if it is not.
 pub(super) const METADATA: &str = "kurrentdb-metadata";
-const METADATA_BASE64: &str = "kurrentdb-metadata-base64";
+pub(super) const METADATA_BASE64: &str = "kurrentdb-metadata-base64";
 /// Key of the position that an imported event had in KurrentDB.
 pub const IMPORTED_FROM: &str = "kurrentdb-position";
 
@@ -141,6 +141,7 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
     event
         .metadata
         .extend(ticks.map(|ticks| (TIME_KEY.to_owned(), (ticks / TICKS_PER_MS).to_string())));
+    subject::check(&event.kind, &event.metadata).map_err(Status::invalid_argument)?;
     subject::lift(&event.kind, &mut event.metadata);
     Ok(event)
 }

@@ -3,15 +3,30 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 
-use super::event::{LINK, METADATA};
+use super::event::{LINK, METADATA, METADATA_BASE64};
 
 fn fields(metadata: &BTreeMap<String, String>) -> Option<BTreeMap<String, &RawValue>> {
     // Most metadata has no subject, and need not be parsed. JSON may escape any letter of the key.
     let text =
         metadata.get(METADATA).filter(|text| text.contains(SUBJECT) || text.contains("\\u00"))?;
     serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()
+}
+
+/// Refuses metadata that names `$subject`, but cannot be read. Its payload would stay without encryption.
+pub fn check(kind: &str, metadata: &BTreeMap<String, String>) -> Result<(), &'static str> {
+    // Without its zeroes, the key is also found in UTF-16.
+    let names_subject = |text: &str| text.contains('$') && text.replace('\0', "").contains(SUBJECT);
+    let binary = metadata.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
+    let is_named = metadata.get(METADATA).is_some_and(|text| names_subject(text))
+        || binary.is_some_and(|bytes| names_subject(&String::from_utf8_lossy(&bytes)));
+    if is_named && kind != LINK && fields(metadata).is_none() {
+        return Err("the metadata names $subject, but is not a JSON object in UTF-8");
+    }
+    Ok(())
 }
 
 /// Copies `$subject` from the client's metadata into ours, so that the gateway checks it and encrypts the payload.
@@ -33,4 +48,20 @@ pub(super) fn mark_forgotten(metadata: &mut BTreeMap<String, String>) {
     all.insert(FORGOTTEN.to_owned(), subject);
     let text = serde_json::to_string(&all).expect("it was JSON");
     metadata.insert(METADATA.to_owned(), text);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::metadata_of;
+
+    #[test]
+    fn a_subject_that_cannot_be_read_is_refused() {
+        let is_taken = |bytes: &[u8]| check("E", &metadata_of(String::new(), bytes)).is_ok();
+        let good = br#"{"$subject":"42"}"#;
+        assert!(is_taken(good) && is_taken(b"\xff no subject") && is_taken(b"{NaN}"));
+        assert!(!is_taken(br#"{"$subject":"42","x":NaN}"#));
+        assert!(!is_taken(b"{\"$subject\":\"42\",\"n\":\"Zo\xeb\"}"));
+        assert!(!is_taken(good.map(|byte| [byte, 0]).as_flattened()));
+    }
 }

@@ -127,6 +127,7 @@ impl KurrentDb {
 
     /// Adds an event to an append.
     pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
+        subject::check(&event.kind, &event.metadata).map_err(Status::invalid_argument)?;
         subject::lift(&event.kind, &mut event.metadata);
         let limits = &self.gateway().settings().limits;
         let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());

@@ -42,7 +42,10 @@ impl<'a> Pins<'a> {
             Err(_) => return Ok(()),
         };
         let id = match self.resolved(link).await {
-            Some(resolved) => resolved.event.and_then(|event| imported(event).ok()?.id),
+            Some(resolved) => resolved.event.and_then(|mut event| {
+                event.metadata.clear();
+                imported(event).ok()?.id
+            }),
             // A region with several shards resolves no links.
             None => next.as_ref().filter(|next| next.revision == revision).map(Event::id),
         };
