@@ -7,6 +7,8 @@
 pub const TIME_KEY: &str = "$time";
 /// Metadata key for the region in which the event happened.
 pub const REGION_KEY: &str = "$region";
+/// Metadata key for the dot that an imported event had in its first installation.
+pub const ORIGIN_KEY: &str = "$origin";
 
 /// Time and region that an event names in its metadata.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_base::keys::Plain;
-use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY, parse_time};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Event, EventId};
 use anabranch_log::store::PlacedEvent;
@@ -131,6 +131,8 @@ fn as_produced(one: &PlacedEvent, value: Option<Bytes>) -> Option<Record> {
                 batch::check_headers(record.headers.clone()).ok()?;
             }
             NO_VALUE => record.value = None,
+            // An import adds these.
+            ORIGIN_KEY | REGION_KEY | "traceparent" => {}
             SUBJECT if one.event.metadata().iter().any(|(name, _)| **name == *HEADERS) => {}
             _ => return None,
         }

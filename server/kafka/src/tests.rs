@@ -102,6 +102,22 @@ fn records_come_back_from_the_log_byte_for_byte() {
 }
 
 #[test]
+fn an_imported_record_is_the_one_that_was_produced() {
+    let mut events = events_of("t-0", records()).unwrap();
+    for event in &mut events {
+        event.metadata.extend(["$region", "$origin"].map(|key| (key.to_owned(), "eu".to_owned())));
+    }
+    let site = Site::new("eu", &["eu"], 1024);
+    site.append(1_000, vec![events]);
+    let mut read = Vec::new();
+    anabranch_views::read::visit(site.state.store(), "t-0", 0..4, |one| {
+        read.push(record_of(one, Plain::AsStored))
+    })
+    .unwrap();
+    assert_eq!(read, records());
+}
+
+#[test]
 fn every_compression_is_read_and_none_beyond_the_limit() {
     for batch in compressed(&plain_batch()[HEAD..]) {
         assert_eq!(decode(batch), Ok(records()));

@@ -117,6 +117,20 @@ pub(crate) fn forbids(
     submission: &Submission,
     length: impl Fn(&str) -> u64,
 ) -> Option<Refusal> {
+    let miscounts = |event: &&Event| {
+        is_topic_stream(&event.stream)
+            && event.kind != PARTITION_ADDED
+            && partitions_by(region, category(&event.stream), &length).is_some()
+    };
+    if !region.homes().is_empty()
+        && region.shards() == Some(1)
+        && let Some(Event { stream, .. }) = submission.request.events.iter().find(miscounts)
+    {
+        let problem = format!(
+            "{stream} counts the partitions of a log topic, so it takes no other event and no deletion"
+        );
+        return Some(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)));
+    }
     let (stream, partitions) = stray(region, submission, length)?;
     let name = category(stream);
     let problem = format!(

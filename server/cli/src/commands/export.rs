@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Exit;
 use super::connect::{Connect, explain};
+use super::kafka::partitions::Partitions;
 use super::kurrentdb::Pins;
 use super::times::Bounds;
 
@@ -90,6 +91,7 @@ async fn export(
     let status = client.status().await.map_err(explain)?;
     let held = Context::try_from(status.frontier.unwrap_or_default())?;
     let mut pins = Pins::new(client, &args.connect);
+    let mut partitions = Partitions::default();
     let progress = Progress::new("exporting", status.position);
     let mut from = args.bounds.place().unwrap_or(From::Start);
     let mut count = 0;
@@ -115,6 +117,7 @@ async fn export(
             if !taken(writer.write(&entry))? {
                 return Ok(None);
             }
+            partitions.note(&entry);
             count += 1;
             give_up = Instant::now() + REST_WITHIN;
             if count % SHOW_EVERY == 0 {
@@ -124,6 +127,11 @@ async fn export(
         from = events.cursor().map_or(from, From::Cursor);
         let missing = missing(&held, &from);
         if missing == 0 || Instant::now() >= give_up {
+            for line in partitions.lines(client).await.map_err(explain)? {
+                if !taken(writer.write(&line))? {
+                    return Ok(None);
+                }
+            }
             return Ok(Some(Exported { count, missing }));
         }
         // The global order catches up within moments, unless a region is cut off.

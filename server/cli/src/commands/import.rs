@@ -21,6 +21,7 @@ use anabranch_core::happened::TIME_KEY;
 use anabranch_core::{Event, RegionName};
 use anabranch_proto::convert::shard_count;
 use anabranch_server::gateway::Append;
+use anabranch_server::kurrentdb::subject;
 use anyhow::{Context, Result, bail};
 use indicatif::HumanCount;
 use serde_json::json;
@@ -225,6 +226,9 @@ async fn import(
     for schema in own.schemas().filter(|schema| args.wants_region(schema)) {
         sender.send_alone(Step::alone(schema.clone())).await?;
     }
+    for line in own.partitions.iter().filter(|line| args.wants_region(line)) {
+        super::kafka::partitions::complete(client, line).await?;
+    }
     aggregates::correct(client, file, own, &unsure, &mut sender.remarks).await?;
     own.settle(client, &mut sender.remarks).await;
     Ok(())
@@ -236,6 +240,7 @@ fn check(entry: &Entry) -> Result<(), String> {
     event.metadata.clone_from(&entry.metadata);
     // The time of the line replaces it.
     event.metadata.remove(TIME_KEY);
+    subject::check(&event.kind, &event.metadata)?;
     Append::check_event(&event).map_err(|wrong| wrong.to_string())
 }
 
@@ -277,7 +282,12 @@ async fn append_events(
         }
         match fate {
             _ if entry.line < args.from_line => {}
-            Fate::Schema | Fate::Progress | Fate::Rule | Fate::Tombstone | Fate::Dropped => {}
+            Fate::Schema
+            | Fate::Progress
+            | Fate::Rule
+            | Fate::Tombstone
+            | Fate::Partitions
+            | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
             Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
             Fate::Appended if step.is_retry => retries += 1,

@@ -1,5 +1,7 @@
 //! `anabranch kafka`.
 
+pub(super) mod partitions;
+
 use std::time::Duration;
 
 use anabranch_client::{Client, event};

@@ -337,3 +337,26 @@ async fn the_page_shows_what_happens_and_reads_select_by_time() {
     let error = group.create().filter(Filter::new().since(1)).await.unwrap_err();
     assert!(error.to_string().contains("selects by time"), "{error}");
 }
+
+#[test]
+fn a_log_topic_keeps_its_partitions_when_its_events_are_deleted() {
+    let (dir, old) = one_region();
+    at(&old, "kafka create clicks --partitions 3");
+    at(&old, "retention set --category clicks --max-events 1");
+    eventually("retention has deleted", || {
+        at(&old, "read --stream clicks-partitions").lines().count() == 1
+    });
+    append("clicks-2", &old);
+    let file = dir.path().join("all.ndjson").display().to_string();
+    at(&old, &format!("export {file}"));
+    let (_dir, new) = one_region();
+    for _ in 0..2 {
+        at(&new, &format!("import {file}"));
+        assert_eq!(at(&new, "read --stream clicks-partitions").lines().count(), 3);
+    }
+    for command in [&["delete", "clicks-partitions"][..], &["append", "clicks-partitions", "Other"]]
+    {
+        let said = run(command.iter().copied().chain(["--endpoint", &old.endpoint]));
+        assert!(text(&said.stderr).contains("counts the partitions"), "{said:?}");
+    }
+}

@@ -22,6 +22,7 @@ use anabranch_core::{
 
 use super::{Remarks, TIMEOUT};
 use crate::commands::WrongUsage;
+use crate::commands::kafka::partitions;
 
 /// Treatment of an event by the import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub enum Fate {
     Rule,
     /// Tombstone. It is appended after all events, if it deletes none.
     Tombstone,
+    /// Number of partitions of a log topic. Missing ones are added after all events.
+    Partitions,
     /// Record that has no meaning here, such as a vote about the old regions, a deletion, or a forgotten event.
     Dropped,
 }
@@ -53,6 +56,7 @@ impl Fate {
             Some(Home(_)) => Self::Home,
             Some(_) if is_copy => Self::Dropped,
             Some(Schema(_)) => Self::Schema,
+            Some(Unknown) if entry.stream.starts_with(partitions::PREFIX) => Self::Partitions,
             Some(Group(_) | Savepoint | Prepared | ProtocolState) => Self::Progress,
             Some(Retention) if entry.kind == retention::RULE_SET => Self::Rule,
             Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten) => Self::Dropped,
@@ -82,6 +86,8 @@ pub struct Own {
     definitions: Declarations<Definition>,
     /// Newest schema in each stream of schemas.
     schemas: BTreeMap<String, Entry>,
+    /// Lines with [`Fate::Partitions`].
+    pub partitions: Vec<Entry>,
     /// Number of events with [`Fate::Progress`].
     progress: u64,
     /// Number of events with [`Fate::Rule`].
@@ -121,6 +127,7 @@ impl Own {
                 }
             }
             Fate::Rule => self.rules += 1,
+            Fate::Partitions => self.partitions.push(entry.clone()),
             Fate::Tombstone => drop(self.tombstones.insert(stream.clone())),
             Fate::Progress => self.progress += 1,
             Fate::Appended if kind == Definition::EVENT_TYPE => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_client::{
     Append, AppendError, Client, EventId, NewEvent, Producer, ProducerId, Refusal, event,
 };
-use anabranch_core::happened::{REGION_KEY, TIME_KEY};
+use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY};
 use anabranch_core::shard::{is_of_rules, shard_of};
 use anabranch_core::{Limits, Origin, ShardId};
 use anabranch_server::kurrentdb::subject;
@@ -18,8 +18,6 @@ use crate::history::Entry;
 
 /// Bytes after which a batch is sent, even if it holds few events.
 const BATCH_BYTES: usize = 512 * 1024;
-/// Metadata key for the dot that an event had in the installation that first wrote it.
-const ORIGIN_KEY: &str = "$origin";
 
 /// Events to be appended together.
 #[derive(Default)]
