@@ -26,11 +26,11 @@ def paused_at_30(eu: Region, us: Region, reset: str) -> tuple[Consumer, int]:
     return consumer, epoch or -1
 
 
-def kafka_python_at_30(eu: Region, us: Region) -> kafka.KafkaConsumer:
-    consumer = kafka.KafkaConsumer(bootstrap_servers=[eu.brokers, us.brokers], consumer_timeout_ms=SOON * 1000)
+def kafka_python_at_10(region: Region) -> kafka.KafkaConsumer:
+    consumer = kafka.KafkaConsumer(bootstrap_servers=region.brokers, consumer_timeout_ms=SOON * 1000)
     consumer.assign([kafka.TopicPartition(TOPIC, 0)])
     consumer.seek_to_beginning()
-    assert [next(consumer).offset for _ in range(30)] == list(range(30))
+    assert [next(consumer).offset for _ in range(10)] == list(range(10))
     return consumer
 
 
@@ -46,9 +46,9 @@ def lost_offsets_are_noticed_after_the_heir_has_passed_them(_: World) -> str:
         eu.write(TOPIC, numbered("lost", 20))
         usual, epoch = paused_at_30(eu, us, "latest")
         strict = paused_at_30(eu, us, "error")[0]
-        other = kafka_python_at_30(eu, us)
         cluster.kill("eu")
         cluster.start("us", "asia")
+        other = kafka_python_at_10(asia)
         commit(us, "before", TopicPartition(TOPIC, 0, 30))
         commit(us, "behind", TopicPartition(TOPIC, 0, 7))
         assert us.committed("before", TOPIC) == {0: 30}, "the home may come back"
@@ -63,7 +63,7 @@ def lost_offsets_are_noticed_after_the_heir_has_passed_them(_: World) -> str:
             assert values(map(Record.of, take(usual, 24))) == more[1:]
             strict.resume(strict.assignment())
             refused(lambda: take(strict, 1), "_AUTO_OFFSET_RESET")
-            assert next(other).offset == 10
+            assert next(other).offset == 10, "a consumer that has lost nothing reads on"
         assert at_the_seal == {0: 10}
         assert [each.leader_epoch() for each in asia.messages(TOPIC, 35)] == [epoch] * 10 + [epoch + 1] * 25
 
