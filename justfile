@@ -65,7 +65,7 @@ bugs:
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 4000001..4000040 --seconds 32
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
     cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
-    cargo test --release -p anabranch-sim --features planted-bugs --test upgrades
+    cargo test --release -p anabranch-sim --features planted-bugs --test upgrades --test disasters
 
 # Runs the planted bugs and the full sweep, in which every kind of fault must strike often. For changes to the engine.
 soak: bugs
