@@ -8,7 +8,7 @@ use crate::anabranch;
 use crate::backup::{begins_with, destroy};
 use crate::lifecycle::{agree, at, refused, try_at};
 use crate::page::{blocks, run_block};
-use crate::region::{Region, eventually, three_regions};
+use crate::region::{Region, eventually, three_regions, two_regions};
 
 fn follow(words: &str, node: &Region) {
     let block = blocks("docs/runbooks/lost-majority.md").into_iter().find(|it| it.contains(words));
@@ -74,4 +74,24 @@ fn a_recovered_region_returns_to_the_others() {
     eventually("eu accepts appends", || try_at(&eu, "append probe Probed").is_ok());
     agree(&us);
     assert_eq!(at(&eu, "read --stream pay-1").lines().count(), 1);
+}
+
+#[test]
+fn renewing_at_once_gives_up_no_event_that_only_the_survivor_has() {
+    let (dir, [mut eu, mut us]) = two_regions();
+    at(&eu, "append pay-0 Paid --regions 2");
+    us.kill();
+    let file = dir.path().join("late.ndjson");
+    let line = serde_json::json!({
+        "region": "eu", "time": 1, "stream": "pay-1", "type": "Paid", "data": "x".repeat(2_000),
+    });
+    std::fs::write(&file, format!("{line}\n").repeat(5_000)).unwrap();
+    at(&eu, &format!("import {}", file.display()));
+    eu.kill();
+    follow("--as region", &eu);
+    spawn(&mut us);
+    eventually("us accepts appends", || try_at(&us, "append probe Probed").is_ok());
+    spawn(&mut eu);
+    at(&us, "regions renew eu --within 600 --accept-loss test");
+    assert!(at(&us, "streams pay-1").replace(',', "").contains("5000"));
 }

@@ -53,8 +53,8 @@ pub enum ChangeError {
     },
     /// The guest would bring back events that were reported lost.
     #[error(
-        "{region} has taken events from {sealed} that the members gave up; stop the old nodes of {sealed}, start \
-         {region} with empty data folders, and ask again"
+        "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \
+         {region}, stop the old nodes of {sealed}, start {region} with empty data folders, and ask again"
     )]
     Revives {
         /// Guest.

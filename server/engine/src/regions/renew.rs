@@ -1,8 +1,8 @@
 //! Brings a region back under its name, after it was set back or rebuilt.
 
-use anabranch_core::Context;
 use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
+use anabranch_core::{Context, Origin};
 
 use super::{ChangeError, Links, Procedure, Terms};
 
@@ -31,13 +31,35 @@ impl Procedure<'_> {
         };
         let members = state.membership();
         let is_new = life.incarnation.is_of_guest() && members.status_of(life).is_none();
+        if is_new {
+            return self.lacks_old_events(state, links, life);
+        }
         let is_done = members.was_renewed(region)
             && members.has_life(life)
             && links.direct(region).is_some_and(|link| link.holds.covers(held))
             && self.shard.held().iter().all(|(origin, _)| origin != life);
-        (!is_new && !is_done).then(|| format!(
+        (!is_done).then(|| format!(
             "{region} has not begun a new log, so nothing was changed. If it was set back and has written \
              since, start it with empty data folders"
+        ))
+    }
+
+    /// Says if the new log holds events of the old one that have not arrived here. The seal would give them up.
+    fn lacks_old_events(&self, state: &Region, links: &Links, life: &Origin) -> Option<String> {
+        let region = self.region;
+        let digest = links.direct(region).and_then(|link| link.digest.as_ref());
+        let Some(digest) = digest.filter(|digest| digest.origin == *life) else {
+            return Some(format!("{region} has not said yet which events it holds"));
+        };
+        let old = digest
+            .frontier
+            .iter()
+            .filter(|(origin, _)| origin.region == *region && *origin != life);
+        let lacking: u64 =
+            old.map(|(origin, seq)| seq.0.saturating_sub(state.frontier().seq(origin).0)).sum();
+        (lacking > 0).then(|| format!(
+            "{lacking} events that {region} wrote have not arrived here, so nothing was changed; ask again. If that \
+             number stays, save them with `anabranch export` in {region}, and then start it with empty data folders"
         ))
     }
 
