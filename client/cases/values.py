@@ -12,5 +12,6 @@ client.append([NewEvent("wage-1", "Paid"), paid, paid])
 for each in [client.aggregate("till-1"), next(client.watch("till-1")), next(client.query("till"))]:
     assert each.exact == {"sum": Decimal("-2469135780246912.02"), "note": '"1.5'}, each.exact
     assert each.value["sum"] == -2469135780246912.0
+assert len(list(client.query("till", [("sum", "EQUAL", each.exact["sum"])]))) == 1
 client.save("tills", next(batch for batch in client.follow(category="till") if batch.caught_up).cursor)
 client.close()

@@ -6,6 +6,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from decimal import Decimal
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -299,7 +300,8 @@ class Client:
         """Yields the aggregates of a category that meet all conditions, ordered by stream name."""
         request = aggregates_pb2.QueryRequest(category=category)
         for field, comparison, value in where:
-            request.conditions.add(field=field, comparison=comparison, value=json.dumps(value).encode())
+            text = str(value) if isinstance(value, Decimal) else json.dumps(value)
+            request.conditions.add(field=field, comparison=comparison, value=text.encode())
         while True:
             page = self._call(lambda node: node.aggregates.Query, request)
             yield from (_aggregate(each, page.session_token) for each in page.aggregates)
