@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
 
     async fn persistent(&self) -> Result<String> {
         let mut client = PersistentSubscriptionsClient::new(self.regional.clone());
-        let source = named(&format!("$ce-{}", self.category));
+        let source = named(format!("$ce-{}", self.category));
         let group = rand::random::<u64>().to_string();
         let options = Some(wire::configure_request::Options {
             old_stream: source.clone(),
