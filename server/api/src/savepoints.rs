@@ -189,7 +189,10 @@ fn any_fits(
             let cut = cut.of_shard(shard.id());
             let passes_over = match &saved.selection {
                 Some(selection) => selection.passes_over(shard.state(), &cut, wanted)?,
-                None => plain::may_pass_over(shard.state(), &cut, wanted)?,
+                None => {
+                    saved.hides(shard.state(), &cut, wanted)?
+                        || plain::may_pass_over(shard.state(), &cut, wanted)?
+                }
             };
             if passes_over {
                 continue 'savepoints;

@@ -1,6 +1,6 @@
 //! A savepoint as it is stored. Everything here may wait for the disk.
 
-use anabranch_core::atlas::access::{Verb, of_group};
+use anabranch_core::atlas::access::{Permissions, Verb, of_group};
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, EventRef};
@@ -108,6 +108,8 @@ pub(super) struct Saved {
     pub(super) cursor: Bytes,
     /// `None` if it was saved without access control, or by an earlier version.
     pub(super) author: Option<String>,
+    /// Present permissions of the roles that the author had.
+    permissions: Option<Permissions>,
     /// `None` if the client did not say where the cursor came from.
     pub(super) selection: Option<Selection>,
 }
@@ -130,12 +132,32 @@ impl Saved {
                     .find(|(key, _)| **key == *wanted)
                     .map(|(_, value)| value.to_string())
             };
+            let roles =
+                value(Pass::ROLES).map(|all| Vec::from_iter(all.split(' ').map(str::to_owned)));
             Self {
+                permissions: roles
+                    .map(|roles| state.region(|region| region.access().permissions(&roles))),
                 author: value(Pass::AUTHOR),
                 selection: value(SELECTION).and_then(|json| serde_json::from_str(&json).ok()),
                 cursor: one.event.payload,
             }
         }))
+    }
+
+    /// Returns true if `cut` has an event that is `wanted`, and that the author may not see. Reads pass over such events.
+    pub(super) fn hides(
+        &self,
+        state: &ShardState,
+        cut: &Context,
+        wanted: &Selection,
+    ) -> Result<bool, StoreError> {
+        let Some(author) = &self.permissions else { return Ok(false) };
+        if of_group(&wanted.settings()).iter().all(|rule| author.rule_for(rule).is_some()) {
+            return Ok(false);
+        }
+        let may_see =
+            |stream: &str| author.allow(Verb::Read, stream) || author.allow(Verb::Consume, stream);
+        wanted.waits_in(state, cut, |event| !may_see(event.stream))
     }
 
     /// Returns the savepoints that have this cursor.

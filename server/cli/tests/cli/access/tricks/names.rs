@@ -98,3 +98,16 @@ async fn each_user_has_its_own_names_of_transactions() {
     assert_eq!(node.root().read_stream("orders-1").collect().await.unwrap().len(), 2);
     assert_eq!(node.root().in_doubt("").await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn no_group_begins_after_events_that_the_author_of_the_savepoint_may_not_see() {
+    let (_dir, node) = Node::alone();
+    let alice = node.user("alice", &["read orders", "consume orders"]).await;
+    node.done("append wages-1 Raised");
+    node.done("append orders-1 Placed");
+    let mut events = alice.read_all().events();
+    while events.next().await.transpose().unwrap().is_some() {}
+    alice.save("all", &events.cursor().unwrap()).await.unwrap();
+    node.refuses("groups create payroll --category wages --from savepoint:all", "would skip");
+    node.done("groups create shop --category orders --from savepoint:all");
+}

@@ -16,18 +16,17 @@ use anabranch_log::store::{Store, StoreError};
 use crate::gateway::Pass;
 use crate::shard::ShardState;
 
-/// Key of the metadata with the roles of the author, separated by spaces.
-const ROLES: &str = "roles";
-
 impl Pass {
     /// Key of the metadata with the name of the author.
     pub const AUTHOR: &str = "user";
+    /// Key of the metadata with the roles of the author, separated by spaces.
+    pub const ROLES: &str = "roles";
 
     /// Returns the metadata that names a user as the author of a savepoint or a prepare.
     pub fn authorship(&self) -> BTreeMap<String, String> {
         let Some(roles) = self.roles() else { return BTreeMap::new() };
         let roles = Vec::from_iter(roles.iter().map(String::as_str)).join(" ");
-        [(Self::AUTHOR.to_owned(), self.name().to_owned()), (ROLES.to_owned(), roles)].into()
+        [(Self::AUTHOR.to_owned(), self.name().to_owned()), (Self::ROLES.to_owned(), roles)].into()
     }
 
     /// Names the caller as the author of each record that starts a group, by whichever protocol it comes.
@@ -99,7 +98,7 @@ fn is_of_group(stream: &str) -> bool {
 fn has_begun(holder: &Holder, store: &Store, stream: &str) -> Result<bool, StoreError> {
     let (wanted, name) = match holder {
         Holder::User(name) => (Pass::AUTHOR, name),
-        Holder::Role(name) => (ROLES, name),
+        Holder::Role(name) => (Pass::ROLES, name),
     };
     let first = store.read_applied(stream, 0, Direction::Forward, 1, 1)?;
     let mut metadata = first.iter().flat_map(|one| one.event.metadata());
