@@ -112,6 +112,7 @@ impl Session {
             return Err(Refusal::Tombstoned { stream: stream.clone() });
         }
         gateway.check_payloads(gateway.shard_of_access(), &self.pass.account, &events).await?;
+        self.pass.check_streams(gateway.shards(), gateway.shard_of_access(), &events).await?;
         check(&submission(None, events).into(), &gateway.settings().limits)?;
         Ok(())
     }

@@ -101,7 +101,8 @@ async fn savepoints_transactions_and_settings_count_as_streams() {
     for (holder, user) in [("role", "ann"), ("user", "bob")] {
         let rules = ["append", "consume", "delete"].map(|verb| format!("{verb} {user}"));
         let client = node.user(user, &rules.each_ref().map(String::as_str)).await;
-        node.done(&format!("access quota {holder} {user} streams 3"));
+        node.done(&format!("access quota {holder} {user} streams 4"));
+        client.append(format!("{user}-1"), event("Placed")).await.unwrap();
         let cursor = anabranch_core::Cursor::start(anabranch_core::ReadOrder::Regional);
         // A name that exists takes no more room.
         for (nth, fits) in [(1, true), (2, false), (1, true)] {
@@ -111,11 +112,14 @@ async fn savepoints_transactions_and_settings_count_as_streams() {
             let set = client.append(format!("$${name}"), event("$metadata").payload("{}")).await;
             let said = format!("{saved:?} {prepared:?} {set:?}");
             assert_eq!([saved.is_ok(), prepared.is_ok(), set.is_ok()], [fits; 3], "{said}");
-            assert_eq!(said.contains("its quota is 3"), !fits, "{said}");
+            assert_eq!(said.contains("its quota is 4"), !fits, "{said}");
             if let Ok(ticket) = prepared {
                 client.abort(&ticket).await.unwrap();
             }
         }
+        let (name, new) = (format!("{user}-1"), format!("{user}-3"));
+        let refused = client.prepare(&name, [(&new, event("Placed"))]).await.unwrap_err();
+        assert!(refused.to_string().contains("its quota is 4"), "{refused}");
     }
 }
 

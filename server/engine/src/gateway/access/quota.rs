@@ -190,6 +190,19 @@ impl Pass {
         })
     }
 
+    /// Refuses events of a transaction whose new streams would exceed a quota now. Reserves no room.
+    pub async fn check_streams(
+        &self,
+        shards: &Shards,
+        shard: &Shard,
+        events: &[Event],
+    ) -> Result<(), Refusal> {
+        for quota in self.quotas().iter().filter(|quota| quota.limit == Limit::Streams) {
+            quota.take_streams(shards, shard, self, events).await?;
+        }
+        Ok(())
+    }
+
     /// Charges an append to all quotas of the caller, or to none. Keep the result until the append is answered.
     pub(in crate::gateway) async fn charge(
         &self,
