@@ -19,7 +19,10 @@ fn fields(metadata: &BTreeMap<String, String>) -> Option<BTreeMap<String, &RawVa
 /// Refuses metadata that names `$subject`, but cannot be read. Its payload would stay without encryption.
 pub fn check(kind: &str, metadata: &BTreeMap<String, String>) -> Result<(), &'static str> {
     // Without its zeroes, the key is also found in UTF-16.
-    let names_subject = |text: &str| text.contains('$') && text.replace('\0', "").contains(SUBJECT);
+    let names_subject = |text: &str| {
+        text.contains(['$', '\\'])
+            && text.replace('\0', "").replace("\\u0024", "$").contains(SUBJECT)
+    };
     let binary = metadata.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
     let is_named = metadata.get(METADATA).is_some_and(|text| names_subject(text))
         || binary.is_some_and(|bytes| names_subject(&String::from_utf8_lossy(&bytes)));
@@ -62,6 +65,7 @@ mod tests {
         assert!(is_taken(good) && is_taken(b"\xff no subject") && is_taken(b"{NaN}"));
         assert!(!is_taken(br#"{"$subject":"42","x":NaN}"#));
         assert!(!is_taken(b"{\"$subject\":\"42\",\"n\":\"Zo\xeb\"}"));
+        assert!(!is_taken(br#"{"\u0024subject":"42","x":NaN}"#));
         assert!(!is_taken(good.map(|byte| [byte, 0]).as_flattened()));
     }
 }
