@@ -11,8 +11,8 @@ const calls = new EventEmitter();
 const member = new Client(["http://127.0.0.1:1", process.argv[2]]);
 const node = member.nodes.all[1];
 const send = node.makeUnaryRequest.bind(node);
-node.makeUnaryRequest = (path, encode, decode, request, options, done) =>
-  send(path, encode, decode, request, options, (error, answer) => {
+node.makeUnaryRequest = (path, encode, decode, request, metadata, options, done) =>
+  send(path, encode, decode, request, metadata, options, (error, answer) => {
     if (answer && request.held?.length && request.credits === 0) calls.emit("report");
     if (answer?.deliveries?.some((each) => each.event.type === "Late")) stop.abort();
     done(error, answer);
