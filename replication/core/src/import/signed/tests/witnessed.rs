@@ -50,7 +50,7 @@ fn one_witness_is_not_enough_while_a_neighbour_is_silent() {
     let awaiting = || Witnesses::awaiting(vec![name("asia"), name("arctic")]);
     let held = Held::KeyUnconfirmed { origin: origin("us"), via: name("asia") };
     for lie in [says(origin("us"), Some("asia")), says(origin("us"), None), None] {
-        // A witness that knows nothing is no second one.
+        // A witness that knows nothing does not count as a second one.
         let mut eu = told_to(awaiting(), [lie, Some(Testimony::default())]);
         assert_eq!(eu.offer("asia", &forgery()), Offered::Held(held.clone()));
         assert_eq!(eu.importer.held().count(), 1);
