@@ -11,47 +11,18 @@
 //!
 //! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use crate::chain::Chain;
 use crate::codec::{DecodeError, Put, Reader, SliceReader};
 use crate::context::Context;
 use crate::event::{EventRef, EventView, Request, RequestRef};
+use crate::fingerprint;
 use crate::id::{Dot, Origin, Seq};
-use crate::region::fingerprint;
-use crate::retention::{Deleted, may_become_stub};
-use crate::signing::{Signature, SignedHead};
+use crate::signature::{Signature, SignedHead};
 use crate::stamp::Stamp;
-
-/// Hash over the history of an origin up to the end of a bundle: blake3, cut to 16 bytes.
-///
-/// Two regions with the same chain hash at the same number hold the same events up to there.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Chain(pub [u8; 16]);
-
-impl Chain {
-    /// Chain hash before the first bundle of an origin.
-    pub const START: Self = Self([0; 16]);
-
-    /// Returns the hash of bytes.
-    pub fn of(bytes: &[u8]) -> Self {
-        let hash = blake3::hash(bytes);
-        Self(hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes"))
-    }
-}
-
-impl fmt::Debug for Chain {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-impl fmt::Display for Chain {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.0))
-    }
-}
 
 const VERSION: u8 = 1;
 const COMPACTED: u8 = 2;
@@ -202,13 +173,8 @@ impl Bundle {
         Ok(Self { header, chain, body, encoded, signature })
     }
 
-    /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
-    /// if there are no such events. Applying either bundle gives the same state. Calls `give_way` between events.
-    pub fn compacted(&self, deleted: &Deleted, give_way: &dyn Fn()) -> Option<(Self, usize)> {
-        let goes = |event: &EventRef<'_>| {
-            give_way();
-            may_become_stub(event) && deleted.has(event.stream, self.origin(), event.seq)
-        };
+    /// Returns the bundle with a stub for each event that `goes`, and the bytes that these events had, if there are any.
+    pub(crate) fn with_stubs(&self, goes: impl Fn(&EventRef<'_>) -> bool) -> Option<(Self, usize)> {
         let requests = self.look();
         let events = requests.iter().flat_map(|request| &request.events);
         let bytes = events
@@ -218,10 +184,8 @@ impl Bundle {
         let seed = fingerprint::origin_seed(self.origin());
         let mut out = self.header.encode(COMPACTED);
         for request in &requests {
-            request.encode_compacted(
-                |event| goes(event).then(|| fingerprint::of_event(seed, event)),
-                &mut out,
-            );
+            request
+                .encode_compacted(|event| goes(event).then(|| event.fingerprint(seed)), &mut out);
         }
         out.put(&self.chain.0);
         let hash = Chain::of(&out);

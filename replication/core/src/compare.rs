@@ -5,7 +5,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::{Context, Origin};
+use crate::context::Context;
+use crate::id::Origin;
 
 /// Content of one node, as hashes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::id::{Origin, Seq};
-use crate::signing::Proof;
+use crate::signature::Proof;
 use crate::stamp::Stamp;
 
 /// Summary of a region's log at one point: a *statement* and a *receipt*.

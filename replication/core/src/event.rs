@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use crate::codec::{DecodeError, Put, SliceReader, Text, varint_len};
+use crate::fingerprint::Fingerprint;
 use crate::happened::Happened;
 use crate::id::{Dot, ProducerId, Seq};
-use crate::region::Fingerprint;
 
 /// Id that a client may give an event. A retry is recognised by it, or by its producer and
 /// sequence.
@@ -283,6 +283,18 @@ impl<'a> EventRef<'a> {
     /// Returns true if compaction has left only the stream and the id. The payload is then the event's fingerprint.
     pub fn is_stub(&self) -> bool {
         self.encoded[0] & IS_STUB != 0
+    }
+
+    /// Returns the fingerprint of the event. A stub has the one of the event that it replaces.
+    pub(crate) fn fingerprint(&self, origin_seed: u64) -> Fingerprint {
+        if self.is_stub()
+            && let Ok(kept) = self.payload.try_into()
+        {
+            return Fingerprint(u128::from_le_bytes(kept));
+        }
+        // An odd multiplier makes seeds of neighbouring seqs differ in many bits.
+        let seed = origin_seed ^ self.seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Fingerprint(xxh3_128_with_seed(self.encoded, seed))
     }
 
     fn encode_stub(&self, print: Fingerprint, out: &mut Vec<u8>) {

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use crate::refusal::{Invalid, Refusal};
-
 /// Level of everything that nodes must understand alike. A node reads all formats up to its newest one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Format(pub u8);
@@ -45,7 +43,7 @@ impl fmt::Display for Format {
 pub struct Feature {
     /// First format that has it.
     pub since: Format,
-    name: &'static str,
+    pub(crate) name: &'static str,
 }
 
 impl Feature {
@@ -57,16 +55,6 @@ impl Feature {
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);
         Self { since: Format(since), name }
-    }
-
-    /// Returns the refusal of a request whose `field` uses the feature too early. `obstacles` name nodes and regions.
-    pub fn refusal(self, field: &str, obstacles: &[String]) -> Refusal {
-        let Self { since, name } = self;
-        let obstacles: String = obstacles.iter().flat_map(|obstacle| ["; ", obstacle]).collect();
-        let problem = format!(
-            "{name} needs format {since}{obstacles}; once all nodes are upgraded, run `anabranch upgrade finalize`"
-        );
-        Refusal::NotNow(Invalid::new(field, problem, 0, 0))
     }
 }
 

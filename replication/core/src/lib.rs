@@ -19,6 +19,7 @@
 pub mod aggregate;
 pub mod atlas;
 pub mod bundle;
+mod chain;
 pub mod class;
 pub mod codec;
 pub mod command;
@@ -30,6 +31,7 @@ pub mod declared;
 pub mod digest;
 pub mod durations;
 pub mod event;
+mod fingerprint;
 pub mod format;
 pub mod groups;
 pub mod happened;
@@ -37,6 +39,8 @@ pub mod id;
 pub mod import;
 pub mod json;
 pub mod kafka;
+#[cfg(test)]
+mod layers;
 pub mod limits;
 pub mod order;
 pub mod planted;
@@ -51,9 +55,11 @@ pub mod rights;
 mod sample;
 pub mod sequencer;
 pub mod shard;
+mod signature;
 pub mod signing;
 pub mod stamp;
 pub mod subject;
+mod submission;
 pub mod system;
 
 pub use bundle::{Bundle, Chain};

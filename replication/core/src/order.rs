@@ -22,7 +22,7 @@ use crate::bundle::Chain;
 use crate::context::Context;
 use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::region::Region;
+use crate::region::{Final, Region};
 use crate::stamp::Stamp;
 
 /// End of the part of the order that is final, as one region knows it. It never moves backwards
@@ -41,32 +41,6 @@ pub struct Finality {
     places: Places,
     /// Finality of each shard, if this one is [`across`](Self::across) shards.
     shards: Vec<Arc<Finality>>,
-}
-
-/// Events that are final under one set of members.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Final {
-    pub(crate) watermark: Stamp,
-    /// Events that a majority of the members is known to hold.
-    pub(crate) safe: Context,
-}
-
-impl Final {
-    /// Nothing becomes final in a region that is not a member. It does not know the places of its own events.
-    pub(crate) fn of(region: &Region) -> Self {
-        let members = region.membership();
-        if !region.is_member() {
-            return Self::default();
-        }
-        let majority = if planted::is(Bug::FinalWithoutMajority) { 1 } else { members.majority() };
-        let receipts = || region.peers().filter(|word| members.has(&word.origin.region));
-        let safe = region.frontier().iter().filter_map(|(origin, own)| {
-            let held = || receipts().map(|word| word.frontier.seq(origin)).chain([own]);
-            let safe = held().filter(|seq| held().filter(|other| other >= seq).count() >= majority);
-            Some((origin.clone(), safe.max()?))
-        });
-        Self { watermark: region.watermark(), safe: safe.collect() }
-    }
 }
 
 impl Finality {

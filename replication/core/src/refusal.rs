@@ -9,13 +9,14 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::aggregate::BadOperation;
-use crate::class::Home;
+use crate::class::{ClassRefused, Home};
 use crate::context::Context;
 use crate::event::EventId;
+use crate::format::Feature;
 use crate::groups::GroupRefused;
 use crate::id::{Dot, RegionName, Seq};
 use crate::rights::Counter;
-use crate::sequencer::{ClassRefused, Expectation, Expected};
+use crate::submission::{Expectation, Expected};
 
 /// A reason why an append is refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -354,6 +355,18 @@ impl Refusal {
     /// Refuses because no leader takes the append now.
     pub fn no_leader(why: impl Into<Cow<'static, str>>) -> Self {
         Self::NoLeader { why: why.into() }
+    }
+}
+
+impl Feature {
+    /// Returns the refusal of a request whose `field` uses the feature too early. `obstacles` name nodes and regions.
+    pub fn refusal(self, field: &str, obstacles: &[String]) -> Refusal {
+        let Self { since, name } = self;
+        let obstacles: String = obstacles.iter().flat_map(|obstacle| ["; ", obstacle]).collect();
+        let problem = format!(
+            "{name} needs format {since}{obstacles}; once all nodes are upgraded, run `anabranch upgrade finalize`"
+        );
+        Refusal::NotNow(Invalid::new(field, problem, 0, 0))
     }
 }
 

@@ -27,7 +27,8 @@
 //! log form a context (law 3).
 
 mod checkpoint;
-pub(crate) mod fingerprint;
+mod finality;
+mod groups;
 mod membership;
 mod renewal;
 mod requests;
@@ -35,11 +36,14 @@ mod restore;
 mod signatures;
 mod streams;
 mod upgrade;
+mod versions;
 
+pub use crate::fingerprint::{BUCKETS, Fingerprint, bucket_of};
 pub use checkpoint::Snapshot;
-pub use fingerprint::{BUCKETS, Fingerprint, bucket_of};
+pub(crate) use finality::Final;
 pub use requests::{Known, REMEMBERED_BYTES, Receipt, Remembered, RequestKey};
 pub use streams::{Head, Listed, ListedPage, Listing};
+pub(crate) use versions::Versions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,19 +55,18 @@ use crate::bundle::{Bundle, Chain};
 use crate::class::{Change, Declared, Homes};
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
-use crate::declared::{Declare, Versions};
+use crate::declared::Declare;
 use crate::digest::Digest;
 use crate::event::{EventRef, Request, RequestRef};
+use crate::fingerprint::{self, Buckets};
 use crate::format::Format;
 use crate::groups::{Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
-use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::retention::{self, Retention};
 use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
 use crate::system::SystemStream;
-use fingerprint::Buckets;
 use requests::{Ids, Requests};
 use signatures::Signatures;
 use streams::{LastRevisions, Place, Streams};
@@ -422,7 +425,7 @@ impl Region {
             for event in &request.events {
                 let (revision, stream) =
                     claimed.next().expect("every event has a claimed revision");
-                let print = fingerprint::of_event(seed, event);
+                let print = event.fingerprint(seed);
                 let before = self.streams.record(stream, self.position, print);
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
@@ -525,6 +528,16 @@ impl Region {
                 self.peers.insert(digest.origin.clone(), digest);
             }
         }
+    }
+
+    /// Returns the time up to which this log has all changes of access from a majority of the members. `None` before the
+    /// first change.
+    pub fn access_known_until(&self) -> Option<Stamp> {
+        let began = self.access().began()?;
+        let mut heard: Vec<_> =
+            self.members().iter().map(|member| self.watermark_of(member)).collect();
+        heard.sort_unstable_by(|one, other| other.cmp(one));
+        heard.get(heard.len() / 2).map(|heard| began.max(*heard))
     }
 
     /// Raises the watermark as far as the words of all members allow.

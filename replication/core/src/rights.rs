@@ -13,13 +13,13 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::aggregate::{Action, BadOperation, Operation, Operations};
+use crate::aggregate::{Action, BadOperation, Operation, Operations, RIGHTS_TYPE};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::Event;
 use crate::id::RegionName;
 
 /// Type of the events that change rights.
-pub const EVENT_TYPE: &str = "$rights";
+pub const EVENT_TYPE: &str = RIGHTS_TYPE;
 
 /// Bounded counter: a field of a stream's aggregate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -26,68 +26,19 @@ use bytes::Bytes;
 
 use crate::atlas::members::STREAM;
 use crate::bundle::{Bundle, BundleHeader, Chain};
+pub use crate::class::ClassRefused;
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::digest::Digest;
-use crate::event::{ContentHash, Event, Request};
+use crate::event::{ContentHash, Request};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::refusal::{Refusal, WrongRevision};
 use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::signing::Secret;
 use crate::stamp::{ClockBehind, Stamp, StampClock};
-pub use admit::ClassRefused;
+pub use crate::submission::{Expectation, Expected, Submission};
 use overlay::{OnItsWay, Overlay};
-
-/// Condition on a stream, in this region, that must hold for an append to be written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expected {
-    /// No condition.
-    Any,
-    /// The stream has no events.
-    NoStream,
-    /// The stream has at least one event.
-    Exists,
-    /// The last event of the stream has this revision.
-    Revision(u64),
-}
-
-/// Expectation on a stream. The append may write to the stream, but need not.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expectation {
-    /// Name of the stream.
-    pub stream: String,
-    /// Condition that must hold.
-    pub expected: Expected,
-}
-
-/// A request with its expectations.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Submission {
-    /// Events to append.
-    pub request: Request,
-    /// Expectations that must all hold.
-    pub expectations: Vec<Expectation>,
-    /// Time since it was first sent. `None` if this is the first attempt.
-    pub first_sent: Option<Duration>,
-}
-
-impl From<Event> for Submission {
-    /// Appends one event, without a producer and without conditions.
-    fn from(event: Event) -> Self {
-        let request = Request { producer: None, events: vec![event] };
-        Self { request, expectations: Vec::new(), first_sent: None }
-    }
-}
-
-impl Submission {
-    /// Adds to the age of a retry the time that it was kept waiting.
-    pub fn grow_older(&mut self, waited: Duration) {
-        if let Some(ago) = &mut self.first_sent {
-            *ago = ago.saturating_add(waited);
-        }
-    }
-}
 
 /// Longest time that a message is assumed to take. A retry can be older than it says by this much.
 const UNDER_WAY: Duration = Duration::from_secs(4);

@@ -5,13 +5,13 @@
 //!
 //! Source: docs/adr/0034-shards.md.
 
-use crate::event::part_of;
+use crate::event::{Event, part_of};
 use crate::groups::Record;
 use crate::id::ShardId;
+use crate::prepared;
 use crate::refusal::Invalid;
 use crate::sequencer::Submission;
 use crate::system::SystemStream;
-use crate::{Event, prepared};
 
 /// Largest number of shards. A session token names each shard of each region.
 pub const SHARDS_MAX: u16 = 16;

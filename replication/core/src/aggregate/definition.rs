@@ -6,16 +6,15 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value as Json};
 
-use super::operation::{Action, EVENT_TYPE};
+use super::operation::{Action, EVENT_TYPE, RIGHTS_TYPE};
 use super::statement::{BadStatement, RESERVED, Statement};
 use super::value::Value;
 use crate::declared::Declare;
 use crate::format::Feature;
 use crate::json::Number;
 use crate::planted::Bug;
-use crate::rights;
 
-/// Event type that stands for all types except [`EVENT_TYPE`] and [`rights::EVENT_TYPE`].
+/// Event type that stands for all types except [`EVENT_TYPE`] and [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
 pub const ANY_TYPE: &str = "*";
 /// Text after the type of a bounded counter for which no region asks other regions for rights.
 const OWN_RIGHTS: &str = ", own-rights";
@@ -285,7 +284,7 @@ impl Definition {
     /// Returns the statements that apply to events of a type, in order.
     pub(super) fn statements(&self, kind: &str) -> impl Iterator<Item = &Statement> {
         let of = |kind: &str| self.on.get(kind).map_or(&[][..], Vec::as_slice).iter();
-        let carries_operations = kind == EVENT_TYPE || kind == rights::EVENT_TYPE;
+        let carries_operations = kind == EVENT_TYPE || kind == RIGHTS_TYPE;
         of(kind).chain(of(ANY_TYPE).filter(move |_| !carries_operations))
     }
 
@@ -382,7 +381,7 @@ impl Definition {
         for (event, statements) in events {
             let at = format!("on.{event}");
             check_name(&at, event)?;
-            if event == EVENT_TYPE || event == rights::EVENT_TYPE {
+            if event == EVENT_TYPE || event == RIGHTS_TYPE {
                 return Err(form(
                     at,
                     "is the type of events that carry operations, which cannot have statements",

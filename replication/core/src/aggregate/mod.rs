@@ -41,7 +41,7 @@ use std::collections::BTreeSet;
 pub use definition::{ANY_TYPE, BadDefinition, DEFINITION_BYTES, Definition, Kind};
 pub use list::{ELEMENT_ID_BYTES, ElementId, NoElementId};
 pub use operation::{Action, BadOperation, EVENT_TYPE, OPERATIONS, Operation, Operations};
-pub(crate) use operation::{context_of_hex, hex_of_context};
+pub(crate) use operation::{RIGHTS_TYPE, context_of_hex, hex_of_context};
 pub use ordered::Ordered;
 pub use statement::{BadPayload, BadStatement, Statement};
 pub use tag::Origins;
@@ -54,7 +54,6 @@ use crate::happened::Happened;
 use crate::id::Dot;
 use crate::json::Map;
 use crate::planted::{self, Bug};
-use crate::rights;
 use crate::stamp::Stamp;
 use field::Field;
 use statement::{Payload, Scope};
@@ -181,7 +180,7 @@ impl State {
         origins: &mut Origins,
     ) -> Result<usize, BadEvent> {
         self.events += 1;
-        if input.kind == rights::EVENT_TYPE {
+        if input.kind == RIGHTS_TYPE {
             return self.apply_rights(definition, input, stable, origins);
         }
         let work = Work::of(definition, input).inspect_err(|_| self.bad += 1)?;

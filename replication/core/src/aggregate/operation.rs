@@ -7,10 +7,11 @@ use crate::codec::Reader;
 use crate::context::Context;
 use crate::id::RegionName;
 use crate::json::{Json, Map, Number, SUM_PLACES};
-use crate::rights;
 
 /// Type of the events that carry operations.
 pub const EVENT_TYPE: &str = "$operations";
+/// Type of the events whose operations change rights.
+pub(crate) const RIGHTS_TYPE: &str = "$rights";
 /// Largest number of operations in one event.
 pub const OPERATIONS: usize = 1000;
 
@@ -223,11 +224,11 @@ impl Operation {
     /// [`EVENT_TYPE`].
     pub(super) fn check_plain(&self, definition: &Definition) -> Result<(), BadOperation> {
         self.check(definition)?;
-        self.check_place(!self.action.is_about_rights(), rights::EVENT_TYPE)
+        self.check_place(!self.action.is_about_rights(), RIGHTS_TYPE)
     }
 
     /// Does the same as [`check`](Self::check), for an operation in an event of type
-    /// [`rights::EVENT_TYPE`].
+    /// [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
     pub(super) fn check_rights(&self, definition: &Definition) -> Result<(), BadOperation> {
         self.check(definition)?;
         self.check_place(self.action.is_about_rights(), EVENT_TYPE)
@@ -380,7 +381,7 @@ impl Operations {
         Self::read(&Json::from_slice(payload).map_err(|error| bad(0, &error.to_string()))?)
     }
 
-    /// Reads the payload of an event of type [`rights::EVENT_TYPE`].
+    /// Reads the payload of an event of type [`rights::EVENT_TYPE`](crate::rights::EVENT_TYPE).
     ///
     /// Rights are applied state, so all versions must accept the same payloads: serde_json can read
     /// them, amounts have no point or exponent, and a value is as long as serde_json writes it.

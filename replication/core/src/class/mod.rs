@@ -45,9 +45,11 @@
 //! region.
 
 mod homes;
+mod refused;
 
 pub use homes::{Declared, Home, Homes};
 pub(crate) use homes::{Entry, Lookup};
+pub use refused::ClassRefused;
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,6 @@ use crate::context::Context;
 use crate::event::EventId;
 use crate::id::{Dot, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::region::Region;
 use crate::stamp::Stamp;
 
 /// Time that a new dispatch gives the members to say what they hold.
@@ -152,13 +151,8 @@ pub struct Dispatch {
 }
 
 impl Dispatch {
-    /// Begins to hand out what `region` decides. After a change of the members, a new dispatch is needed.
-    pub fn new(group: &Group, region: &Region) -> Self {
-        let members = region.membership();
-        let is_own = |name: &RegionName| {
-            region.origin().is_some_and(|own| own.region == *group.decider(name, members))
-        };
-        let foreign = members.statuses().map(|(name, _)| name.clone()).filter(|name| !is_own(name));
+    /// Begins to hand out the events of all regions but the `foreign` ones.
+    pub(crate) fn without(foreign: impl Iterator<Item = RegionName>) -> Self {
         Self { foreign: foreign.collect(), ..Self::default() }
     }
 

@@ -29,7 +29,6 @@ pub use record::{
 };
 pub use retrace::Retrace;
 
-use crate::atlas::members::Members;
 use crate::class::Home;
 use crate::context::Context;
 use crate::event::{Event, EventId, category};
@@ -208,14 +207,6 @@ impl Group {
     /// Returns the region that changes the group. Unless the group is regional, it also hands out all events.
     pub fn home(&self) -> &Home {
         &self.home
-    }
-    /// Returns the region that hands out and settles the events that `writer` wrote.
-    pub fn decider<'a>(&'a self, writer: &'a RegionName, members: &'a Members) -> &'a RegionName {
-        if self.settings.is_regional {
-            members.heir(writer).unwrap_or(writer)
-        } else {
-            &self.home.region
-        }
     }
     /// Returns `read`, with the events right behind it that need not be looked at.
     pub fn skip(&self, read: &Context) -> Context {

@@ -9,7 +9,7 @@ use crate::event::{Event, category};
 use crate::prepared::PREPARED;
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
-use crate::sequencer::{Expectation, Expected, Submission};
+use crate::submission::{Expectation, Expected, Submission};
 
 /// Category of the streams that declare category topics. The payload is the number of partitions.
 pub const DECLARED: &str = "$kafka.category";

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, Request};
 use crate::refusal::Invalid;
-use crate::sequencer::{Expectation, Expected, Submission};
+use crate::submission::{Expectation, Expected, Submission};
 
 /// Largest number of partitions of a log topic.
 pub const PARTITIONS_MAX: u32 = 256;

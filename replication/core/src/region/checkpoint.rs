@@ -6,10 +6,11 @@
 
 use bytes::Bytes;
 
-use super::fingerprint::Fingerprint;
+use super::finality::Final;
 use super::requests::Requests;
 use super::signatures::Signatures;
 use super::streams::{Head, Rows};
+use super::versions::Versions;
 use super::{Identity, OriginHead, Region};
 use crate::atlas::access::{self, Access};
 use crate::atlas::members::Members;
@@ -17,12 +18,11 @@ use crate::bundle::Chain;
 use crate::class::Homes;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
-use crate::declared::Versions;
 use crate::digest::Digest;
+use crate::fingerprint::Fingerprint;
 use crate::format::Format;
 use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
-use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::retention::Retention;
 use crate::rights::Rights;

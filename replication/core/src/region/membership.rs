@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use super::Region;
+use super::finality::Final;
 use crate::atlas::members::{Change, Status, Vote};
 use crate::context::Context;
 use crate::digest::Digest;
 use crate::id::{Dot, Origin, RegionName, Seq};
-use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, WriteLost};
 use crate::stamp::Stamp;

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
+use super::finality::Final;
 use super::{Refused, Region};
 use crate::atlas::members::Status;
 use crate::bundle::Bundle;
 use crate::digest::Digest;
 use crate::id::{Incarnation, Origin, RegionName};
-use crate::order::Final;
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 

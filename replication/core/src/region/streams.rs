@@ -10,8 +10,8 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use hashbrown::HashTable;
 
 use super::Refused;
-use super::fingerprint::{Fingerprint, bucket_of};
 use crate::codec::{DecodeError, Put, Reader};
+use crate::fingerprint::{Fingerprint, bucket_of};
 pub use listing::{Listed, ListedPage, Listing};
 pub(super) use rows::Rows;
 

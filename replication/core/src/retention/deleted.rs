@@ -8,9 +8,9 @@ use super::Scope;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::category;
+use crate::fingerprint::{BUCKETS, bucket_of};
 use crate::id::{Origin, Seq};
 use crate::planted::{self, Bug};
-use crate::region::{BUCKETS, bucket_of};
 
 /// Page of the categories. Each bucket of streams has a page before it.
 const CATEGORIES: usize = BUCKETS;

@@ -63,6 +63,18 @@ pub fn may_become_stub(event: &EventRef<'_>) -> bool {
     !event.is_stub() && (!is_needed || planted::is(Bug::MarkersCompacted))
 }
 
+impl Bundle {
+    /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
+    /// if there are no such events. Applying either bundle gives the same state. Calls `give_way` between events.
+    pub fn compacted(&self, deleted: &Deleted, give_way: &dyn Fn()) -> Option<(Self, usize)> {
+        let goes = |event: &EventRef<'_>| {
+            give_way();
+            may_become_stub(event) && deleted.has(event.stream, self.origin(), event.seq)
+        };
+        self.with_stubs(goes)
+    }
+}
+
 /// Rules and deletions that follow from the events of a log. Clones are cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {

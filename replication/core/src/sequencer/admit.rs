@@ -6,96 +6,18 @@ use std::collections::{BTreeMap, HashMap};
 use super::overlay::{OnItsWay, Overlay};
 use super::{Draft, Expected, Sequencer, Submission};
 use crate::aggregate::Definition;
-use crate::class::{self, Change, Declared, Entry, Home, Lookup};
-use crate::declared::{Declare, Versions};
-use crate::event::{Event, category};
+use crate::class::{self, Change, ClassRefused, Declared, Entry, Home, Lookup};
+use crate::declared::Declare;
+use crate::event::{Event, Request, category};
 use crate::groups::{self, Record};
 use crate::id::{Dot, RegionName, ShardId};
 use crate::kafka;
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
-use crate::region::Region;
+use crate::region::{Region, Versions};
 use crate::retention::TOMBSTONED;
 use crate::rights::{self, Share};
-
-/// Reason why a change of class is refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ClassRefused {
-    /// The event is not a valid change of class.
-    #[error("the event is not a change of class: {0}")]
-    Bad(#[from] class::BadChange),
-    /// A change of class must be an append of its own.
-    #[error("a change of class has to be the only event of its append")]
-    NotAlone,
-    /// The region that is named is not a member.
-    #[error("{region} is not a region of this cluster; they are {members}")]
-    NoMember {
-        /// Region that was named.
-        region: RegionName,
-        /// Member regions.
-        members: String,
-    },
-    /// The region that is named accepts no appends.
-    #[error("{region} is on standby, so it takes no homes and no rights; promote it first")]
-    Standby {
-        /// Region that was named.
-        region: RegionName,
-    },
-    /// The rights of another region were to be taken.
-    #[error(
-        "the rights of {region} can be taken only by its heir, once `anabranch regions seal` has finished"
-    )]
-    NotHeir {
-        /// Region that has the rights.
-        region: RegionName,
-    },
-    /// The category already has a home.
-    #[error("{category} is homed already, in {home}; hand it over there")]
-    Declared {
-        /// Category of the request.
-        category: String,
-        /// Home of the category.
-        home: RegionName,
-    },
-    /// The category has no home.
-    #[error("{category} is not homed: there is nothing to hand over, or to end")]
-    NotHomed {
-        /// Category of the request.
-        category: String,
-    },
-    /// A stream has a home of its own, so the category's home cannot decide for it.
-    #[error("{stream} has a home of its own, {home}; hand it back first")]
-    Apart {
-        /// Stream with a home of its own.
-        stream: String,
-        /// Home of that stream.
-        home: RegionName,
-    },
-    /// The request names another epoch than the next one, so the home has changed since the caller
-    /// read it.
-    #[error("{what} is at epoch {epoch} of its homes, so the next is {next}, not {found}", next = u64::from(*.epoch) + 1)]
-    Epoch {
-        /// Stream or category.
-        what: String,
-        /// Epoch of its present home.
-        epoch: u32,
-        /// Epoch that the request names.
-        found: u32,
-    },
-    /// The streams would have to wait for regions that are parked, or that this region does not hear from.
-    #[error(
-        "{what} cannot get {home} as its home now: it would wait for {silent} (parked, or not heard from). \
-         Ask again when all regions are back, or ask a region that hears them"
-    )]
-    Silent {
-        /// Stream or category.
-        what: String,
-        /// Home that it was to get.
-        home: RegionName,
-        /// Regions that are parked, or that this region does not hear from.
-        silent: String,
-    },
-}
+use crate::stamp::Stamp;
 
 /// Refuses a home or rights for a region that is not a member, or is on standby.
 pub(super) fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
@@ -192,7 +114,7 @@ impl Overlay {
         &mut self,
         region: &Region,
         dot: &Dot,
-        stamp: crate::Stamp,
+        stamp: Stamp,
         (stream, kind, payload): (&str, &str, &[u8]),
         way: &mut OnItsWay,
     ) {
@@ -455,12 +377,7 @@ impl Sequencer {
     }
 
     /// Records what a request that is being written does to homes and rights.
-    pub(super) fn note_own(
-        &mut self,
-        region: &Region,
-        request: &crate::Request,
-        draft: &mut Draft,
-    ) {
+    pub(super) fn note_own(&mut self, region: &Region, request: &Request, draft: &mut Draft) {
         let first = draft.first.plus(draft.revisions.len() as u64 - request.events.len() as u64);
         for (nth, event) in (0..).zip(&request.events) {
             if event.is_of_the_store() {

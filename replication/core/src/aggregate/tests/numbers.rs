@@ -79,7 +79,7 @@ fn the_same_events_change_rights_as_in_earlier_versions() {
         (&long("10000.0"), false),
     ] {
         let payload = format!(r#"{{"do":[{{"field":"f",{operation}}}]}}"#);
-        let steps = rights::steps(&origin("eu").region, "c-1", payload.as_bytes());
+        let steps = crate::rights::steps(&origin("eu").region, "c-1", payload.as_bytes());
         assert_eq!(steps.is_ok(), counts, "{operation}");
     }
 }

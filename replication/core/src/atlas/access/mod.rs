@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq};
 use crate::planted::{self, Bug};
-use crate::region::Region;
 use crate::stamp::Stamp;
 
 /// Stream of all [`Change`]s. It holds hashes of passwords, so no user reads it.
@@ -111,6 +110,10 @@ impl Access {
         self.last.len() < SETTINGS_MAX || self.last.contains_key(&change.key())
     }
 
+    pub(crate) fn began(&self) -> Option<Stamp> {
+        self.began
+    }
+
     pub(crate) fn take(&mut self, stamp: Stamp, dot: Dot, change: Change) {
         self.version += 1;
         self.began = Some(self.began.map_or(stamp, |began| began.min(stamp)));
@@ -148,17 +151,5 @@ impl Access {
             last.insert(change.key(), (stamp, dot, change));
         }
         Ok(Self { last, began, version })
-    }
-}
-
-impl Region {
-    /// Returns the time up to which this log has all changes of access from a majority of the members. `None` before the
-    /// first change.
-    pub fn access_known_until(&self) -> Option<Stamp> {
-        let began = self.access().began?;
-        let mut heard: Vec<_> =
-            self.members().iter().map(|member| self.watermark_of(member)).collect();
-        heard.sort_unstable_by(|one, other| other.cmp(one));
-        heard.get(heard.len() / 2).map(|heard| began.max(*heard))
     }
 }

@@ -4,9 +4,8 @@
 
 use super::{Change, Rule, Streams, Verb};
 use crate::event::Event;
-use crate::groups::{self, FILTER_BYTES, Settings, Why};
+use crate::groups::{self, FILTER_BYTES, Groups, Settings, Why};
 use crate::refusal::{Invalid, Refusal};
-use crate::region::Region;
 use crate::retention::{self, Scope};
 use crate::system::SystemStream;
 
@@ -24,7 +23,7 @@ impl Need {
     ///
     /// # Errors
     /// The event is not valid, or is about a group that this node does not know as it is now.
-    pub fn of(region: &Region, event: &Event) -> Result<Self, Refusal> {
+    pub fn of(groups: &Groups, event: &Event) -> Result<Self, Refusal> {
         use SystemStream::*;
         let Event { stream, kind, payload, .. } = event;
         let audited = |rules| Self { rules, audit: Some(format!("{kind} in {stream}")) };
@@ -75,7 +74,7 @@ impl Need {
             }
             Group(name) if let Ok(record) = groups::Record::read(kind, payload) => {
                 check_form(stream, name, &record)?;
-                let rules = of_record(region, name, &record)?;
+                let rules = of_record(groups, name, &record)?;
                 if matches!(record, groups::Record::Settled(_)) {
                     Self { rules, audit: None }
                 } else {
@@ -97,14 +96,12 @@ fn check_form(stream: &str, name: &str, record: &groups::Record) -> Result<(), I
     Ok(())
 }
 
-fn of_record(region: &Region, name: &str, record: &groups::Record) -> Result<Vec<Rule>, Refusal> {
+fn of_record(groups: &Groups, name: &str, record: &groups::Record) -> Result<Vec<Rule>, Refusal> {
     use groups::Record::{Deleted, Started};
-    let known = region.groups().named(name).map(|group| of_group(group.settings()));
+    let known = groups.named(name).map(|group| of_group(group.settings()));
     match record {
         // It would replace a group that this node has not seen yet.
-        Started { number, .. } | Deleted { number }
-            if *number > region.groups().next_number(name) =>
-        {
+        Started { number, .. } | Deleted { number } if *number > groups.next_number(name) => {
             Err(Why::Outdated.of(name, None).into())
         }
         Started { settings, .. } => Ok([known.unwrap_or_default(), of_group(settings)].concat()),

@@ -1,5 +1,6 @@
 use super::*;
 use crate::event::Event;
+use crate::groups::Groups;
 use crate::sample::origin;
 
 fn rule(text: &str) -> Rule {
@@ -130,7 +131,7 @@ fn an_event_of_the_store_needs_the_rule_for_its_effect() {
             metadata: BTreeMap::new(),
             payload: payload.into(),
         };
-        let need = Need::of(&Region::new(), &event).unwrap();
+        let need = Need::of(&Groups::default(), &event).unwrap();
         assert_eq!(need.rules, [rule(needed)], "{kind} in {stream}");
         assert_eq!(need.audit.is_none(), needed.starts_with("append"), "{kind} in {stream}");
     }
@@ -158,8 +159,7 @@ fn a_record_of_a_group_must_be_small_and_in_its_own_stream() {
         }
         .event("billing")
     };
-    let rules =
-        |event| Need::of(&crate::sample::born("eu"), &event).map(|need| need.rules.len()).ok();
+    let rules = |event| Need::of(&Groups::default(), &event).map(|need| need.rules.len()).ok();
     assert_eq!(rules(started(100)), Some(1));
     assert_eq!(rules(started(FILTER_BYTES)), None);
     assert_eq!(rules(crate::Event { stream: "$group-billing/more".into(), ..started(1) }), None);

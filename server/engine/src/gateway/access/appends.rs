@@ -44,7 +44,8 @@ impl Gateway {
             if groups::name_in(&event.stream).is_some() {
                 self.await_seen(append, deadline).await?;
             }
-            let Need { rules, audit } = shard.state().region(|region| Need::of(region, event))?;
+            let Need { rules, audit } =
+                shard.state().region(|region| Need::of(region.groups(), event))?;
             rules.iter().try_for_each(|rule| call.pass.check(rule))?;
             actions.extend(audit);
         }

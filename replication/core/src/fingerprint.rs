@@ -4,9 +4,8 @@
 //! wrapping sum of these. Fingerprints find faults, but do not protect against an attacker; the
 //! chain hashes do that.
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::event::EventRef;
 use crate::id::Origin;
 
 /// Number of buckets that streams are hashed to.
@@ -34,20 +33,8 @@ pub(crate) fn origin_seed(origin: &Origin) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// Returns the fingerprint of an event. A stub has the one of the event that it replaces.
-pub(crate) fn of_event(origin_seed: u64, event: &EventRef<'_>) -> Fingerprint {
-    if event.is_stub()
-        && let Ok(kept) = event.payload.try_into()
-    {
-        return Fingerprint(u128::from_le_bytes(kept));
-    }
-    // An odd multiplier makes seeds of neighbouring seqs differ in many bits.
-    let seed = origin_seed ^ event.seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    Fingerprint(xxh3_128_with_seed(event.encoded, seed))
-}
-
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Buckets(Box<[Fingerprint; BUCKETS]>);
+pub(crate) struct Buckets(Box<[Fingerprint; BUCKETS]>);
 
 impl Default for Buckets {
     fn default() -> Self {
@@ -56,11 +43,11 @@ impl Default for Buckets {
 }
 
 impl Buckets {
-    pub(super) fn add(&mut self, stream: &str, print: Fingerprint) {
+    pub(crate) fn add(&mut self, stream: &str, print: Fingerprint) {
         let sum = &mut self.0[bucket_of(stream)];
         *sum = sum.plus(print);
     }
-    pub(super) fn sums(&self) -> &[Fingerprint; BUCKETS] {
+    pub(crate) fn sums(&self) -> &[Fingerprint; BUCKETS] {
         &self.0
     }
 }

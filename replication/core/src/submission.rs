@@ -1,0 +1,55 @@
+//! Submissions: appends with their conditions, before the sequencer decides about them.
+
+use std::time::Duration;
+
+use crate::event::{Event, Request};
+
+/// Condition on a stream, in this region, that must hold for an append to be written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expected {
+    /// No condition.
+    Any,
+    /// The stream has no events.
+    NoStream,
+    /// The stream has at least one event.
+    Exists,
+    /// The last event of the stream has this revision.
+    Revision(u64),
+}
+
+/// Expectation on a stream. The append may write to the stream, but need not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expectation {
+    /// Name of the stream.
+    pub stream: String,
+    /// Condition that must hold.
+    pub expected: Expected,
+}
+
+/// A request with its expectations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Submission {
+    /// Events to append.
+    pub request: Request,
+    /// Expectations that must all hold.
+    pub expectations: Vec<Expectation>,
+    /// Time since it was first sent. `None` if this is the first attempt.
+    pub first_sent: Option<Duration>,
+}
+
+impl From<Event> for Submission {
+    /// Appends one event, without a producer and without conditions.
+    fn from(event: Event) -> Self {
+        let request = Request { producer: None, events: vec![event] };
+        Self { request, expectations: Vec::new(), first_sent: None }
+    }
+}
+
+impl Submission {
+    /// Adds to the age of a retry the time that it was kept waiting.
+    pub fn grow_older(&mut self, waited: Duration) {
+        if let Some(ago) = &mut self.first_sent {
+            *ago = ago.saturating_add(waited);
+        }
+    }
+}
