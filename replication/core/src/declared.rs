@@ -10,7 +10,6 @@
 //! Otherwise someone could declare the highest possible number, and nothing could
 //! follow it.
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 
@@ -18,6 +17,7 @@ use serde_json::Value as Json;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq};
+use crate::lww::{LwwMap, Rank, Ranked};
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 
@@ -91,17 +91,9 @@ pub struct Declared<T> {
     pub dot: Dot,
 }
 
-impl<T: Declare> Declared<T> {
-    /// Returns the rank among declarations of one category. The highest rank applies, in every
-    /// region that holds the same events.
-    fn rank(&self) -> (u32, Stamp, &Dot) {
-        (self.declaration.version(), self.stamp, &self.dot)
-    }
-
-    fn counts_over(&self, old: &Self) -> bool {
-        let same_version = self.declaration.version() == old.declaration.version();
-        let last_counts = same_version && T::LAST_COUNTS.is_some_and(planted::is);
-        last_counts || old.rank() < self.rank()
+impl<T: Declare> Ranked for Declared<T> {
+    fn rank(&self) -> Rank<'_> {
+        Rank { version: self.declaration.version(), stamp: self.stamp, dot: &self.dot }
     }
 }
 
@@ -139,12 +131,12 @@ pub enum NoDeclaration<B: Error + 'static> {
 /// Declarations that apply, one for each category that has any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declarations<T> {
-    current: BTreeMap<String, Declared<T>>,
+    current: LwwMap<String, Declared<T>>,
 }
 
 impl<T> Default for Declarations<T> {
     fn default() -> Self {
-        Self { current: BTreeMap::new() }
+        Self { current: LwwMap::default() }
     }
 }
 
@@ -164,11 +156,12 @@ impl<T: Declare> Declarations<T> {
         let declaration = Arc::new(T::read(stream, kind, payload)?);
         let category = declaration.category().to_owned();
         let declared = Declared { declaration: Arc::clone(&declaration), stamp, dot };
-        let counts = self.current.get(&category).is_none_or(|old| declared.counts_over(old));
-        if counts {
-            self.current.insert(category, declared);
+        if T::LAST_COUNTS.is_some_and(planted::is)
+            && self.of(&category).is_some_and(|old| old.rank().version == declaration.version())
+        {
+            self.current.forget(&category);
         }
-        Ok(counts.then_some(declaration))
+        Ok(self.current.merge(category, declared).then_some(declaration))
     }
 
     /// Returns the declaration that applies to a category.
@@ -192,14 +185,14 @@ impl<T: Declare> Declarations<T> {
     }
     /// Reads what [`encode`](Self::encode) wrote.
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let mut current = BTreeMap::new();
+        let mut current = LwwMap::default();
         for _ in 0..reader.count("declarations", 30)? {
             let declaration: Arc<T> = read(reader)?;
             let stamp = Stamp(reader.u64("stamp of a declaration")?);
             let origin = Origin::decode(reader)?;
             let dot = Dot { origin, seq: Seq(reader.varint("seq of a declaration")?) };
             let category = declaration.category().to_owned();
-            current.insert(category, Declared { declaration, stamp, dot });
+            current.merge(category, Declared { declaration, stamp, dot });
         }
         Ok(Self { current })
     }

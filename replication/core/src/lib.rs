@@ -42,6 +42,7 @@ pub mod kafka;
 #[cfg(test)]
 mod layers;
 pub mod limits;
+pub mod lww;
 pub mod order;
 pub mod planted;
 pub mod prepared;

@@ -21,13 +21,13 @@ mod tests;
 pub use deleted::{Deleted, Growth};
 pub use record::{CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::EventRef;
 use crate::id::{Dot, Origin, Seq};
+use crate::lww::LwwMap;
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 use crate::{conflict, rights};
@@ -79,7 +79,7 @@ impl Bundle {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The last rule of each scope by stamp and dot. A rule without limits stays, because an earlier one may still come.
-    rules: Arc<BTreeMap<Scope, (Stamp, Dot, Rule)>>,
+    rules: Arc<LwwMap<Scope, (Stamp, Dot, Rule)>>,
     deleted: Deleted,
 }
 
@@ -122,9 +122,7 @@ impl Retention {
             Ok(Record::Rule(scope, rule)) => {
                 let set =
                     (bundle.stamp(), Dot { origin: bundle.origin().clone(), seq: event.seq }, rule);
-                if self.rules.get(&scope).is_none_or(|known| *known < set) {
-                    Arc::make_mut(&mut self.rules).insert(scope, set);
-                }
+                Arc::make_mut(&mut self.rules).merge(scope, set);
             }
             Ok(Record::Deleted { not_before, cuts }) if not_before <= bundle.stamp() => {
                 for (scope, cut) in cuts {
@@ -137,7 +135,7 @@ impl Retention {
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.rules.len() as u64);
-        for (scope, (stamp, dot, rule)) in &*self.rules {
+        for (scope, (stamp, dot, rule)) in self.rules.iter() {
             scope.encode(out);
             out.put_u64(stamp.0);
             dot.origin.encode(out);
@@ -150,7 +148,7 @@ impl Retention {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let mut rules = BTreeMap::new();
+        let mut rules = LwwMap::default();
         for _ in 0..reader.count("rules of retention", Origin::ENCODED_MIN)? {
             let scope = Scope::decode(reader)?;
             let stamp = Stamp(reader.u64("stamp of a rule")?);
@@ -158,7 +156,7 @@ impl Retention {
                 Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq of a rule")?) };
             let max_events = reader.varint("most events")?.try_into().ok();
             let max_age_ms = reader.varint("highest age")?.try_into().ok();
-            rules.insert(scope, (stamp, dot, Rule { max_events, max_age_ms }));
+            rules.merge(scope, (stamp, dot, Rule { max_events, max_age_ms }));
         }
         let deleted = Deleted::decode(reader)?;
         let deleted =

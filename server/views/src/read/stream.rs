@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use anabranch_core::Context;
+use anabranch_core::lww::LwwMap;
 use anabranch_core::region::Region;
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, Store, StoreError};
@@ -205,11 +206,11 @@ pub fn visit(
 /// Returns the payload of the last event by stamp, in a stream that has `events` events. That is the same event in all regions
 /// that hold the same ones.
 pub fn newest(store: &Store, stream: &str, events: u64) -> Result<Option<Bytes>, StoreError> {
-    let mut newest = None;
+    let mut newest = LwwMap::default();
     visit(store, stream, 0..events, |one| {
-        newest = newest.take().max(Some((one.stamp(), one.dot(), one.event.payload.clone())));
+        newest.merge(stream, (one.stamp(), one.dot(), one.event.payload.clone()));
     })?;
-    Ok(newest.map(|(_, _, payload)| payload))
+    Ok(newest.get(stream).map(|(_, _, payload)| payload.clone()))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq};
+use crate::lww::LwwMap;
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
 
@@ -37,7 +38,7 @@ pub const SETTINGS_MAX: usize = 100_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
     /// The last change of each setting. A removal stays, because an earlier change may still come.
-    last: BTreeMap<(Holder, String), (Stamp, Dot, Change)>,
+    last: LwwMap<(Holder, String), (Stamp, Dot, Change)>,
     /// Lowest stamp of any change.
     began: Option<Stamp>,
     /// Number of changes.
@@ -118,10 +119,10 @@ impl Access {
         self.version += 1;
         self.began = Some(self.began.map_or(stamp, |began| began.min(stamp)));
         let key = change.key();
-        let is_last = self.last.get(&key).is_none_or(|(at, by, _)| (*at, by) < (stamp, &dot));
-        if is_last || planted::is(Bug::AccessByArrival) {
-            self.last.insert(key, (stamp, dot, change));
+        if planted::is(Bug::AccessByArrival) {
+            self.last.forget(&key);
         }
+        self.last.merge(key, (stamp, dot, change));
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -139,7 +140,7 @@ impl Access {
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let version = reader.varint("changes of access")?;
         let began = (version > 0).then(|| reader.u64("first change").map(Stamp)).transpose()?;
-        let mut last = BTreeMap::new();
+        let mut last = LwwMap::default();
         for _ in 0..reader.count("settings of access", Origin::ENCODED_MIN)? {
             let stamp = Stamp(reader.u64("stamp of a setting")?);
             let dot = Dot {
@@ -148,7 +149,7 @@ impl Access {
             };
             let change = Change::read(reader.text("setting")?.as_bytes())
                 .map_err(|_| DecodeError::Text { what: "setting" })?;
-            last.insert(change.key(), (stamp, dot, change));
+            last.merge(change.key(), (stamp, dot, change));
         }
         Ok(Self { last, began, version })
     }

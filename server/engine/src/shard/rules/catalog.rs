@@ -8,6 +8,7 @@ use anabranch_core::class::{self, Change};
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
+use anabranch_core::lww::{LwwMap, Rank, Ranked};
 use anabranch_core::retention::{self, Record, Scope};
 use anabranch_core::{Dot, Event, ShardId, Stamp};
 use anabranch_log::index::Direction;
@@ -56,9 +57,11 @@ impl Setting {
         let event = Event::bare(stream.to_owned(), kind, Bytes::copy_from_slice(payload));
         Some((scope, Self { version, stamp: placed.stamp(), dot: placed.dot(), event }))
     }
+}
 
-    fn rank(&self) -> (u32, Stamp, &Dot) {
-        (self.version, self.stamp, &self.dot)
+impl Ranked for Setting {
+    fn rank(&self) -> Rank<'_> {
+        Rank { version: self.version, stamp: self.stamp, dot: &self.dot }
     }
 }
 
@@ -66,7 +69,7 @@ impl Setting {
 #[derive(Default)]
 struct Read {
     events: u64,
-    last: BTreeMap<Option<Scope>, Arc<Setting>>,
+    last: LwwMap<Option<Scope>, Arc<Setting>>,
 }
 
 /// Rules of one shard.
@@ -129,9 +132,7 @@ impl Catalog {
             let Some(end) = page.last() else { break };
             read.events = end.revision + 1;
             for (scope, setting) in page.iter().filter_map(Setting::read) {
-                if read.last.get(&scope).is_none_or(|known| known.rank() < setting.rank()) {
-                    read.last.insert(scope, Arc::new(setting));
-                }
+                read.last.merge(scope, Arc::new(setting));
             }
         }
         Ok(read.last.get(&scope.cloned()).cloned())
