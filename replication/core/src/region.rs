@@ -500,7 +500,7 @@ impl Region {
             None
             | Some(
                 Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata
-                | Forgotten | Savepoint | Prepared | ProtocolState | Unknown,
+                | Forgotten | Savepoint | Prepared | ProtocolState | Partitions | Unknown,
             ) => self.take_in_by_type(bundle, event),
         }
     }

@@ -37,7 +37,7 @@ pub fn is_of_rules(stream: &str) -> bool {
     SystemStream::of(stream).is_some_and(|system| match system {
         Definition(_) | Policy(_) | Home(_) | Schema(_) | Retention | Group(_) => true,
         Regions | Access | Audit | Heartbeat | Topic(_) | Metadata | Forgotten | Savepoint
-        | Prepared | ProtocolState => false,
+        | Prepared | ProtocolState | Partitions => false,
         // These declare nothing, but stored logs can have a copy in each shard.
         Unknown => ["$definition", "$conflicts", "$class", "$schema"].contains(&stream),
     })

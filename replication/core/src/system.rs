@@ -1,7 +1,7 @@
 //! System streams: those whose name begins with `$`.
 //!
-//! Apply, permissions, sharding and import each match [`SystemStream`] without a `_` arm. So a new kind does not
-//! compile until all of them have decided about it.
+//! Admission, apply, permissions, sharding and import each match [`SystemStream`] without a `_` arm. So a new kind
+//! does not compile until all of them have decided about it.
 
 /// Kind of a system stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum SystemStream<'a> {
     Schema(&'a str),
     /// The kind of Kafka topic that this category is.
     Topic(&'a str),
+    /// The number of partitions of a log topic, as an export carries it.
+    Partitions,
     /// Retention rules and deletions.
     Retention,
     /// Metadata of another stream.
@@ -60,6 +62,7 @@ impl<'a> SystemStream<'a> {
             ("$class", Some(category)) => Self::Home(category),
             ("$schema", Some(category)) => Self::Schema(category),
             ("$kafka.category" | "$kafka.homed", Some(category)) => Self::Topic(category),
+            ("$kafka.partitions", Some(_)) => Self::Partitions,
             ("$retention", Some(_)) => Self::Retention,
             ("$forgotten", Some(_)) => Self::Forgotten,
             ("$group", Some(id)) => Self::Group(id.split_once('/').map_or(id, |(name, _)| name)),
@@ -81,7 +84,7 @@ impl<'a> SystemStream<'a> {
         match self {
             Definition(of) | Policy(of) | Home(of) | Schema(of) | Topic(of) => Some(of),
             Regions | Access | Audit | Heartbeat | Retention | Metadata | Forgotten | Group(_)
-            | Savepoint | Prepared | ProtocolState | Unknown => None,
+            | Savepoint | Prepared | ProtocolState | Partitions | Unknown => None,
         }
     }
 }
@@ -106,6 +109,7 @@ mod tests {
             ("$schema", "-cart", Schema("cart")),
             (kafka::kind::DECLARED, "-cart", Topic("cart")),
             (kafka::kind::HOMED, "-cart", Topic("cart")),
+            ("$kafka.partitions", "-cart", Partitions),
             (retention::PREFIX, "cart", Retention),
             (retention::SETTINGS_PREFIX, "cart-1", Metadata),
             (subject::STREAM_PREFIX, "p1", Forgotten),

@@ -9,7 +9,7 @@ use crate::aggregate::Definition;
 use crate::class::{self, Change, ClassRefused, Declared, Entry, Home, Lookup};
 use crate::declared::Declare;
 use crate::event::{Event, Request, category};
-use crate::groups::{self, Record};
+use crate::groups::Record;
 use crate::id::{Dot, RegionName, ShardId};
 use crate::kafka;
 use crate::planted::{self, Bug};
@@ -18,6 +18,7 @@ use crate::region::{Region, Versions};
 use crate::retention::TOMBSTONED;
 use crate::rights::{self, Share};
 use crate::stamp::Stamp;
+use crate::system::SystemStream;
 
 /// Refuses a home or rights for a region that is not a member, or is on standby.
 pub(super) fn no_member(region: &Region, named: &RegionName) -> Option<Refusal> {
@@ -118,16 +119,36 @@ impl Overlay {
         (stream, kind, payload): (&str, &str, &[u8]),
         way: &mut OnItsWay,
     ) {
-        if class::is_of_classes(stream) {
-            let change = Change::read(stream, kind, payload).ok();
-            let homes = Predicted { overlay: self, region };
-            let entry = change.and_then(|change| homes.effect(&change, dot, stamp));
-            entry.into_iter().for_each(|entry| self.put_home(entry, way));
-        } else if let Some(name) = groups::name_in(stream) {
-            if let Ok(record) = Record::read(kind, payload) {
-                self.note_record(name, record, way);
+        use SystemStream::*;
+        match SystemStream::of(stream) {
+            Some(Home(_)) => {
+                let change = Change::read(stream, kind, payload).ok();
+                let homes = Predicted { overlay: self, region };
+                let entry = change.and_then(|change| homes.effect(&change, dot, stamp));
+                entry.into_iter().for_each(|entry| self.put_home(entry, way));
             }
-        } else if kind == TOMBSTONED {
+            Some(Group(name)) => {
+                if let Ok(record) = Record::read(kind, payload) {
+                    self.note_record(name, record, way);
+                }
+            }
+            None
+            | Some(
+                Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
+                | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
+                | ProtocolState | Unknown,
+            ) => self.note_by_type(region, dot, (stream, kind, payload), way),
+        }
+    }
+
+    fn note_by_type(
+        &mut self,
+        region: &Region,
+        dot: &Dot,
+        (stream, kind, payload): (&str, &str, &[u8]),
+        way: &mut OnItsWay,
+    ) {
+        if kind == TOMBSTONED {
             way.tombstones.push(stream.into());
             self.tombstones.insert(stream.into(), ((), way.ticket));
         } else if kind == rights::EVENT_TYPE {
@@ -172,12 +193,21 @@ impl Sequencer {
     /// Returns true if the event only hands a home over, passes rights on, or is about a group. A region on standby still
     /// does that.
     fn gives_away(&self, event: &Event) -> bool {
-        if groups::name_in(&event.stream).is_some() || kafka::is_ledger(&event.stream) {
-            return true;
+        use SystemStream::*;
+        match SystemStream::of(&event.stream) {
+            Some(Group(_)) => true,
+            Some(ProtocolState) if kafka::is_ledger(&event.stream) => true,
+            Some(Home(_)) => event.kind == class::RELEASED,
+            None
+            | Some(
+                Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
+                | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
+                | ProtocolState | Unknown,
+            ) => self.passes_rights(event),
         }
-        if class::is_of_classes(&event.stream) {
-            return event.kind == class::RELEASED;
-        }
+    }
+
+    fn passes_rights(&self, event: &Event) -> bool {
         let own = &self.own.region;
         let steps = || rights::steps(own, &event.stream, &event.payload).unwrap_or_default();
         event.kind == rights::EVENT_TYPE

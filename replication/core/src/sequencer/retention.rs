@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{Sequencer, Submission};
-use crate::aggregate::Definition;
 use crate::declared::Declare;
 use crate::event::Event;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
-use crate::retention::{PREFIX, RULES_MAX, Record, TOMBSTONED, is_marker};
-use crate::{conflict, prepared, rights};
+use crate::retention::{RULES_MAX, Record, TOMBSTONED, is_marker};
+use crate::system::SystemStream;
+use crate::{aggregate, conflict, prepared, rights};
 
 impl Sequencer {
     /// Checks the events of a submission.
@@ -22,8 +22,8 @@ impl Sequencer {
         let mut closing = BTreeSet::new();
         for event in &submission.request.events {
             let stream = event.stream.as_str();
-            if stream.starts_with('$') {
-                check_own(region, event)?;
+            if let Some(system) = SystemStream::of(stream) {
+                check_own(region, system, event)?;
                 // The expectations of a prepare name the streams of its events. It could never be committed.
                 let mut targets =
                     submission.expectations.iter().take_while(|_| event.kind == prepared::PREPARED);
@@ -59,20 +59,46 @@ impl Sequencer {
 }
 
 /// Checks an event of one of the store's own streams.
-fn check_own(region: &Region, Event { stream, kind, payload, .. }: &Event) -> Result<(), Refusal> {
-    let refuse = |problem| Err(Refusal::NotNow(Invalid::new("retention", problem, 0, 0)));
-    let mut rules = region.retention().rules();
-    if kind == Definition::EVENT_TYPE
-        && let Some((scope, _)) =
-            rules.find(|(scope, _)| Definition::stream_of(scope.category()) == *stream)
-    {
-        return refuse(format!(
-            "{scope} has a rule of retention, and aggregates need all events; clear the rule first"
-        ));
+fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result<(), Refusal> {
+    use SystemStream::*;
+    match system {
+        Definition(of) if event.kind == aggregate::Definition::EVENT_TYPE => {
+            check_definition(region, of)
+        }
+        Retention => check_record(region, event),
+        Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_)
+        | Partitions | Home(_) | Group(_) | Metadata | Forgotten | Savepoint | Prepared
+        | ProtocolState | Unknown => {
+            if is_marker(&event.kind) {
+                check_record(region, event)
+            } else {
+                Ok(())
+            }
+        }
     }
-    if !stream.starts_with(PREFIX) && !is_marker(kind) {
+}
+
+fn refuse(problem: String) -> Result<(), Refusal> {
+    Err(Refusal::NotNow(Invalid::new("retention", problem, 0, 0)))
+}
+
+fn check_definition(region: &Region, category: &str) -> Result<(), Refusal> {
+    let Some((scope, _)) =
+        region.retention().rules().find(|(scope, _)| scope.category() == category)
+    else {
         return Ok(());
-    }
+    };
+    refuse(format!(
+        "{scope} has a rule of retention, and aggregates need all events; clear the rule first"
+    ))
+}
+
+/// Checks a record of retention. A marker in a stream of the store is refused as a bad record.
+fn check_record(
+    region: &Region,
+    Event { stream, kind, payload, .. }: &Event,
+) -> Result<(), Refusal> {
+    let rules = region.retention().rules();
     match Record::read(stream, kind, payload)? {
         Record::Rule(_, rule) if !rule.has_limit() => Ok(()),
         record if region.has_aggregates(record.scope().category()) => refuse(format!(

@@ -82,7 +82,7 @@ impl Need {
                 }
             }
             Regions | Audit | Heartbeat | Metadata | Group(_) | Savepoint | Prepared
-            | ProtocolState | Unknown => audited(vec![Rule::ADMINISTER]),
+            | ProtocolState | Partitions | Unknown => audited(vec![Rule::ADMINISTER]),
         })
     }
 }

@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anabranch_core::aggregate::Definition;
-use anabranch_core::class::{self, Change};
+use anabranch_core::class::Change;
 use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
-use anabranch_core::event::category;
 use anabranch_core::lww::{LwwMap, Rank, Ranked};
-use anabranch_core::retention::{self, Record, Scope};
-use anabranch_core::{Dot, Event, ShardId, Stamp};
+use anabranch_core::retention::{Record, Scope};
+use anabranch_core::system::SystemStream;
+use anabranch_core::{Dot, Event, ShardId, Stamp, aggregate};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
-use anabranch_schema::STREAM_PREFIX;
 use bytes::Bytes;
 
 use super::groups::Version;
@@ -34,24 +32,29 @@ pub(super) struct Setting {
 impl Setting {
     /// Reads an event, if it sets a rule. A rule of retention comes with its scope.
     fn read(placed: &PlacedEvent) -> Option<(Option<Scope>, Self)> {
+        use SystemStream::*;
         let stream = placed.event.stream.as_str();
         let kind = placed.event.kind.as_str();
         let payload = &placed.event.payload[..];
-        let (scope, version) = match category(stream) {
-            Definition::CATEGORY => (None, Definition::read(stream, kind, payload).ok()?.version),
-            Declaration::CATEGORY => (None, Declaration::read(stream, kind, payload).ok()?.version),
-            class::CATEGORY => match Change::read(stream, kind, payload).ok()? {
+        let (scope, version) = match SystemStream::of(stream)? {
+            Definition(_) => {
+                (None, aggregate::Definition::read(stream, kind, payload).ok()?.version)
+            }
+            Policy(_) => (None, Declaration::read(stream, kind, payload).ok()?.version),
+            Home(_) => match Change::read(stream, kind, payload).ok()? {
                 // The home of one stream concerns only its own shard.
                 Change::Released { stream: Some(_), .. } => return None,
                 _ => (None, 0),
             },
-            _ if stream.starts_with(retention::PREFIX) => {
+            Retention => {
                 let Record::Rule(scope, _) = Record::read(stream, kind, payload).ok()? else {
                     return None;
                 };
                 (Some(scope), 0)
             }
-            _ => (None, 0),
+            Schema(_) => (None, 0),
+            Regions | Access | Audit | Heartbeat | Topic(_) | Partitions | Metadata | Forgotten
+            | Group(_) | Savepoint | Prepared | ProtocolState | Unknown => return None,
         };
         // A slice would keep the whole entry in memory.
         let event = Event::bare(stream.to_owned(), kind, Bytes::copy_from_slice(payload));
@@ -62,6 +65,15 @@ impl Setting {
 impl Ranked for Setting {
     fn rank(&self) -> Rank<'_> {
         Rank { version: self.version, stamp: self.stamp, dot: &self.dot }
+    }
+}
+
+fn is_document(system: SystemStream<'_>) -> bool {
+    use SystemStream::*;
+    match system {
+        Definition(_) | Policy(_) | Schema(_) => true,
+        Regions | Access | Audit | Heartbeat | Home(_) | Topic(_) | Partitions | Retention
+        | Metadata | Forgotten | Group(_) | Savepoint | Prepared | ProtocolState | Unknown => false,
     }
 }
 
@@ -102,9 +114,7 @@ impl Catalog {
         let listing = self.state.region(|region| region.listing());
         for stream in listing.names_after(self.listed) {
             self.listed += 1;
-            if stream.starts_with(STREAM_PREFIX)
-                || [Definition::CATEGORY, Declaration::CATEGORY].contains(&category(stream))
-            {
+            if SystemStream::of(stream).is_some_and(is_document) {
                 self.documents.push(stream.to_owned());
             }
         }
