@@ -1,6 +1,5 @@
 //! Classes of streams: categories with a home, which is the only region that writes their streams.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anabranch_core::Dot;
@@ -14,8 +13,8 @@ use tonic::{Response, Status};
 
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::failure::is_in_doubt;
 use crate::login::Channel;
+use crate::setting::Changed;
 
 /// Interval between checks whether all regions have confirmed a home.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -80,6 +79,16 @@ pub enum HomeError {
     /// home.
     #[error("no acknowledgement: {0}")]
     Unknown(#[source] ReadError),
+}
+
+impl Changed for v1::ChangeHomeResponse {
+    type Error = HomeError;
+    const REFUSED: fn(ReadError) -> HomeError = HomeError::Refused;
+    const UNKNOWN: fn(ReadError) -> HomeError = HomeError::Unknown;
+
+    fn session_token(&self) -> &Bytes {
+        &self.session_token
+    }
 }
 
 /// Stream or category to hand over to another region.
@@ -306,28 +315,8 @@ impl Classes {
     where
         F: Future<Output = Result<Response<v1::ChangeHomeResponse>, Status>>,
     {
-        let unanswered = AtomicU32::new(0);
-        let counted = |classes| {
-            let asked = ask(classes);
-            let unanswered = &unanswered;
-            async move {
-                // If the time limit ends the call here, the attempt stays counted as unanswered.
-                unanswered.fetch_add(1, Ordering::Relaxed);
-                let answer = asked.await;
-                if answer.as_ref().err().is_some_and(|status| !is_in_doubt(status)) {
-                    unanswered.fetch_sub(1, Ordering::Relaxed);
-                }
-                answer
-            }
-        };
-        let answer = self.ask(counted).await;
-        let wire = answer.map_err(|error| match unanswered.load(Ordering::Relaxed) {
-            0 => HomeError::Refused(error),
-            _ => HomeError::Unknown(error),
-        })?;
-        let merged = self.client.session().merge_answer(&wire.session_token);
-        merged.map_err(|error| HomeError::Unknown(error.into()))?;
-        Ok(wire)
+        let ask = |channel| ask(ClassesClient::new(channel));
+        self.client.change_setting(ask).await
     }
 
     async fn ask<T, F>(&self, ask: impl Fn(ClassesClient<Channel>) -> F) -> Result<T, ReadError>

@@ -64,6 +64,7 @@ mod read;
 mod retention;
 mod retry;
 mod session;
+mod setting;
 mod streams;
 mod subscribe;
 mod tls;

@@ -1,7 +1,5 @@
 //! Definitions of aggregates: declaring them, and reading their progress.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use anabranch_core::Dot;
 use anabranch_proto::v1;
 use bytes::Bytes;
@@ -10,7 +8,7 @@ use serde_json::Value as Json;
 use super::{json, service};
 use crate::client::Client;
 use crate::error::{Malformed, ReadError};
-use crate::failure::is_in_doubt;
+use crate::setting::Changed;
 
 /// Result of declaring a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +33,16 @@ pub enum DefineError {
     /// definition again.
     #[error("no acknowledgement: {0}")]
     Unknown(#[source] ReadError),
+}
+
+impl Changed for v1::DefineResponse {
+    type Error = DefineError;
+    const REFUSED: fn(ReadError) -> DefineError = DefineError::Refused;
+    const UNKNOWN: fn(ReadError) -> DefineError = DefineError::Unknown;
+
+    fn session_token(&self) -> &Bytes {
+        &self.session_token
+    }
 }
 
 /// Definition that a node knows, with the progress of its aggregates.
@@ -92,31 +100,13 @@ impl Client {
             session_token: self.session().to_send(),
             deadline_ms: self.session_wait_ms(),
         };
-        let unanswered = AtomicU32::new(0);
         let ask = |channel| {
             let request = request.clone();
-            let unanswered = &unanswered;
-            async move {
-                // If the time limit ends the call here, the attempt stays counted as unanswered.
-                unanswered.fetch_add(1, Ordering::Relaxed);
-                let answer = service(channel).define(request).await;
-                if answer.as_ref().err().is_some_and(|status| !is_in_doubt(status)) {
-                    unanswered.fetch_sub(1, Ordering::Relaxed);
-                }
-                answer
-            }
+            async move { service(channel).define(request).await }
         };
-        let answer = self.ask(self.asking(false), ask).await;
-        let wire = answer.map_err(|error| match unanswered.load(Ordering::Relaxed) {
-            0 => DefineError::Refused(error),
-            _ => DefineError::Unknown(error),
-        })?;
-        let unreadable = |error: ReadError| DefineError::Unknown(error);
-        self.session()
-            .merge_answer(&wire.session_token)
-            .map_err(|error| unreadable(error.into()))?;
+        let wire = self.change_setting(ask).await?;
         let dot = wire.dot.map(Dot::try_from).transpose();
-        let dot = dot.map_err(|error| unreadable(error.into()))?;
+        let dot = dot.map_err(|error| DefineError::Unknown(error.into()))?;
         let v1::DefineResponse { category, version, repeated, .. } = wire;
         Ok(Defined { category, version, repeated, dot })
     }

@@ -1,15 +1,14 @@
 //! Policies for conflicts: setting and reading them.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use anabranch_core::conflict::Policy;
 use anabranch_core::{Dot, ReadOrder, RegionName};
 use anabranch_proto::v1;
+use bytes::Bytes;
 
 use super::service;
 use crate::client::Client;
 use crate::error::{Malformed, ReadError};
-use crate::failure::is_in_doubt;
+use crate::setting::Changed;
 
 /// Result of setting a policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +33,16 @@ pub enum SetPolicyError {
     /// again.
     #[error("no acknowledgement: {0}")]
     Unknown(#[source] ReadError),
+}
+
+impl Changed for v1::SetPolicyResponse {
+    type Error = SetPolicyError;
+    const REFUSED: fn(ReadError) -> SetPolicyError = SetPolicyError::Refused;
+    const UNKNOWN: fn(ReadError) -> SetPolicyError = SetPolicyError::Unknown;
+
+    fn session_token(&self) -> &Bytes {
+        &self.session_token
+    }
 }
 
 /// Policy of a category.
@@ -100,30 +109,13 @@ impl Client {
         let deadline_ms = self.session_wait_ms();
         let request =
             v1::SetPolicyRequest { category, policy, regions, version, session_token, deadline_ms };
-        let unanswered = AtomicU32::new(0);
         let ask = |channel| {
             let request = request.clone();
-            let unanswered = &unanswered;
-            async move {
-                // If the time limit ends the call here, the attempt stays counted as unanswered.
-                unanswered.fetch_add(1, Ordering::Relaxed);
-                let answer = service(channel).set_policy(request).await;
-                if answer.as_ref().err().is_some_and(|status| !is_in_doubt(status)) {
-                    unanswered.fetch_sub(1, Ordering::Relaxed);
-                }
-                answer
-            }
+            async move { service(channel).set_policy(request).await }
         };
-        let answer = self.ask(self.asking(false), ask).await;
-        let wire = answer.map_err(|error| match unanswered.load(Ordering::Relaxed) {
-            0 => SetPolicyError::Refused(error),
-            _ => SetPolicyError::Unknown(error),
-        })?;
-        let unreadable = SetPolicyError::Unknown;
-        let merged = self.session().merge_answer(&wire.session_token);
-        merged.map_err(|error| unreadable(error.into()))?;
+        let wire = self.change_setting(ask).await?;
         let dot = wire.dot.map(Dot::try_from).transpose();
-        let dot = dot.map_err(|error| unreadable(error.into()))?;
+        let dot = dot.map_err(|error| SetPolicyError::Unknown(error.into()))?;
         let v1::SetPolicyResponse { category, version, repeated, .. } = wire;
         Ok(PolicySet { category, version, repeated, dot })
     }
