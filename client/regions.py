@@ -1,4 +1,4 @@
-"""Regions of real nodes, for the checks with clients of other systems. All files are below the current folder."""
+"""Regions of real nodes, for scripts that kill or configure single nodes. Others use `anabranch dev`."""
 
 import json
 import os
@@ -6,17 +6,17 @@ import subprocess
 import time
 from pathlib import Path
 
-BINARY = os.environ["ANABRANCH"]
+BINARY = os.environ.get("ANABRANCH", str(Path(__file__).resolve().parents[1] / "target/release/anabranch"))
 # Longest wait for a quick result on a busy machine, in seconds.
 SOON = 90
 THREE_REGIONS = {"eu": 3, "us": 1, "asia": 1}
 
 
-def eventually(what, happened):
-    deadline = time.monotonic() + SOON
+def eventually(what, happened, within: float = SOON, pause: float = 0.1):
+    deadline = time.monotonic() + within
     while not (result := happened()):
         assert time.monotonic() < deadline, f"this took too long: {what}"
-        time.sleep(0.1)
+        time.sleep(pause)
     return result
 
 
@@ -25,17 +25,27 @@ class Regions:
 
     Each node uses four ports, beginning at `first`: API, Raft, gossip, and one for the key `listen.<extra>`.
     `sizes` has the number of nodes of each region. `settings` is added to the file of each node.
+    All files are in `folder`, which is `name` by default. `binary` makes the certificates, and runs nodes and commands.
     """
 
-    def __init__(self, name, first, extra, sizes=THREE_REGIONS, settings="access.enabled = false"):
+    # Folder of the certificates, within `folder`.
+    certs = "."
+    # A busy machine must not cause an election, which can turn a refusal into an unknown outcome.
+    tuning = 'log-level = "error"\nraft = {election-min = "1s", election-max = "1500ms"}'
+
+    def __init__(
+        self, name, first, extra=None, sizes=THREE_REGIONS, settings="access.enabled = false", folder=None, binary=BINARY
+    ):
+        self.binary = binary
         self.name = name
         self.extra = extra
         self.settings = settings
         ports = iter(range(first, 65536, 4))
         self.ports = {region: [next(ports) for _ in range(size)] for region, size in sizes.items()}
         self.running = {}
-        self.folder = Path(name)
-        subprocess.run([BINARY, "certs", "init", name, "--regions", ",".join(sizes)], check=True, capture_output=True)
+        self.folder = Path(folder or name)
+        certify = [binary, "certs", "init", self.folder / self.certs, "--regions", ",".join(sizes)]
+        subprocess.run(certify, check=True, capture_output=True)
 
     def __enter__(self):
         return self
@@ -50,7 +60,7 @@ class Regions:
     def anabranch(self, region, *args, node=None, input=""):
         """Runs a command against a region, or against one of its nodes."""
         ports = [self.ports[region][node - 1]] if node else self.ports[region]
-        command = [BINARY, *args, *self.endpoint_flags(region, ports)]
+        command = [self.binary, *args, *self.endpoint_flags(region, ports)]
         return subprocess.run(command, input=input, capture_output=True, text=True, timeout=2 * SOON)
 
     def must(self, region, *args, **options):
@@ -71,36 +81,50 @@ class Regions:
         for region in regions:
             eventually(f"{region} serves", lambda: self.anabranch(region, "health").returncode == 0)
 
-    def start_node(self, region, node):
-        """Starts one node, and does not wait for it."""
-        nodes = ",".join(
-            f'{{id = {id}, api = "127.0.0.1:{at}", raft = "127.0.0.1:{at + 1}", gossip = "127.0.0.1:{at + 2}"}}'
-            for id, at in enumerate(self.ports[region], 1)
-        )
+    def listens_at(self, region: str, node: int) -> list[str]:
+        """Returns the four addresses of a node."""
+        return [f"127.0.0.1:{self.ports[region][node - 1] + nth}" for nth in range(4)]
+
+    def settings_of(self, region: str) -> str:
+        """Returns the lines that only the files of this region have."""
+        return ""
+
+    def config(self, region: str, node: int) -> str:
+        member = '{{id = {}, api = "{}", raft = "{}", gossip = "{}"}}'
+        nodes = ",".join(member.format(id, *self.listens_at(region, id)) for id in self.nodes(region))
         others = ",".join(
-            f'{{name = "{other}", gossip = {[f"127.0.0.1:{at + 2}" for at in ports]}}}'
-            for other, ports in self.ports.items()
+            f'{{name = "{other}", gossip = {[self.listens_at(other, id)[2] for id in self.nodes(other)]}}}'
+            for other in self.ports
             if other != region
         )
-        extra = f'listen.{self.extra} = "127.0.0.1:{self.ports[region][node - 1] + 3}"' if self.extra else ""
-        config = self.folder / f"{region}-{node}.toml"
-        config.write_text(f"""
+        extra = f'listen.{self.extra} = "{self.listens_at(region, node)[3]}"' if self.extra else ""
+        return f"""
             cluster = "{self.name}"
             region = "{region}"
             node = {node}
             data-dir = "{region}-{node}"
-            log-level = "error"
             nodes = [{nodes}]
             regions = [{others}]
-            # A busy machine must not cause an election.
-            raft = {{election-min = "1s", election-max = "1500ms"}}
-            tls.ca = "ca.pem"
-            tls.cert = "{region}.pem"
-            tls.key = "{region}-key.pem"
+            tls.ca = "{self.certs}/ca.pem"
+            tls.cert = "{self.certs}/{region}.pem"
+            tls.key = "{self.certs}/{region}-key.pem"
             {extra}
+            {self.tuning}
             {self.settings}
-        """)
-        self.running[region, node] = subprocess.Popen([BINARY, "serve", "--config", config], stdout=subprocess.DEVNULL)
+            {self.settings_of(region)}
+        """
+
+    def start_node(self, region, node, *flags, binary=None, stdout=subprocess.DEVNULL, **options):
+        """Starts one node, and returns its process at once. `options` are those of `Popen`."""
+        config = self.folder / f"{region}-{node}.toml"
+        config.write_text(self.config(region, node))
+        serve = [binary or self.binary, "serve", "--config", config, *flags]
+        self.running[region, node] = subprocess.Popen(serve, stdout=stdout, **options)
+        return self.running[region, node]
+
+    def seal(self, region: str, by: str) -> None:
+        command = [self.binary, "regions", "seal", region, "--config", self.folder / f"{by}-1.toml"]
+        eventually(f"{region} is sealed", lambda: subprocess.run(command, capture_output=True).returncode == 0)
 
     def kill(self, *regions):
         for region in regions:

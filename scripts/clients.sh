@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
-# (client/cases/README.md). The nodes use the ports 21100 to 21131.
+# (client/cases/README.md). The nodes use the ports 21100 to 21135.
 #
 # Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
 # with examples/projection beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in

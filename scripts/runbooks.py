@@ -15,8 +15,11 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+import regions
+
 ROOT = Path(__file__).parent.parent
-BINARY = Path(os.environ.get("ANABRANCH", ROOT / "target/release/anabranch")).resolve()
+BINARY = Path(regions.BINARY).resolve()
 # Loopback addresses of this run alone.
 HOST = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}"
 NODES = (1, 2, 3)
@@ -30,8 +33,12 @@ def main() -> None:
         os.execvp("unshare", ["unshare", *own, sys.executable, __file__])
     with tempfile.TemporaryDirectory() as folder:
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "disk", folder], check=True)
-        nodes = start(folder)
+        cluster = Cluster("runbooks", 7101, sizes={"eu": len(NODES), "us": 1}, folder=folder, binary=BINARY)
+        Path(folder, "node.toml").write_text(cluster.config("eu", 1))
+        Path(folder, "clock").write_text("0")
+        clock = f"--test-clock-offset={folder}/clock"
         try:
+            nodes = {node: cluster.start_node("eu", node, clock, stderr=subprocess.DEVNULL) for node in NODES}
             answers = Answers(folder)
             answers.of("until anabranch health; do sleep 0.5; done; anabranch append cart-1 ItemAdded")
             # Region us is in the configuration, but does not run.
@@ -72,9 +79,7 @@ def main() -> None:
             said = answers.of("anabranch append cart-1 ItemAdded")
             assert "no acknowledgement after" in said or "there is no leader" in said, said
         finally:
-            for node in nodes.values():
-                node.kill()
-                node.wait()
+            cluster.kill("eu")
             subprocess.run(["umount", folder], check=True)
     alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
     unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
@@ -82,20 +87,14 @@ def main() -> None:
     print("The runbooks show what happens.")
 
 
-def start(folder: str) -> dict[int, subprocess.Popen]:
-    """Starts the nodes of region eu. Returns their processes."""
-    run = {"cwd": folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    subprocess.run([BINARY, "certs", "init", "certs", "--regions", "eu,us"], check=True, **run)
-    config = 'cluster = "runbooks"\nregion = "eu"\n'
-    config += '[access]\nenabled = false\n[tls]\nca = "certs/ca.pem"\ncert = "certs/eu.pem"\nkey = "certs/eu-key.pem"\n'
-    for node in NODES:
-        at = f"{HOST}.{node}"
-        config += f'[[nodes]]\nid = {node}\napi = "{at}:7101"\nraft = "{at}:7102"\ngossip = "{at}:7103"\n'
-    config += f'[[regions]]\nname = "us"\ngossip = ["{HOST}.4:7103"]\n'
-    Path(folder, "node.toml").write_text('data-dir = "1"\nnode = 1\n' + config)
-    Path(folder, "clock").write_text("0")
-    serve = [BINARY, "serve", "--config", "node.toml", "--test-clock-offset", "clock"]
-    return {node: subprocess.Popen([*serve, "--node", str(node), "--data-dir", str(node)], **run) for node in NODES}
+class Cluster(regions.Regions):
+    """Nodes as the pages describe them: with default timings and ports, each on a host of its own."""
+
+    certs = "certs"
+    tuning = ""
+
+    def listens_at(self, region: str, node: int) -> list[str]:
+        return [f"{HOST}.{node if region == 'eu' else 4}:{7101 + nth}" for nth in range(4)]
 
 
 class Answers:

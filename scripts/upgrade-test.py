@@ -4,7 +4,7 @@
 Usage: upgrade-test.py NEW_BINARY
 
 ANABRANCH_OLD names a binary of the last release. Without it, that release is built from git.
-UPGRADE_PORT is the first of 100 ports on loopback.
+UPGRADE_PORT is the first of 36 ports on loopback.
 """
 
 import json
@@ -18,6 +18,9 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
+from regions import Regions, eventually
 
 LAST_RELEASE = "62a1b47"
 REGIONS = ["eu", "us", "asia"]
@@ -41,10 +44,6 @@ def last_release() -> Path:
     return tree / "target/debug/anabranch"
 
 
-def address(node: Node, port: str) -> str:
-    return f"127.0.0.1:{PORT + 10 * NODES.index(node) + ['api', 'raft', 'gossip'].index(port)}"
-
-
 def nodes_of(region: str) -> list[Node]:
     return [(region, number) for number in IDS]
 
@@ -53,42 +52,28 @@ def name(node: Node) -> str:
     return f"{node[0]}-{node[1]}"
 
 
-def config(node: Node) -> str:
-    region, number = node
-    lines = ['cluster = "upgrade"', f'region = "{region}"', f"node = {number}", f'data-dir = "{name(node)}"']
-    if region == "us":
-        lines += ['disk-key-file = "disk.key"']
-    # Nine nodes share one machine, and may be debug builds.
-    lines += ["[raft]", 'heartbeat = "500ms"', 'election-min = "2s"', 'election-max = "3s"', "[log]", 'reserve-size = "64KiB"']
-    lines += ["[access]", "enabled = false"]
-    lines += ["[tls]", 'ca = "ca.pem"', f'cert = "{region}.pem"', f'key = "{region}-key.pem"']
-    for member in nodes_of(region):
-        lines += ["[[nodes]]", f"id = {member[1]}", *(f'{port} = "{address(member, port)}"' for port in ["api", "raft", "gossip"])]
-    for other in REGIONS:
-        if other != region:
-            lines += ["[[regions]]", f'name = "{other}"', f"gossip = {[address(peer, 'gossip') for peer in nodes_of(other)]}"]
-    return "\n".join(lines) + "\n"
-
-
 def until(what: str, is_done: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not is_done():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        time.sleep(0.3)
+    eventually(what, is_done, within=PATIENCE_SECONDS, pause=0.3)
 
 
-class Drill:
+class Drill(Regions):
     """Nodes and clients in the current folder."""
 
+    # Nine nodes share one machine, and may be debug builds.
+    tuning = 'raft = {heartbeat = "500ms", election-min = "2s", election-max = "3s"}\nlog.reserve-size = "64KiB"'
+
     def __init__(self, old: Path, new: Path) -> None:
+        super().__init__("upgrade", PORT, sizes=dict.fromkeys(REGIONS, len(IDS)), folder=".", binary=old)
         self.old = old
         self.new = new
-        self.processes: dict[Node, subprocess.Popen[bytes]] = {}
         self.acknowledged: dict[str, list[str]] = {region: [] for region in REGIONS}
         self.quiet = threading.Event()
 
+    def settings_of(self, region: str) -> str:
+        return 'disk-key-file = "disk.key"' if region == "us" else ""
+
     def ask(self, nodes: list[Node], command: str) -> subprocess.CompletedProcess[str]:
-        env = {"ANABRANCH_ENDPOINT": ",".join(f"http://{address(node, 'api')}" for node in nodes)}
+        env = {"ANABRANCH_ENDPOINT": ",".join(f"http://{self.listens_at(*node)[0]}" for node in nodes)}
         return subprocess.run([self.new, *command.split()], env=env, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
 
     def succeeds(self, nodes: list[Node], command: str, saying: str = "") -> None:
@@ -108,15 +93,15 @@ class Drill:
         until(f"`{command}` says {saying}", says_why)
 
     def stop(self, node: Node) -> None:
-        if process := self.processes.get(node):
+        if process := self.running.get(node):
             # An orderly stop leaves a checkpoint for the other release, and a crash leaves the tail of a log.
             (process.kill if node[1] == 2 else process.terminate)()
             process.wait(PATIENCE_SECONDS)
 
-    def start(self, node: Node, binary: Path) -> None:
+    def restart(self, node: Node, binary: Path) -> None:
         self.stop(node)
         with Path(f"{name(node)}.log").open("ab") as log:
-            self.processes[node] = subprocess.Popen([binary, "serve", "--config", f"{name(node)}.toml"], env={}, stdout=log, stderr=log)
+            self.start_node(*node, binary=binary, env={}, stdout=log, stderr=log)
 
     def load(self, region: str) -> None:
         while not self.quiet.wait(0.2):
@@ -131,7 +116,7 @@ class Drill:
     def roll(self, nodes: list[Node], binary: Path) -> None:
         print(f"rolling {', '.join(map(name, nodes))} to {binary}")
         for node in nodes:
-            self.start(node, binary)
+            self.restart(node, binary)
             self.succeeds([node], "health")
             self.succeeds([node], "append probe-1 Probed --regions 3")
         self.await_writes()
@@ -159,8 +144,8 @@ class Drill:
     def go_back_too_late(self) -> None:
         for node in [("eu", 2), ("us", 2)]:
             self.succeeds([node], "read --stream $definition-shop", "DefinitionDeclared")
-            self.start(node, self.old)
-            assert self.processes[node].wait(PATIENCE_SECONDS) != 0
+            self.restart(node, self.old)
+            assert self.running[node].wait(PATIENCE_SECONDS) != 0
             print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
             self.roll([node], self.new)
         # With a folder from before, it starts. But it must get no further entry.
@@ -168,7 +153,7 @@ class Drill:
         self.stop(node)
         shutil.rmtree("eu-3")
         shutil.move("before", "eu-3")
-        self.start(node, self.old)
+        self.restart(node, self.old)
         until("it refuses its leader", lambda: any("eu/format-" in log.read_text() for log in Path().glob("eu-*.log")))
         until("it is not healthy", lambda: self.ask([node], "health").returncode != 0)
         assert "DefinitionDeclared" not in self.ask([node], "read --stream $definition-shop").stdout
@@ -187,12 +172,10 @@ class Drill:
         print(f"{name(node)} holds all {len(acknowledged)} acknowledged events")
 
     def run(self) -> None:
-        subprocess.run([self.old, "certs", "init", ".", "--regions", ",".join(REGIONS)], check=True, capture_output=True)
         Path("disk.key").write_text(os.urandom(32).hex())
         Path("shop.json").write_text(json.dumps(FRACTION))
         for node in NODES:
-            Path(f"{name(node)}.toml").write_text(config(node))
-            self.start(node, self.old)
+            self.restart(node, self.old)
         with ThreadPoolExecutor(len(REGIONS)) as pool:
             loads = pool.map(self.load, REGIONS)
             try:
@@ -209,17 +192,14 @@ class Drill:
 def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
-    drill = Drill(last_release(), Path(sys.argv[1]).resolve())
+    old = last_release()
+    new = Path(sys.argv[1]).resolve()
     folder = tempfile.mkdtemp(prefix="anabranch-upgrade-")
     print(f"data and logs are in {folder}, and stay there if the test fails")
     os.chdir(folder)
     os.umask(0o077)
-    try:
+    with Drill(old, new) as drill:
         drill.run()
-    finally:
-        for process in drill.processes.values():
-            process.kill()
-            process.wait()
     shutil.rmtree(folder)
     print("the upgrade test has passed")
 

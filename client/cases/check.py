@@ -21,11 +21,11 @@ def perform(step, cluster, client):
         case "start":
             cluster.start(step["region"])
         case "stop":
-            cluster.kill(cluster.ports[step["region"]])
+            cluster.kill(step["region"])
         case "kill":
-            cluster.kill(cluster.ports["eu"][:1])
+            cluster.kill_node("eu", 1)
         case "operator":
-            flags = ["--endpoint", cluster.endpoints["eu"][0], "--ca", "ca.pem", "--cert", "app.pem", "--key", "app-key.pem"]
+            flags = cluster.endpoint_flags("eu", cluster.ports["eu"][:1])
             for command in step["runs"]:
                 check_output([BINARY, *command.split(), *flags], input="correct hörse".encode(), timeout=SOON)
         case "mute":
@@ -103,8 +103,7 @@ def check_sessions(program, file):
 
 def main(language, port):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    cluster = Cluster(int(port))
-    try:
+    with Cluster(int(port)) as cluster:
         cluster.start("eu", "us")
         if language == "python":
             check_cases(cluster, sys.executable, HERE / "steps.py")
@@ -121,8 +120,6 @@ def main(language, port):
             check_slips(cluster, "node", "slips.mjs")
             check_values(cluster, "node", "values.mjs")
             check_sessions("node", "sessions.mjs")
-    finally:
-        cluster.kill(list(cluster.running))
 
 
 main(*sys.argv[1:])

@@ -1,13 +1,12 @@
 """A consumer that has read records of a lost home gets the records that take their offsets."""
 
-import subprocess
 from contextlib import closing
 
 import kafka
-from cluster import BINARY, SOON, Cluster, eventually
+from cluster import SOON
 from confluent_kafka import Consumer, TopicPartition
 from librdkafka import Record, Region, checked, numbered, refused, take, values
-from world import World
+from world import World, world_to_break
 
 TOPIC = "overwritten"
 
@@ -35,25 +34,19 @@ def kafka_python_at_10(region: Region) -> kafka.KafkaConsumer:
 
 
 def lost_offsets_are_noticed_after_the_heir_has_passed_them(_: World) -> str:
-    with Cluster(21352, "epochs", sizes={"eu": 1, "us": 1, "asia": 1}) as cluster:
-        cluster.start(*cluster.ports)
-        world = World(cluster)
+    with world_to_break(21352, "epochs", TOPIC) as world:
         eu, us, asia = world.regions
-        world.settle(eu, us, asia)
-        eu.write(world.log_topic(TOPIC, eu), numbered("kept", 10))
-        world.settle(eu)
-        cluster.kill("us", "asia")
+        world.cluster.kill("us", "asia")
         eu.write(TOPIC, numbered("lost", 20))
         usual, epoch = paused_at_30(eu, us, "latest")
         strict = paused_at_30(eu, us, "error")[0]
-        cluster.kill("eu")
-        cluster.start("us", "asia")
+        world.cluster.kill("eu")
+        world.cluster.start("us", "asia")
         other = kafka_python_at_10(asia)
         commit(us, "before", TopicPartition(TOPIC, 0, 30))
         commit(us, "behind", TopicPartition(TOPIC, 0, 7))
         assert us.committed("before", TOPIC) == {0: 30}, "the home may come back"
-        seal = [BINARY, "regions", "seal", "eu", "--config", cluster.folder / "us-1.toml"]
-        eventually("eu is sealed", lambda: subprocess.run(seal, capture_output=True).returncode == 0)
+        world.cluster.seal("eu", by="us")
         at_the_seal = us.committed("before", TOPIC)
         us.write(TOPIC, more := numbered("more", 25))
 

@@ -2,16 +2,15 @@
 
 import socket
 import struct
-import subprocess
 from collections.abc import Generator
 from contextlib import closing
 
-from cluster import BINARY, SOON, Cluster, eventually
+from cluster import SOON, eventually
 from confluent_kafka import KafkaError, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 from librdkafka import Record, Region, keyed, numbered, refused, send, take, values
 from records import send_as_one_batch
-from world import World
+from world import World, world_to_break
 
 
 def fetch(region: Region, topic: str, partition: int, offset: int) -> tuple[int, int, int, bytes]:
@@ -113,21 +112,15 @@ def an_offset_beyond_the_end_is_refused(world: World) -> str:
 
 
 def a_consumer_learns_that_a_seal_has_cut_the_log(_: World) -> str:
-    with Cluster(21328, "sealed", sizes={"eu": 1, "us": 1, "asia": 1}) as cluster:
-        cluster.start(*cluster.ports)
-        world = World(cluster)
-        eu, us, asia = world.regions
-        world.settle(eu, us, asia)
-        topic = world.log_topic("cut", eu)
-        eu.write(topic, numbered("kept", 10))
-        world.settle(eu)
-        cluster.kill("eu")
+    topic = "cut"
+    with world_to_break(21328, "sealed", topic) as world:
+        us, asia = world.us, world.asia
+        world.cluster.kill("eu")
         with closing(asia.consumer("early", auto_offset_reset="error")) as early:
             early.assign([TopicPartition(topic, 0, 30)])
             assert early.poll(2) is None, "the home may have these records"
             assert fetch(asia, topic, 0, 30) == (0, 0, 10, b"")
-            seal = [BINARY, "regions", "seal", "eu", "--config", cluster.folder / "us-1.toml"]
-            eventually("eu is sealed", lambda: subprocess.run(seal, capture_output=True).returncode == 0)
+            world.cluster.seal("eu", by="us")
             refused(lambda: take(early, 1), "_AUTO_OFFSET_RESET")
         with closing(us.consumer("late", auto_offset_reset="error")) as late:
             late.assign([TopicPartition(topic, 0, 30)])

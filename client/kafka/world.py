@@ -1,9 +1,11 @@
 """The three regions that most checks share."""
 
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
-from cluster import SOON, eventually
-from librdkafka import CATEGORY_PARTITIONS, Region
+from cluster import SOON, Cluster, eventually
+from librdkafka import CATEGORY_PARTITIONS, Region, numbered
 
 
 class World:
@@ -32,6 +34,18 @@ class World:
         """Waits until all regions hold what these regions have written so far."""
         for region in regions:
             region.anabranch("append", "settle-1", "Settled", "--regions=3", f"--within={min(SOON, 60)}")
+
+
+@contextmanager
+def world_to_break(first: int, name: str, topic: str) -> Iterator[World]:
+    """Starts three more regions, of one node each. All hold ten records of a log topic whose home is eu."""
+    with Cluster(first, name, sizes={"eu": 1, "us": 1, "asia": 1}) as cluster:
+        cluster.start(*cluster.ports)
+        world = World(cluster)
+        world.settle(*world.regions)
+        world.eu.write(world.log_topic(topic, world.eu), numbered("kept", 10))
+        world.settle(world.eu)
+        yield world
 
 
 def at_once(*works):
