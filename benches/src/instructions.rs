@@ -7,10 +7,11 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anabranch_client::Order;
+use anabranch_local::Process;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 
@@ -117,7 +118,7 @@ async fn write_traced(target: &Target, at_most: u64) -> anyhow::Result<u64> {
 
 /// Node under callgrind. Dropping the value kills the node.
 struct Counted {
-    child: Child,
+    child: Process,
     /// Path of the files with the counts. Each file name ends with a number.
     out: PathBuf,
     dumps: u32,
@@ -137,13 +138,13 @@ impl Counted {
         valgrind.env("ANABRANCH_TRACES_TO", format!("http://{}", watchers::collect()?));
         // A span that is dropped would cost less.
         valgrind.env("OTEL_BSP_MAX_QUEUE_SIZE", "200000");
-        let child = valgrind.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let child = valgrind.stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Process);
         Ok(Self { child: child.context("start valgrind: is it installed?")?, out, dumps: 0 })
     }
 
     /// Returns the counts since the last call.
     fn taken(&mut self) -> anyhow::Result<Taken> {
-        let id = self.child.id().to_string();
+        let id = self.child.0.id().to_string();
         let asked = Command::new("callgrind_control").args(["--dump", &id]).output();
         let asked = asked.context("run callgrind_control")?;
         ensure!(asked.status.success(), "callgrind_control: {asked:?}");
@@ -152,13 +153,6 @@ impl Counted {
         let dump = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
         let total = total(&dump).with_context(|| format!("find the total in {path}"))?;
         Ok(Taken { instructions: total as f64, allocations: allocations(&dump) as f64 })
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -141,11 +141,8 @@ async fn measure(case: Case, args: &SecurityArgs) -> anyhow::Result<[f64; 2]> {
     kill(nodes, &places).await?;
     // Only a new folder can be encrypted. The node may not have made the old one yet.
     let _ = std::fs::remove_dir_all(nodes.data(places[0])?);
-    nodes.reconfigure(
-        0,
-        "enabled = false\n[tls]",
-        &format!("enabled = {}\n[tls]\napi = {}", case >= Case::User, case >= Case::Tls),
-    )?;
+    nodes.reconfigure(0, "enabled = false", &format!("enabled = {}", case >= Case::User))?;
+    nodes.reconfigure(0, "[tls]", &format!("[tls]\napi = {}", case >= Case::Tls))?;
     if case == Case::Encrypted {
         nodes.reconfigure(
             0,
@@ -162,7 +159,7 @@ async fn measure(case: Case, args: &SecurityArgs) -> anyhow::Result<[f64; 2]> {
         site.nodes[0].clone()
     };
     let pem = |name: &str| std::fs::read(folder.path().join(format!("{name}.pem")));
-    let ca = pem("ca/ca")?;
+    let ca = pem("ca")?;
     let builder = || {
         let plain =
             Client::builder().region(site.region.as_str(), [&address]).timeout(READY_WITHIN);
@@ -170,10 +167,8 @@ async fn measure(case: Case, args: &SecurityArgs) -> anyhow::Result<[f64; 2]> {
     };
     let mut login = Login::default();
     if case >= Case::User {
-        let operator = builder().identity_pem(
-            pem(&format!("{}-cert", site.region))?,
-            pem(&format!("{}-key", site.region))?,
-        );
+        let operator = builder()
+            .identity_pem(pem(site.region.as_str())?, pem(&format!("{}-key", site.region))?);
         operator.build()?.change_access(user()?).await?;
         login = Login::password("ann", PASSWORD);
     }

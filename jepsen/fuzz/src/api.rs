@@ -4,13 +4,12 @@
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
-use anabranch_core::RegionName;
-use anabranch_gossip::DevCa;
+use anabranch_local::Plan;
+use anabranch_local::wait::until;
 use anabranch_proto::v1::DESCRIPTORS;
-use anabranch_server::config::{Access, Config, Listen, Member, Tls};
 use anabranch_server::hex::from_hex;
 use anabranch_server::node::{Environment, Node};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use prost::Message;
@@ -21,7 +20,7 @@ use rand::seq::IndexedRandom;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
@@ -106,49 +105,26 @@ impl Running {
         let dir = tempfile::tempdir()?;
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        // Each round starts new nodes, so it must not claim ports for the life of the process.
         let listeners = [
             TcpListener::bind("127.0.0.1:0")?,
             TcpListener::bind("127.0.0.1:0")?,
             TcpListener::bind("127.0.0.1:0")?,
         ];
-        let [api, raft, kafka] =
-            listeners.map(|listener| listener.local_addr().map(|address| address.to_string()));
-        let gossip = UdpSocket::bind("127.0.0.1:0")?.local_addr()?.to_string();
-        let member = Member { id: 1, api: api?, raft: raft?, gossip };
-        let api = member.api.clone();
-        let kafka = kafka?;
-        let node = runtime.block_on(start(dir.path(), member, kafka.clone()))?;
-        Ok(Self { runtime, api, kafka, _kept: (node, dir) })
+        let [api, raft, kafka] = listeners.map(|listener| listener.local_addr());
+        let gossip = UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
+        let kafka = kafka?.to_string();
+        // A plan has no access control, so the calls reach the code behind the door.
+        let mut plan = Plan::new("fuzz", dir.path());
+        plan.add("eu", [[api?, raft?, gossip]]);
+        plan.common.listen.kafka = Some(kafka.clone());
+        let config = plan.install(0)?.remove(0).validate()?.with_master_key(Some([1; 32].into()));
+        let node = runtime.block_on(Node::start(config, Environment::system()))?;
+        let is_ready =
+            async || node.shards().values().all(|shard| shard.why_not_healthy().is_none());
+        runtime.block_on(until("the node becomes ready", is_ready));
+        Ok(Self { runtime, api: plan.members(0)[0].api.clone(), kafka, _kept: (node, dir) })
     }
-}
-
-async fn start(dir: &std::path::Path, member: Member, kafka: String) -> Result<Node> {
-    let [ca, cert, key] = ["ca.pem", "eu.pem", "eu-key.pem"].map(|name| dir.join(name));
-    DevCa::load_or_generate(dir)?.issue(&RegionName::new("eu")?, &[])?.write(&cert, &key)?;
-    let config = Config {
-        cluster: "fuzz".into(),
-        region: "eu".into(),
-        node: 1,
-        data_dir: dir.join("data"),
-        tls: Tls { ca, cert, key, ..Tls::default() },
-        nodes: vec![member],
-        listen: Listen { kafka: Some(kafka), ..Listen::default() },
-        // So the calls reach the code behind the door.
-        access: Access::off(),
-        ..Config::default()
-    };
-    let node = Node::start(
-        config.validate()?.with_master_key(Some([1; 32].into())),
-        Environment::system(),
-    )
-    .await?;
-    let ready = async {
-        while node.shards().values().any(|shard| shard.why_not_healthy().is_some()) {
-            sleep(CALL_WITHIN).await;
-        }
-    };
-    timeout(Duration::from_secs(60), ready).await.context("the node does not become ready")?;
-    Ok(node)
 }
 
 /// Returns true if the call has an answer that is not an error.

@@ -141,10 +141,10 @@ impl Stage<'_> {
                 }
                 What::Pause { victim, .. } => {
                     let (_, node) = self.network.sight.find(region.number(), *victim).await;
-                    region.pause(node).await?;
+                    region.pause(node)?;
                     self.begins(what, region.name(node));
                     sleep(lasts).await;
-                    region.resume(node).await?;
+                    region.resume(node)?;
                 }
                 What::PowerOff { .. } => {
                     for node in 0..NODES {

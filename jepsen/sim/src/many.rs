@@ -6,8 +6,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anabranch_cli::screen::Progress;
 use anyhow::Context;
+use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 
 use crate::corpus::Job;
@@ -17,6 +17,8 @@ use crate::still;
 
 /// Distance between runs that are made twice, so that both runs can be compared.
 const TWICE_EVERY: usize = 10;
+/// Number of runs between two lines of progress, where no bar can be drawn.
+const LINE_EVERY: u64 = 10;
 
 /// Plan for many runs.
 #[derive(Debug, Clone)]
@@ -78,7 +80,7 @@ struct Shared {
     began: Instant,
     queue: Mutex<Queue>,
     tally: Mutex<Tally>,
-    progress: Option<Progress>,
+    progress: Option<ProgressBar>,
 }
 
 impl Campaign {
@@ -91,7 +93,12 @@ impl Campaign {
             Some(_) => 0,
             None => self.first.len() as u64 + (self.then.end - self.then.start),
         };
-        let progress = self.progress.then(|| Progress::new("simulating", runs));
+        let style = ProgressStyle::with_template(match runs {
+            0 => "simulating {msg} {elapsed}",
+            _ => "simulating [{bar:30}] {percent:>3}% {msg} {elapsed}",
+        })?;
+        let progress =
+            self.progress.then(|| ProgressBar::new(runs).with_style(style.progress_chars("=> ")));
         let waiting = self.first.iter().cloned().collect();
         let queue = Queue { waiting, then: self.then.clone(), made: 0 };
         let jobs = self.jobs.max(1);
@@ -209,7 +216,7 @@ impl Shared {
             let seed = job.seed;
             let line = format!("seed {seed}: {words}");
             match &self.progress {
-                Some(progress) => progress.say(&line),
+                Some(progress) => progress.suspend(|| eprintln!("{line}")),
                 None => eprintln!("{line}"),
             }
             let excerpt = outcome.map(|outcome| outcome.excerpt).unwrap_or_default();
@@ -218,7 +225,11 @@ impl Shared {
         let Some(progress) = &self.progress else { return };
         let failures = tally.failures.len();
         let simulated = tally.coverage.simulated.as_secs();
-        progress.step(&format!("{simulated} s simulated, {failures} failed"));
+        progress.inc(1);
+        progress.set_message(format!("{simulated} s simulated, {failures} failed"));
+        if progress.is_hidden() && progress.position().is_multiple_of(LINE_EVERY) {
+            eprintln!("simulating: {} runs, {}", progress.position(), progress.message());
+        }
     }
 }
 

@@ -75,16 +75,6 @@ impl Progress {
             eprintln!("{}: {percent}{words}, after {}", self.what, HumanDuration(took));
         }
     }
-
-    /// Adds one to the number of things that are done.
-    pub fn step(&self, words: &str) {
-        self.set(self.bar.position() + 1, words);
-    }
-
-    /// Writes a line above the bar.
-    pub fn say(&self, line: &str) {
-        self.bar.suspend(|| eprintln!("{line}"));
-    }
 }
 
 impl Drop for Progress {

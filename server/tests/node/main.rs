@@ -4,8 +4,6 @@ mod full;
 mod health;
 mod members;
 mod metrics;
-#[path = "../support/ports.rs"]
-mod ports;
 mod race;
 mod recorded;
 mod routes;
@@ -17,60 +15,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_client::{Client, event};
-use anabranch_core::RegionName;
-use anabranch_gossip::DevCa;
+use anabranch_local::Plan;
+use anabranch_local::ports::free_address;
+use anabranch_local::wait::{SOON, until};
 use anabranch_log::Writer;
 use anabranch_log::derived::{Checkpoints, OpenError, Opened};
 use anabranch_log::disk::{Disk, MemoryDisk};
-use anabranch_server::config::{Access, Config, Member, Span, Tls};
+use anabranch_server::config::{Access, Config, Span};
 use anabranch_server::env::{RealStorage, Storage};
 use anabranch_server::identity::FolderError;
 use anabranch_server::node::{Environment, Node, StartError};
-use ports::free_address;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
-
-/// Time that a test waits for an event that should happen soon, on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
 
 /// Returns configurations of `count` nodes of region `eu`, in their own folder.
 fn region(count: u64) -> (TempDir, Vec<Config>) {
     let dir = tempfile::tempdir().unwrap();
-    let cert = dir.path().join("eu.pem");
-    let key = dir.path().join("eu-key.pem");
-    let ca = DevCa::load_or_generate(dir.path()).unwrap();
-    let issued = ca.issue(&RegionName::new("eu").unwrap(), &[]).unwrap();
-    issued.write(&cert, &key).unwrap();
-    let tls = Tls { ca: dir.path().join("ca.pem"), cert, key, ..Tls::default() };
-    let nodes: Vec<_> = (1..=count).map(member).collect();
-    let config = |node: u64| Config {
-        cluster: "test".into(),
-        region: "eu".into(),
-        node,
-        data_dir: dir.path().join(format!("node-{node}")),
-        tls: tls.clone(),
-        nodes: nodes.clone(),
-        access: Access::off(),
-        ..Config::default()
-    };
-    let configs = (1..=count).map(config).collect();
+    let plan = Plan::on_free_ports("test", dir.path(), &[("eu", count as usize)]);
+    let configs = plan.install(0).unwrap();
     (dir, configs)
 }
 
 /// Does the same as [`region`], for tests that keep their first leader. A busy machine causes no election.
 fn steady_region(count: u64) -> (TempDir, Vec<Config>) {
     let (dir, mut configs) = region(count);
-    for config in &mut configs {
-        config.raft.election_min = Span::millis(1_500);
-        config.raft.election_max = Span::millis(2_000);
-    }
+    configs.iter_mut().for_each(make_steady);
     (dir, configs)
 }
 
-/// Returns a node with free ports.
-fn member(id: u64) -> Member {
-    let [api, raft, gossip] = std::array::from_fn(|_| free_address().to_string());
-    Member { id, api, raft, gossip }
+fn make_steady(config: &mut Config) {
+    config.raft.election_min = Span::millis(1_500);
+    config.raft.election_max = Span::millis(2_000);
 }
 
 async fn start(config: &Config) -> Node {
@@ -136,12 +111,7 @@ async fn a_drained_leader_hands_over_and_comes_back_with_everything() {
     let events = |node: &Node| {
         node.shards().values().map(|shard| shard.state().region(|r| r.position())).sum::<u64>()
     };
-    let caught_up = async {
-        while events(back) < 2 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(SOON, caught_up).await.expect("the drained node catches up");
+    until("the drained node catches up", async || events(back) >= 2).await;
     for node in nodes.iter().flatten() {
         node.drain().await;
     }

@@ -1,45 +1,20 @@
 //! A region changes its nodes while it accepts writes and other regions pull from it.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anabranch_client::{Client, event};
-use anabranch_core::{RegionName, ShardId};
-use anabranch_gossip::DevCa;
-use anabranch_server::config::{Access, Config, Member, Peer, Tls};
+use anabranch_core::ShardId;
+use anabranch_local::Plan;
+use anabranch_server::config::Member;
 use anabranch_server::node::Node;
 use anabranch_server::raft;
 use anabranch_server::shard::Shard;
 use tokio::time::{sleep, timeout};
 
-use super::{SOON, leader, member, start, start_all};
-
-/// Returns configurations of the nodes of one region.
-fn configs(dir: &Path, ca: &DevCa, region: &str, nodes: &[Member], others: &[Peer]) -> Vec<Config> {
-    let cert = dir.join(format!("{region}.pem"));
-    let key = dir.join(format!("{region}-key.pem"));
-    ca.issue(&RegionName::new(region).unwrap(), &[]).unwrap().write(&cert, &key).unwrap();
-    let tls = Tls { ca: dir.join("ca.pem"), cert, key, ..Tls::default() };
-    let config = |node: &Member| Config {
-        cluster: "test".into(),
-        region: region.into(),
-        node: node.id,
-        data_dir: dir.join(format!("{region}-{}", node.id)),
-        tls: tls.clone(),
-        nodes: nodes.to_vec(),
-        regions: others.to_vec(),
-        access: Access::off(),
-        ..Config::default()
-    };
-    nodes.iter().map(config).collect()
-}
-
-fn peer(name: &str, nodes: &[Member]) -> Peer {
-    Peer { name: name.into(), gossip: nodes.iter().map(|node| node.gossip.clone()).collect() }
-}
+use super::{SOON, leader, start, start_all};
 
 fn client(region: &str, nodes: &[Member]) -> Client {
     let addresses = nodes.iter().map(|node| format!("http://{}", node.api));
@@ -74,13 +49,11 @@ async fn write(client: Client, stream: &'static str, over: Arc<AtomicBool>) -> u
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_and_the_leader_leaves_during_writes_without_loss_or_repeats() {
     let dir = tempfile::tempdir().unwrap();
-    let ca = DevCa::load_or_generate(dir.path()).unwrap();
-    let eu: Vec<_> = (1..=4).map(member).collect();
-    let us = vec![member(1)];
-    let mut in_eu = configs(dir.path(), &ca, "eu", &eu, &[peer("us", &us)]);
+    let plan = Plan::on_free_ports("test", dir.path(), &[("eu", 4), ("us", 1)]);
+    let [eu, us] = [0, 1].map(|region| plan.members(region).to_vec());
+    let [mut in_eu, in_us] = [0, 1].map(|region| plan.install(region).unwrap());
     in_eu.iter_mut().for_each(|config| config.bootstrap = vec![1, 2, 3]);
     in_eu[3].join = true;
-    let in_us = configs(dir.path(), &ca, "us", &us, &[peer("eu", &eu)]);
     let mut nodes = start_all(&in_eu[..3]).await;
     let abroad = start(&in_us[0]).await;
     leader(&nodes).await;

@@ -5,7 +5,6 @@ use std::fmt::Write;
 
 use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
 use anabranch_client::{Expect, Login, Outcome};
-use anabranch_server::config::{Listen, Peer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -13,32 +12,14 @@ use super::*;
 
 /// Returns regions `eu` with three nodes and `us` with one. All nodes have a console.
 fn two_regions() -> (TempDir, Vec<Config>, Config) {
-    let (dir, mut eu) = steady_region(3);
-    let us = RegionName::new("us").unwrap();
-    let issued = DevCa::load_or_generate(dir.path()).unwrap().issue(&us, &[]).unwrap();
-    let cert = dir.path().join("us.pem");
-    let key = dir.path().join("us-key.pem");
-    issued.write(&cert, &key).unwrap();
-    let nodes = vec![member(1)];
-    let peer = |name: &str, nodes: &[Member]| {
-        let gossip = nodes.iter().map(|node| node.gossip.clone()).collect();
-        vec![Peer { name: name.into(), gossip }]
-    };
-    let console = || Listen { console: Some(free_address().to_string()), ..Listen::default() };
-    let us = Config {
-        region: "us".into(),
-        data_dir: dir.path().join("us-1"),
-        tls: Tls { cert, key, ..eu[0].tls.clone() },
-        listen: console(),
-        regions: peer("eu", &eu[0].nodes),
-        nodes,
-        ..eu[0].clone()
-    };
-    for config in &mut eu {
-        config.listen = console();
-        config.regions = peer("us", &us.nodes);
+    let dir = tempfile::tempdir().unwrap();
+    let plan = Plan::on_free_ports("test", dir.path(), &[("eu", 3), ("us", 1)]);
+    let [mut eu, mut us] = [0, 1].map(|region| plan.install(region).unwrap());
+    for config in eu.iter_mut().chain(&mut us) {
+        make_steady(config);
+        config.listen.console = Some(free_address().to_string());
     }
-    (dir, eu, us)
+    (dir, eu, us.remove(0))
 }
 
 /// Returns a client that knows only this node.

@@ -40,15 +40,6 @@ async fn append_to(node: &Node, shard: u16, event: Event) {
     node.shards()[&ShardId(shard)].append(event.into(), 1, SOON).await.unwrap();
 }
 
-async fn until(what: &str, happened: impl AsyncFn() -> bool) {
-    let polled = async {
-        while !happened().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(SOON, polled).await.expect(what);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_spread_over_the_nodes_and_the_shards_read_as_one() {
     let (_dir, mut nodes, client) = sharded(3).await;

@@ -5,8 +5,6 @@ mod cuttable;
 mod full;
 mod machine;
 mod memory;
-#[path = "../support/ports.rs"]
-mod ports;
 mod secure;
 mod shards;
 mod terms;
@@ -15,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_core::{Incarnation, RegionName};
+use anabranch_local::ports;
 use anabranch_proto::internal::{Frame, raft_client::RaftClient};
 use anabranch_server::raft::{MembershipError, ProposeError, Role};
 use bytes::Bytes;

@@ -4,8 +4,6 @@ mod clocks;
 mod derived;
 mod homes;
 mod parked;
-#[path = "../support/ports.rs"]
-mod ports;
 mod relay;
 mod set_back;
 mod shards;
@@ -15,6 +13,7 @@ use std::time::Duration;
 
 use anabranch_core::Refusal;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_local::ports;
 use anabranch_server::shard::AppendError;
 use world::{World, event, submission};
 

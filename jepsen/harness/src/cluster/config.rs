@@ -1,21 +1,17 @@
 //! Addresses, certificates and configuration files of the nodes.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anabranch_core::RegionName;
-use anabranch_gossip::DevCa;
-use anyhow::{Context, bail};
+use anabranch_local::ports::free_address;
+use anabranch_local::{Plan, short_toml};
+use anabranch_server::config::{Config, Peer, Route, Size};
+use anyhow::Context;
 
 use super::{NODES, NodeAt, REGIONS, all_places, node_name};
 use crate::proxy::{Addresses, Links, Wires};
-
-/// Ports for the nodes. They are below the ports that the system gives to outgoing connections. Otherwise
-/// such a connection could occupy a node's port while the node is down.
-const PORTS: std::ops::Range<u16> = 17_000..32_000;
 
 /// Addresses where a node listens.
 #[derive(Debug, Clone, Copy)]
@@ -37,22 +33,13 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Finds free ports for every node. The search starts at a port that depends on the process id, so that
-    /// two runs at the same time find different ports.
-    pub(super) fn choose() -> anyhow::Result<Self> {
-        let room = u32::from(PORTS.end - PORTS.start);
-        let begin = PORTS.start + (std::process::id().wrapping_mul(97) % room) as u16;
-        let mut ports = (begin..PORTS.end).chain(PORTS.start..begin).filter(|port| is_free(*port));
-        let mut next = || match ports.next() {
-            Some(port) => Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
-            None => bail!("there are not enough free ports in {PORTS:?}"),
+    /// Finds free ports for every node.
+    pub(super) fn choose() -> Self {
+        let node = || NodeAddresses {
+            inside: Addresses { api: free_address(), raft: free_address() },
+            gossip: free_address(),
         };
-        let mut nodes = BTreeMap::new();
-        for at in all_places() {
-            let inside = Addresses { api: next()?, raft: next()? };
-            nodes.insert(at, NodeAddresses { inside, gossip: next()? });
-        }
-        Ok(Self { nodes })
+        Self { nodes: all_places().map(|at| (at, node())).collect() }
     }
     pub(super) fn node(&self, at: NodeAt) -> NodeAddresses {
         self.nodes[&at]
@@ -63,11 +50,6 @@ impl Layout {
     pub(super) fn inside(&self, region: usize) -> [(NodeAt, Addresses); NODES] {
         std::array::from_fn(|node| ((region, node), self.node((region, node)).inside))
     }
-}
-
-fn is_free(port: u16) -> bool {
-    let address = (Ipv4Addr::LOCALHOST, port);
-    TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
 }
 
 /// Returns the id of the region's node number `nth`, counted from 0 over all nodes that the region has ever
@@ -90,7 +72,7 @@ pub(super) struct Role {
 /// Writer of the nodes' configurations and certificates.
 #[derive(Debug)]
 pub(super) struct Papers {
-    folder: PathBuf,
+    plan: Plan,
     pub(super) layout: Layout,
     /// Connections of the node in each place: the address that it wants to reach, and the proxy that it must
     /// use.
@@ -110,69 +92,59 @@ impl Papers {
         wires: &Wires,
         guest: Option<usize>,
     ) -> anyhow::Result<Self> {
-        let ca = DevCa::generate()?;
-        let authority = folder.join("ca.pem");
-        fs::write(&authority, ca.cert_pem()).context("write the authority's certificate")?;
-        for at in all_places() {
-            let name = node_name(at);
-            let cert = folder.join(format!("{name}.pem"));
-            let key = folder.join(format!("{name}-key.pem"));
-            ca.issue(&RegionName::new(REGIONS[at.0])?, &[])?.write(&cert, &key)?;
+        let mut plan = Plan::new("harness", folder);
+        // Segments are small, so that even a short run fills more than one.
+        plan.common.log.segment_size = Size::mib(1);
+        plan.common.log.cache_size = Size::mib(16);
+        for (region, name) in REGIONS.iter().enumerate() {
+            let nodes = (0..NODES).map(|node| layout.node((region, node)));
+            plan.add(name, nodes.map(|node| [node.inside.api, node.inside.raft, node.gossip]));
         }
+        all_places().try_for_each(|at| plan.certify(at.0, &node_name(at)))?;
         let routes = all_places().map(|at| (at, wires.routes(at).collect())).collect();
         let pairs = (0..REGIONS.len())
             .flat_map(|from| others(from).map(move |to| (from, to)))
             .map(|(from, to)| ((from, to), links.addresses(from, to)));
-        Ok(Self { folder: folder.to_owned(), layout, routes, gossip: pairs.collect(), guest })
+        Ok(Self { plan, layout, routes, gossip: pairs.collect(), guest })
     }
 
     /// Returns the configuration file of a place.
     pub(super) fn file(&self, at: NodeAt) -> PathBuf {
-        self.folder.join(format!("{}.toml", node_name(at)))
+        self.plan.file(at.0, at.1)
     }
 
     /// Writes the configurations of the nodes that a region has now, in the order of their places.
     pub(super) fn write(&self, region: usize, roles: &[Role]) -> anyhow::Result<()> {
         for node in 0..NODES {
             let at = (region, node);
-            fs::write(self.file(at), self.toml(at, roles)).context("write a configuration")?;
+            fs::write(self.file(at), short_toml(&self.config(at, roles))?)
+                .context("write a configuration")?;
         }
         Ok(())
     }
 
-    /// Returns the configuration of a node. Segments are small, so that even a short run fills more than one.
-    fn toml(&self, at: NodeAt, roles: &[Role]) -> String {
-        let name = node_name(at);
-        let region = REGIONS[at.0];
-        let Role { id, data, joined } = &roles[at.1];
-        let folder = self.folder.display();
-        let data = data.display();
-        let guest = self.guest == Some(at.0);
-        let mut toml = format!(
-            "cluster = \"harness\"\nregion = \"{region}\"\nnode = {id}\njoin = {joined}\n\
-             guest = {guest}\ndata-dir = \"{data}\"\n\n\
-             [access]\nenabled = false\n[tls]\nca = \"{folder}/ca.pem\"\ncert = \"{folder}/{name}.pem\"\nkey = \"{folder}/{name}-key.pem\"\n\n\
-             [log]\nsegment-size = \"1MiB\"\ncache-size = \"16MiB\"\n"
-        );
-        for (node, Role { id, .. }) in roles.iter().enumerate() {
-            let NodeAddresses { inside: Addresses { api, raft }, gossip } =
-                self.layout.node((at.0, node));
-            let _ = write!(
-                toml,
-                "\n[[nodes]]\nid = {id}\napi = \"{api}\"\nraft = \"{raft}\"\ngossip = \"{gossip}\"\n"
-            );
+    /// Returns the configuration of a node, which reaches all others through proxies.
+    fn config(&self, at: NodeAt, roles: &[Role]) -> Config {
+        let mut planned = self.plan.config(at.0, at.1);
+        planned.nodes.iter_mut().zip(roles).for_each(|(node, role)| node.id = role.id);
+        let routes = self.routes[&at]
+            .iter()
+            .map(|(to, via)| Route { to: to.to_string(), via: via.to_string() });
+        let peers = others(at.0).filter(|other| Some(*other) != self.guest).map(|other| Peer {
+            name: REGIONS[other].to_owned(),
+            gossip: self.gossip[&(at.0, other)].iter().map(SocketAddr::to_string).collect(),
+        });
+        let role = &roles[at.1];
+        Config {
+            node: role.id,
+            join: role.joined,
+            guest: self.guest == Some(at.0),
+            data_dir: role.data.clone(),
+            tls: self.plan.tls(&node_name(at)),
+            routes: routes.collect(),
+            regions: peers.collect(),
+            ..planned
         }
-        for (to, via) in &self.routes[&at] {
-            let _ = write!(toml, "\n[[routes]]\nto = \"{to}\"\nvia = \"{via}\"\n");
-        }
-        for other in others(at.0).filter(|other| Some(*other) != self.guest) {
-            let gossip: Vec<String> =
-                self.gossip[&(at.0, other)].iter().map(|at| format!("\"{at}\"")).collect();
-            let gossip = gossip.join(", ");
-            let name = REGIONS[other];
-            let _ = write!(toml, "\n[[regions]]\nname = \"{name}\"\ngossip = [{gossip}]\n");
-        }
-        toml
     }
 }
 

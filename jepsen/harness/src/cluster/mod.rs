@@ -116,7 +116,7 @@ impl Cluster {
     /// A file, a socket or a process cannot be created.
     pub async fn start(blueprint: &Blueprint, guest: Option<usize>) -> anyhow::Result<Self> {
         let Blueprint { folder, binary, delay, disk_mib, seed } = blueprint;
-        let layout = Layout::choose()?;
+        let layout = Layout::choose();
         let mut links = Links::new(*delay);
         let mut wires = Wires::default();
         for from in 0..REGIONS.len() {

@@ -1,13 +1,14 @@
 //! Process of one node. It can be started, killed, paused and watched.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use tokio::process::{Child, Command};
+use anabranch_local::process::{Process as Child, Signal, logged};
+use anyhow::Context;
+use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Process that is killed when it is dropped.
@@ -41,22 +42,15 @@ impl Process {
         if self.child.is_some() {
             return Ok(());
         }
-        let child = command(binary, &self.log)?
-            .arg("serve")
-            .arg("--config")
-            .arg(&self.config)
-            .arg("--test-clock-offset")
-            .arg(&self.clock)
-            .env("RUST_BACKTRACE", "1")
-            .spawn()
-            .with_context(|| format!("start {}", binary.display()))?;
-        self.child = Some(child);
+        let mut command = logged(binary, &self.log)?;
+        command.env("RUST_BACKTRACE", "1");
+        self.child = Some(Child::serve(&mut command, &self.config, Some(&self.clock))?);
         Ok(())
     }
 
     pub(super) async fn kill(&mut self) -> anyhow::Result<()> {
         self.notice_end();
-        if let Some(mut child) = self.child.take() {
+        if let Some(child) = self.child.take() {
             child.kill().await.context("kill a node")?;
         }
         Ok(())
@@ -66,21 +60,16 @@ impl Process {
     /// after `within`.
     pub(super) async fn end(&mut self, within: Duration) -> anyhow::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
-        let Ok(ended) = timeout(within, child.wait()).await else { return Ok(None) };
+        let Ok(ended) = timeout(within, child.ended()).await else { return Ok(None) };
         self.child = None;
         ended.map(Some).context("wait for a node")
     }
 
-    /// Sends a signal, given by name. Does nothing if there is no process.
-    pub(super) async fn signal(&mut self, name: &str) -> anyhow::Result<()> {
+    /// Sends a signal. Does nothing if there is no process.
+    pub(super) fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
         self.notice_end();
-        // The process was not waited for yet, so its id is still reserved. The signal cannot hit another
-        // process.
-        let Some(pid) = self.child.as_ref().and_then(Child::id) else { return Ok(()) };
-        let sent = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status().await;
-        let sent = sent.context("run kill")?;
-        ensure!(sent.success(), "kill -{name} {pid} failed with {sent}");
-        Ok(())
+        let Some(child) = &mut self.child else { return Ok(()) };
+        child.signal(signal).context("send a signal to a node")
     }
 
     /// Returns the times when the process exited without being killed, and the panics in its log.
@@ -95,7 +84,7 @@ impl Process {
     }
 
     fn notice_end(&mut self) {
-        if let Some(Ok(Some(status))) = self.child.as_mut().map(Child::try_wait) {
+        if let Some(Ok(Some(status))) = self.child.as_mut().map(|child| child.0.try_wait()) {
             self.ended.push(format!("exited by itself with {status}, see {}", self.log.display()));
             self.child = None;
         }
@@ -108,18 +97,7 @@ impl Process {
 /// # Errors
 /// The log cannot be opened.
 pub fn command(binary: &Path, log: &Path) -> anyhow::Result<Command> {
-    let open = || OpenOptions::new().create(true).append(true).open(log).context("open a log");
-    let mut command = Command::new(binary);
-    clean(&mut command);
-    command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).kill_on_drop(true);
+    let mut command = Command::from(logged(binary, log)?);
+    command.kill_on_drop(true);
     Ok(command)
-}
-
-/// Removes our environment variables. Only files and arguments may configure the process, not the environment
-/// of the harness.
-fn clean(command: &mut Command) {
-    let inherited = std::env::vars_os().map(|(name, _)| name);
-    for name in inherited.filter(|name| name.to_string_lossy().starts_with("ANABRANCH_")) {
-        command.env_remove(name);
-    }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_history::evidence::Death;
+use anabranch_local::process::Signal;
 use anyhow::Context;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
@@ -94,15 +95,15 @@ impl Region {
     ///
     /// # Errors
     /// The signal cannot be sent.
-    pub async fn pause(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].process.signal("STOP").await
+    pub fn pause(&mut self, node: usize) -> anyhow::Result<()> {
+        self.nodes[node].process.signal(Signal::STOP)
     }
     /// Resumes a paused node with SIGCONT.
     ///
     /// # Errors
     /// The signal cannot be sent.
-    pub async fn resume(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].process.signal("CONT").await
+    pub fn resume(&mut self, node: usize) -> anyhow::Result<()> {
+        self.nodes[node].process.signal(Signal::CONT)
     }
 
     /// Kills a node and deletes its data folder. The node has then forgotten its votes and acknowledgements,
@@ -196,7 +197,7 @@ impl Region {
             if self.nodes[node].disk.is_some() {
                 self.empty(node).await?;
             }
-            self.resume(node).await?;
+            self.resume(node)?;
             self.restart(node)?;
         }
         Ok(())

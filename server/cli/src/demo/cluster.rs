@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use anabranch_client::Client;
 use anabranch_core::RegionName;
-use anabranch_gossip::{Cut, DevCa, LinkRules, ShapedUdp, SystemResolver, WallClock};
+use anabranch_gossip::{Cut, LinkRules, ShapedUdp, SystemResolver, WallClock};
+use anabranch_local::Running;
 use anyhow::{Context as _, anyhow, ensure};
 
-use super::running::Running;
 use super::wan::Map;
-use anabranch_server::config::{Access, Config, Listen, Member, Peer, Raft, Span, Tls};
+use anabranch_server::config::{Access, Config, Raft, Span};
 use anabranch_server::node::Environment;
 
 /// Distance between the first ports of two regions.
@@ -352,51 +352,23 @@ impl Ports {
 }
 
 fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>> {
-    let ca = DevCa::load_or_generate(&folder.join(AUTHORITY))?;
-    let regions = &plan.map.regions;
-    let members = |region: usize| -> Vec<Member> {
-        let member = |place: u16| Member {
-            id: u64::from(place) + 1,
-            api: ports.at(region, Kind::Api, place).to_string(),
-            raft: ports.at(region, Kind::Raft, place).to_string(),
-            gossip: ports.at(region, Kind::Gossip, place).to_string(),
-        };
-        (0..plan.nodes).map(member).collect()
-    };
-    let peer = |region: usize| Peer {
-        name: regions[region].to_string(),
-        gossip: members(region).into_iter().map(|member| member.gossip).collect(),
-    };
+    let mut local = anabranch_local::Plan::new("demo", folder);
+    local.certs = AUTHORITY.into();
+    local.common.shards = plan.shards;
+    local.common.raft = patient();
+    for (at, region) in plan.map.regions.iter().enumerate() {
+        let node =
+            |place| [Kind::Api, Kind::Raft, Kind::Gossip].map(|kind| ports.at(at, kind, place));
+        local.add(region.as_str(), (0..plan.nodes).map(node));
+        local.certify(at, region.as_str())?;
+    }
     let mut sites = Vec::new();
-    for (at, region) in regions.iter().enumerate() {
-        let peers: Vec<Peer> = (0..regions.len()).filter(|other| *other != at).map(peer).collect();
-        let certs = Path::new(AUTHORITY);
-        let tls = Tls {
-            ca: certs.join("ca.pem"),
-            cert: certs.join(format!("{region}.pem")),
-            key: certs.join(format!("{region}-key.pem")),
-            ..Tls::default()
-        };
-        ca.issue(region, &[])?.write(&folder.join(&tls.cert), &folder.join(&tls.key))?;
+    for (at, region) in plan.map.regions.iter().enumerate() {
         let mut seats = Vec::new();
         for place in 0..plan.nodes {
-            let node = format!("{region}-{}", place + 1);
-            let console = Some(ports.at(at, Kind::Console, place).to_string());
-            let config = Config {
-                cluster: "demo".to_owned(),
-                shards: plan.shards,
-                region: region.to_string(),
-                node: u64::from(place) + 1,
-                data_dir: PathBuf::from(&node),
-                listen: Listen { console, ..Listen::default() },
-                tls: tls.clone(),
-                raft: patient(),
-                nodes: members(at),
-                regions: peers.clone(),
-                access: Access::off(),
-                ..Config::default()
-            };
-            let mut config = keep(&folder.join(format!("{node}.toml")), &config)?;
+            let mut planned = local.config(at, place.into());
+            planned.listen.console = Some(ports.at(at, Kind::Console, place).to_string());
+            let mut config = keep(&local.file(at, place.into()), &planned)?;
             if plan.has_kafka {
                 config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());
             }

@@ -19,7 +19,6 @@ pub mod reading;
 pub mod replay;
 pub mod report;
 pub mod rift;
-mod running;
 mod scenes;
 mod serve;
 mod sight;

@@ -1,11 +1,12 @@
 //! Tests of the command that probes run.
 
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
+use anabranch_local::Process;
 use tempfile::tempdir;
 
 use crate::ports::free_address;
-use crate::region::{eventually, one_region, terminate};
+use crate::region::{eventually, one_region};
 use crate::{anabranch, certificates, done, run, text, write_config};
 
 #[test]
@@ -29,7 +30,7 @@ fn health_says_why_a_node_does_not_serve() {
     write_config(dir.path(), "eu", ports, absent);
     let mut serve = anabranch(["serve", "--log-level", "error", "--config"]);
     let node = serve.arg(dir.path().join("eu.toml")).stderr(Stdio::null()).spawn().unwrap();
-    let node = Killed(Some(node));
+    let node = Process(node);
     let at = format!("http://127.0.0.1:{}", ports[0]);
     let mut said = String::new();
     eventually("the node answers", || {
@@ -39,23 +40,5 @@ fn health_says_why_a_node_does_not_serve() {
         said.contains("does not serve clients")
     });
     assert!(said.contains("region eu is not born yet"), "{said}");
-    assert_eq!(node.stop(), Some(0));
-}
-
-/// Process that ends with the test.
-struct Killed(Option<Child>);
-
-impl Killed {
-    fn stop(mut self) -> Option<i32> {
-        terminate(self.0.take().unwrap())
-    }
-}
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.0.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
+    assert_eq!(node.terminate().unwrap().code(), Some(0));
 }

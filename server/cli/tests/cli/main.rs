@@ -21,10 +21,9 @@ mod load;
 mod newcomer;
 mod page;
 mod parked;
-#[path = "../../../tests/support/ports.rs"]
-mod ports;
 mod pressure;
 mod region;
+mod routing;
 mod rules;
 mod schemas;
 mod session;
@@ -35,18 +34,16 @@ mod transactions;
 mod usage;
 
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+
+use anabranch_local::{Plan, ports, short_toml};
+use anabranch_server::config::Config;
 
 /// Returns a command with the binary, without the variables of the caller's environment.
 pub fn anabranch<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_anabranch"));
+    let mut command = anabranch_local::process::command(env!("CARGO_BIN_EXE_anabranch").as_ref());
     command.args(args);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ANABRANCH_") {
-            command.env_remove(name);
-        }
-    }
     command
 }
 
@@ -72,26 +69,15 @@ pub fn certificates(dir: &Path, region: &str) {
 
 /// Writes the configuration of a single node, with its certificates in `dir`.
 pub fn write_config(dir: &Path, region: &str, ports: [u16; 3], others: &str) {
-    let [api, raft, gossip] = ports;
-    let config = format!(
-        r#"
-cluster = "test"
-region = "{region}"
-node = 1
-data-dir = "data-{region}"
-[access]
-enabled = false
-[tls]
-ca = "ca.pem"
-cert = "{region}.pem"
-key = "{region}-key.pem"
-[[nodes]]
-id = 1
-api = "127.0.0.1:{api}"
-raft = "127.0.0.1:{raft}"
-gossip = "127.0.0.1:{gossip}"
-{others}
-"#
-    );
-    std::fs::write(dir.join(format!("{region}.toml")), config).unwrap();
+    let mut plan = Plan::new("test", dir);
+    plan.add(region, [ports.map(|port| ([127, 0, 0, 1], port).into())]);
+    write_single(dir, plan.config(0, 0), others);
+}
+
+/// Writes `REGION.toml` for the only node of a region, with `more` at its end. Returns the path.
+fn write_single(dir: &Path, mut config: Config, more: &str) -> PathBuf {
+    config.data_dir = format!("data-{}", config.region).into();
+    let file = dir.join(format!("{}.toml", config.region));
+    std::fs::write(&file, format!("{}{more}\n", short_toml(&config).unwrap())).unwrap();
+    file
 }

@@ -1,15 +1,17 @@
 //! Follows the documentation as a new user would: starts `anabranch dev`, and runs the commands of the pages.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
+
+use anabranch_local::Process;
 
 use crate::page::{run_block, run_page};
-use crate::region::{eventually, terminate};
+use crate::region::eventually;
 use crate::{anabranch, done, run, text};
 
 /// Regions that keep running. Each test has ports of its own, above those of all other tests.
 pub struct Dev {
-    process: Option<Child>,
+    process: Process,
     /// Lines that it prints for another terminal.
     pub exports: String,
     /// Commands that it suggests, as a block of a page.
@@ -21,7 +23,7 @@ impl Dev {
         let mut process = anabranch(args).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let mut dev =
-            Self { process: Some(process), exports: String::new(), suggested: String::new() };
+            Self { process: Process(process), exports: String::new(), suggested: String::new() };
         loop {
             let line = lines.next().expect("it keeps running").unwrap();
             match line.split_whitespace().next() {
@@ -44,17 +46,8 @@ impl Dev {
     }
 
     /// Stops the regions like Ctrl-C, and returns the exit code.
-    fn stop(mut self) -> Option<i32> {
-        terminate(self.process.take().unwrap())
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+    fn stop(self) -> Option<i32> {
+        self.process.terminate().unwrap().code()
     }
 }
 

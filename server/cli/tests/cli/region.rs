@@ -1,55 +1,46 @@
 //! Tests with two regions of one node each.
 
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anabranch_server::config::{Config, Member};
+pub use anabranch_local::wait::eventually;
+use anabranch_local::{Plan, Process};
+use anabranch_server::config::{Config, Peer};
 use tempfile::{TempDir, tempdir};
 
 use crate::link::Link;
-use crate::ports::free_address;
-use crate::{anabranch, certificates, done, run, text, write_config};
-
-/// Longest time that a test waits for a quick result, on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+use crate::{anabranch, certificates, done, run, text, write_single};
 
 pub struct Region {
     config: PathBuf,
     pub endpoint: String,
     clock_offset: Option<PathBuf>,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Region {
     /// Writes the configuration of a region that knows these others. It does not run yet.
     pub fn new(dir: &Path, name: &str, others: &[(&str, String)]) -> Self {
-        let ports = ports();
-        let others = others
-            .iter()
-            .map(|(name, at)| format!("[[regions]]\nname = \"{name}\"\ngossip = [\"{at}\"]\n"));
-        write_config(dir, name, ports, &others.collect::<String>());
-        Self {
-            config: dir.join(format!("{name}.toml")),
-            endpoint: format!("http://127.0.0.1:{}", ports[0]),
-            clock_offset: None,
-            process: None,
-        }
+        let mut config = Plan::on_free_ports("test", dir, &[(name, 1)]).config(0, 0);
+        let peers =
+            others.iter().map(|(name, at)| Peer { name: (*name).into(), gossip: vec![at.clone()] });
+        config.regions = peers.collect();
+        Self::single(dir, config)
+    }
+
+    fn single(dir: &Path, config: Config) -> Self {
+        let endpoint = format!("http://{}", config.nodes[0].api);
+        Self { config: write_single(dir, config, ""), endpoint, clock_offset: None, process: None }
     }
 
     /// Writes the configurations of the nodes of eu. Those after the third wait to be made members. None runs yet.
     pub fn nodes<const N: usize>(dir: &Path) -> [Self; N] {
         certificates(dir, "eu");
-        let mut config = Config::read(&Self::new(dir, "eu", &[]).config).unwrap();
-        let member = |id| {
-            let [api, raft, gossip] = ports().map(|port| format!("127.0.0.1:{port}"));
-            Member { id, api, raft, gossip }
-        };
-        config.nodes = (1..=N as u64).map(member).collect();
+        let plan = Plan::on_free_ports("test", dir, &[("eu", N)]);
         std::array::from_fn(|nth| {
-            config.node = nth as u64 + 1;
+            let mut config = plan.config(0, nth);
             config.join = nth >= 3;
             config.bootstrap = if config.join { Vec::new() } else { vec![1, 2, 3] };
             config.data_dir = dir.join(format!("data-{nth}"));
@@ -103,11 +94,8 @@ impl Region {
         {
             command.env("ANABRANCH_LOG_LEVEL", "warn");
         }
-        command.args(["serve", "--config"]).arg(&self.config);
-        if let Some(file) = &self.clock_offset {
-            command.arg("--test-clock-offset").arg(file);
-        }
-        self.process = Some(command.spawn().unwrap());
+        let clock = self.clock_offset.as_deref();
+        self.process = Some(Process::serve(&mut command, &self.config, clock).unwrap());
     }
 
     /// Returns the path of the configuration file.
@@ -117,56 +105,43 @@ impl Region {
 
     /// Returns the id of the running process.
     pub fn pid(&self) -> u32 {
-        self.process.as_ref().unwrap().id()
+        self.process.as_ref().unwrap().0.id()
     }
 
     /// Kills the node, as a crash does.
     pub fn kill(&mut self) {
-        let mut process = self.process.take().unwrap();
-        process.kill().unwrap();
-        process.wait().unwrap();
+        drop(self.process.take().unwrap());
     }
 
     /// Waits until the node stops by itself, and returns the exit code.
     pub fn exit_code(&mut self) -> Option<i32> {
-        let process = self.process.as_mut().unwrap();
+        let process = &mut self.process.as_mut().unwrap().0;
         eventually("the node stops", || process.try_wait().unwrap().is_some());
         process.wait().unwrap().code()
     }
 
     /// Sends SIGTERM, and returns the exit code.
     pub fn stop(&mut self) -> Option<i32> {
-        terminate(self.process.take().unwrap())
+        self.process.take().unwrap().terminate().unwrap().code()
     }
 }
 
-pub fn terminate(mut process: Child) -> Option<i32> {
-    let id = process.id().to_string();
-    let killed = std::process::Command::new("kill").args(["-TERM", &id]).status().unwrap();
-    assert!(killed.success());
-    process.wait().unwrap().code()
+pub fn terminate(process: Child) -> Option<i32> {
+    Process(process).terminate().unwrap().code()
 }
 
-impl Drop for Region {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
+/// Makes certificates for regions of one node, and returns their configurations.
+fn planned<const N: usize>(names: [&str; N]) -> (TempDir, [Config; N]) {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), &names.join(","));
+    let plan = Plan::on_free_ports("test", dir.path(), &names.map(|name| (name, 1)));
+    (dir, std::array::from_fn(|region| plan.config(region, 0)))
 }
 
-pub fn eventually(what: &str, mut happened: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SOON;
-    while !happened() {
-        assert!(Instant::now() < deadline, "this took too long: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// Returns ports for API, Raft and gossip.
-fn ports() -> [u16; 3] {
-    std::array::from_fn(|_| free_address().port())
+fn regions_down<const N: usize>(names: [&str; N]) -> (TempDir, [Region; N]) {
+    let (dir, configs) = planned(names);
+    let regions = configs.map(|config| Region::single(dir.path(), config));
+    (dir, regions)
 }
 
 /// Starts the regions, and waits until each one has a direct link to all others.
@@ -182,9 +157,7 @@ fn start_linked(regions: &mut [Region]) {
 }
 
 pub fn one_region() -> (TempDir, Region) {
-    let dir = tempdir().unwrap();
-    certificates(dir.path(), "eu");
-    let mut region = Region::new(dir.path(), "eu", &[]);
+    let (dir, [mut region]) = regions_down(["eu"]);
     region.start();
     (dir, region)
 }
@@ -196,62 +169,26 @@ pub fn two_regions() -> (TempDir, [Region; 2]) {
 }
 
 pub fn two_regions_down() -> (TempDir, [Region; 2]) {
-    let ports = [ports(), ports()];
-    let [eu, us] = ports.map(gossip);
-    regions_seeing(ports, [us, eu])
+    regions_down(["eu", "us"])
 }
 
 /// Returns two regions, and the link that connects them.
 pub fn two_linked_regions() -> (TempDir, [Region; 2], Link) {
-    let ports = [ports(), ports()];
-    let link = Link::between(ports.map(gossip));
-    let (dir, mut regions) = regions_seeing(ports, link.ends);
+    let (dir, mut configs) = planned(["eu", "us"]);
+    let link =
+        Link::between(configs.each_ref().map(|config| config.nodes[0].gossip.parse().unwrap()));
+    for (config, end) in configs.iter_mut().zip(link.ends) {
+        config.regions[0].gossip = vec![end.to_string()];
+    }
+    let mut regions = configs.map(|config| Region::single(dir.path(), config));
     start_linked(&mut regions);
     (dir, regions, link)
 }
 
 /// Returns asia, eu and us, running.
 pub fn three_regions() -> (TempDir, [Region; 3]) {
-    let dir = tempdir().unwrap();
-    let names = ["asia", "eu", "us"];
-    done(["certs", "init", &dir.path().display().to_string(), "--regions", &names.join(",")]);
-    let ports = names.map(|_| ports());
-    let mut regions = [0, 1, 2].map(|nth| {
-        let others = (0..3).filter(|other| *other != nth).map(|other| {
-            let gossip = gossip(ports[other]);
-            format!("[[regions]]\nname = \"{}\"\ngossip = [\"{gossip}\"]\n", names[other])
-        });
-        write_config(dir.path(), names[nth], ports[nth], &others.collect::<String>());
-        Region {
-            config: dir.path().join(format!("{}.toml", names[nth])),
-            endpoint: format!("http://127.0.0.1:{}", ports[nth][0]),
-            clock_offset: None,
-            process: None,
-        }
-    });
+    let (dir, mut regions) = regions_down(["asia", "eu", "us"]);
     start_linked(&mut regions);
-    (dir, regions)
-}
-
-fn gossip([_, _, port]: [u16; 3]) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, port))
-}
-
-/// Returns regions that are not running. Each is given the address in its place for the other region.
-fn regions_seeing(ports: [[u16; 3]; 2], seen_at: [SocketAddr; 2]) -> (TempDir, [Region; 2]) {
-    let dir = tempdir().unwrap();
-    done(["certs", "init", &dir.path().display().to_string(), "--regions", "eu,us"]);
-    let region = |name: &str, other: &str, nth: usize| {
-        let others = format!("[[regions]]\nname = \"{other}\"\ngossip = [\"{}\"]\n", seen_at[nth]);
-        write_config(dir.path(), name, ports[nth], &others);
-        Region {
-            config: dir.path().join(format!("{name}.toml")),
-            endpoint: format!("http://127.0.0.1:{}", ports[nth][0]),
-            clock_offset: None,
-            process: None,
-        }
-    };
-    let regions = [region("eu", "us", 0), region("us", "eu", 1)];
     (dir, regions)
 }
 

@@ -3,8 +3,6 @@
 mod facts;
 mod folders;
 mod inherited;
-#[path = "../../../tests/support/ports.rs"]
-mod ports;
 mod site;
 mod surface;
 
@@ -12,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use anabranch_local::ports;
 use facts::Facts;
 use site::{Site, eventually};
 

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
+use anabranch_local::Process;
+use anabranch_local::wait::retry;
 use tempfile::TempDir;
 
 use crate::ports::free_address;
@@ -18,10 +20,11 @@ pub const REGIONS: [&str; 2] = ["eu", "us"];
 pub struct Site {
     /// Binary of the release that is being recorded.
     release: Option<PathBuf>,
+    /// Nodes by name. They are killed before their folder is removed.
+    running: BTreeMap<String, Process>,
     dir: TempDir,
     /// Addresses of each region: API, Raft, gossip and console.
     pub addresses: BTreeMap<&'static str, [SocketAddr; 4]>,
-    running: BTreeMap<String, Child>,
 }
 
 impl Site {
@@ -97,7 +100,7 @@ impl Site {
         let log = self.path(&format!("{name}.log"));
         let mut command = self.command(&format!("serve --config {name}.toml"));
         let process = command.stderr(File::create(&log).unwrap()).spawn().unwrap();
-        assert!(self.running.insert(name.to_owned(), process).is_none());
+        assert!(self.running.insert(name.to_owned(), Process(process)).is_none());
         self.logged(name, "healthy");
     }
 
@@ -112,8 +115,8 @@ impl Site {
     /// Ends a node with `TERM` or `KILL`.
     pub fn end(&mut self, name: &str, signal: &str) {
         let mut process = self.running.remove(name).unwrap();
-        self.tool("kill", &["-s", signal, &process.id().to_string()]);
-        process.wait().unwrap();
+        self.tool("kill", &["-s", signal, &process.0.id().to_string()]);
+        process.0.wait().unwrap();
     }
 
     pub fn tool(&self, program: &str, args: &[&str]) {
@@ -123,23 +126,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
-    fn drop(&mut self) {
-        for process in self.running.values_mut() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
 /// Repeats an attempt until it succeeds, or fails with its last error.
-pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
-        }
-        std::thread::sleep(Duration::from_millis(300));
-    }
+pub fn eventually<T>(attempt: impl FnMut() -> Result<T, String>) -> T {
+    retry(Duration::from_millis(300), attempt)
 }

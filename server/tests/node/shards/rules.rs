@@ -1,6 +1,7 @@
 //! Changes of rules that reach only some shards. No caller repeats them.
 
 use anabranch_client::Policy;
+use anabranch_core::RegionName;
 use anabranch_core::class::Change;
 use anabranch_core::conflict::Declaration;
 

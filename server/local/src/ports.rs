@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// First port. The range lies below the ports that the system uses for outgoing connections, because such a
 /// connection could otherwise take a node's port while the node is down. It also avoids the ports of the demo
-/// and the harness.
+/// and the benches.
 const FIRST: u32 = 10_000;
 const COUNT: u32 = 7_000;
 /// Distance between the first ports of test processes that run at the same time.
@@ -14,6 +14,9 @@ const APART: u32 = 97;
 
 /// Returns a loopback address that is free for TCP and UDP. No other call returns it, in any process that
 /// runs at the same time.
+///
+/// # Panics
+/// If the whole range is in use.
 pub fn free_address() -> SocketAddr {
     static HANDED_OUT: AtomicU32 = AtomicU32::new(0);
     let begin = std::process::id().wrapping_mul(APART);
