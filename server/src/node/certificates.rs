@@ -99,7 +99,7 @@ impl Node {
                     }
                     Some(_) if said == now => {}
                     Some(error) => {
-                        tracing::error!(%error, "the certificate files cannot be used; the node keeps what it has read before, and adds the withdrawals that it can read; {SEE}");
+                        tracing::error!(%error, "the certificate files cannot be used; the node keeps its certificates, and refuses all that tls.withdrawn may name; {SEE}");
                         let node = self.clone();
                         blocking(move || node.keep_certificates()).await;
                     }
@@ -114,8 +114,8 @@ impl Node {
     /// Continues with the certificates in use. A mistake in one file must not keep a stolen key valid.
     fn keep_certificates(&self) {
         let Inner { config, tls, .. } = &*self.inner;
-        let withdrawn = config.tls.withdrawn.as_ref().and_then(|file| std::fs::read(file).ok());
-        tls.replace(tls.now().outdated(&withdrawn.unwrap_or_default()));
+        let withdrawn = config.tls.withdrawn.as_ref().map_or(Ok(Vec::new()), std::fs::read);
+        tls.replace(tls.now().outdated(withdrawn.as_deref().ok()));
     }
 
     fn reload_certificates(&self) -> Result<(), ConfigError> {

@@ -126,12 +126,18 @@ impl TlsIdentity {
     }
 
     /// Returns the identity to continue with when its files have changed, and cannot be used. It also refuses all that
-    /// can be read in `withdrawn`, the content of that file, except its own key.
-    pub fn outdated(&self, withdrawn: &[u8]) -> Self {
+    /// `withdrawn` may name, except its own key. That is the content of the file, or `None` if it cannot be read.
+    pub fn outdated(&self, withdrawn: Option<&[u8]>) -> Self {
         let mut trust = Trust { is_outdated: true, ..self.trust.clone() };
         if let Ok(now) = self.now() {
-            let text = String::from_utf8_lossy(withdrawn);
-            Arc::make_mut(&mut trust.withdrawn).salvage(&text, &trust.all, &self.chain, now);
+            let users = trust.clients.clone();
+            Arc::make_mut(&mut trust.withdrawn).salvage(
+                withdrawn,
+                &trust.all,
+                users,
+                &self.chain,
+                now,
+            );
         }
         Self {
             chain: self.chain.clone(),
@@ -337,7 +343,9 @@ mod tests {
             [&ann, &bob, &eve].map(|pem| live.admit(chain(pem)).is_err()),
             [false, true, true]
         );
-        for wrong in ["eve", all.users.key_pem(), &eve[..200], &(ann.trim().to_owned() + &eve)] {
+        live.replace(all.identity(&(ann.trim().to_owned() + &eve)).unwrap());
+        assert!(live.admit(chain(&ann)).is_err() && live.admit(chain(&eve)).is_err());
+        for wrong in ["eve", all.users.key_pem(), &eve[..200], &(ann + &eve[200..])] {
             assert!(all.identity(wrong).unwrap_err().to_string().contains("withdrawn.pem"));
         }
     }

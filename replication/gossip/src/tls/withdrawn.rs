@@ -1,5 +1,7 @@
 //! Certificates that are refused although an authority has signed them.
 
+mod parts;
+mod plain;
 #[cfg(test)]
 mod tests;
 
@@ -7,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Once};
 
+use anabranch_core::RegionName;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::WebPkiClientVerifier;
@@ -15,14 +18,12 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore,
     SignatureScheme,
 };
-use rustls_pki_types::pem::{PemObject, SectionKind};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{CertRevocationList, EndEntityCert, OwnedCertRevocationList};
 
-use super::{TlsError, pem_error, provider, read};
-
-/// Start of a section in PEM.
-const BEGIN: &str = "-----BEGIN ";
+use self::parts::Part;
+use self::plain::PlainList;
+use super::{TlsError, certificate_error, certified_region, provider};
 
 /// Content of the file `tls.withdrawn`.
 #[derive(Debug, Clone, Default)]
@@ -34,14 +35,34 @@ pub(super) struct Withdrawn {
     doubtful: Vec<Arc<List>>,
     /// Public key of the node, which those lists do not withdraw.
     spared: Option<Vec<u8>>,
+    damage: Option<Damage>,
+}
+
+/// Parts of the file that cannot be read, so that nobody knows whom they withdraw.
+#[derive(Debug, Clone)]
+struct Damage {
+    remains: Vec<Vec<u8>>,
+    users: Option<Arc<dyn ClientCertVerifier>>,
+    /// Region of the node. Its nodes and operators stay in, so that it keeps its quorum.
+    region: Option<RegionName>,
+}
+
+enum Withdrawal {
+    Key(Vec<u8>),
+    List(Arc<List>),
 }
 
 #[derive(Debug)]
 struct List {
-    content: CertRevocationList<'static>,
-    /// Check with this list alone. Within one check, only the first list of an authority would count.
-    verifier: Arc<dyn ClientCertVerifier>,
+    content: Content,
     logged: Once,
+}
+
+#[derive(Debug)]
+enum Content {
+    /// A list, and a check with it alone. Within one check, only the first list of an authority would count.
+    Extended(CertRevocationList<'static>, Arc<dyn ClientCertVerifier>),
+    Plain(PlainList),
 }
 
 impl Withdrawn {
@@ -57,13 +78,14 @@ impl Withdrawn {
         let is_named = |list: &Arc<List>| others.iter().chain([own]).any(|shown| list.names(shown));
         if key.as_ref().is_some_and(|key| self.keys.contains(key))
             || (key != self.spared && self.doubtful.iter().any(is_named))
+            || self.damage.as_ref().is_some_and(|damage| damage.may_name(own, others, now))
         {
             return Err(revoked);
         }
         for (number, list) in (1..).zip(&self.lists) {
-            match list.verifier.verify_client_cert(own, others, now) {
+            match list.verify(own, others, now) {
                 Err(error) if error != revoked => return Err(list.unverifiable(number, &error)),
-                Ok(_) if !is_named(list) => {}
+                Ok(()) if !is_named(list) => {}
                 _ => return Err(revoked),
             }
         }
@@ -73,36 +95,86 @@ impl Withdrawn {
     /// Adds each readable part of a file that cannot be used as a whole. The node's own `chain` stays valid.
     pub(super) fn salvage(
         &mut self,
-        text: &str,
+        file: Option<&[u8]>,
         roots: &Arc<RootCertStore>,
+        users: Option<Arc<dyn ClientCertVerifier>>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) {
         let Some((own, others)) = chain.split_first() else { return };
         self.spared = public_key(own).ok();
-        for section in text.split(BEGIN).skip(1) {
-            let Ok(part) = parse("", &format!("{BEGIN}{section}"), roots) else { continue };
-            self.keys.extend(part.keys.into_iter().filter(|key| Some(key) != self.spared.as_ref()));
-            for list in part.lists {
-                if list.verifier.verify_client_cert(own, others, now).is_ok()
-                    && !chain.iter().any(|shown| list.names(shown))
-                {
-                    self.lists.push(list);
-                } else {
-                    self.doubtful.push(list);
+        let mut remains = Vec::new();
+        for part in parts::split(file.unwrap_or_default()) {
+            match parse(&part, roots) {
+                Ok(Withdrawal::Key(key)) if Some(&key) == self.spared.as_ref() => {}
+                Ok(Withdrawal::Key(key)) => self.keys.extend([key]),
+                Ok(Withdrawal::List(list)) => {
+                    if list.verify(own, others, now).is_ok()
+                        && !chain.iter().any(|shown| list.names(shown))
+                    {
+                        self.lists.push(list);
+                    } else {
+                        self.doubtful.push(list);
+                    }
                 }
+                Err(_) => remains.push(part.der),
             }
         }
+        self.damage = None;
+        if file.is_none() || !remains.is_empty() {
+            tracing::error!(
+                "tls.withdrawn cannot be read in full; until it is mended, all certificates of users are refused, \
+                 and those of other regions if a damaged part names their authority"
+            );
+            self.damage = Some(Damage { remains, users, region: certified_region(chain).ok() });
+        }
+    }
+}
+
+impl Damage {
+    /// Returns true for every user, and for another region if the remains have the name of one of its authorities.
+    fn may_name(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> bool {
+        let has_issuer = |shown: &CertificateDer<'_>| {
+            EndEntityCert::try_from(shown).is_ok_and(|shown| {
+                self.remains.iter().any(|part| parts::find(part, shown.issuer()).is_some())
+            })
+        };
+        let region = certified_region(std::slice::from_ref(own));
+        self.users.as_ref().is_some_and(|users| users.verify_client_cert(own, others, now).is_ok())
+            || (region.is_ok_and(|region| Some(region) != self.region)
+                && others.iter().chain([own]).any(has_issuer))
     }
 }
 
 impl List {
     /// Returns true if the list has the certificate. The verifier passes over a list with another distribution point.
     fn names(&self, certificate: &CertificateDer<'_>) -> bool {
-        EndEntityCert::try_from(certificate).is_ok_and(|certificate| {
-            certificate.issuer() == self.content.issuer()
-                && !matches!(self.content.find_serial(certificate.serial()), Ok(None))
+        EndEntityCert::try_from(certificate).is_ok_and(|certificate| match &self.content {
+            Content::Extended(list, _) => {
+                certificate.issuer() == list.issuer()
+                    && !matches!(list.find_serial(certificate.serial()), Ok(None))
+            }
+            Content::Plain(list) => list.names(&certificate),
         })
+    }
+
+    fn verify(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        match &self.content {
+            Content::Extended(_, verifier) => {
+                verifier.verify_client_cert(own, others, now).map(drop)
+            }
+            Content::Plain(list) => list.verify(own, others, now),
+        }
     }
 
     fn unverifiable(&self, number: usize, error: &rustls::Error) -> rustls::Error {
@@ -204,44 +276,41 @@ pub(super) fn read_withdrawn(
     file: &Path,
     roots: &Arc<RootCertStore>,
 ) -> Result<Withdrawn, TlsError> {
-    parse(&file.display().to_string(), &read(file)?, roots)
-}
-
-fn parse(name: &str, text: &str, roots: &Arc<RootCertStore>) -> Result<Withdrawn, TlsError> {
-    let wrong = |problem: &dyn ToString| {
-        pem_error(name, "certificate or revocation list", problem.to_string())
-    };
-    let mut lists = Vec::new();
-    let mut keys = BTreeSet::new();
-    let mut sections = 0;
-    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
-        sections += 1;
-        match section.map_err(|error| wrong(&error))? {
-            (SectionKind::Certificate, der) => {
-                keys.extend([public_key(&der.into()).map_err(|error| wrong(&error))?])
+    let failed = |source| TlsError::File { action: "read", file: file.to_owned(), source };
+    let mut withdrawn = Withdrawn::default();
+    for (number, part) in (1..).zip(parts::split(&std::fs::read(file).map_err(failed)?)) {
+        match parse(&part, roots) {
+            Ok(Withdrawal::Key(key)) => withdrawn.keys.extend([key]),
+            Ok(Withdrawal::List(list)) => withdrawn.lists.push(list),
+            Err(problem) => {
+                let name = file.display().to_string();
+                return Err(certificate_error(&name, format!("part {number} {problem}")));
             }
-            (SectionKind::Crl, der) => {
-                let content =
-                    OwnedCertRevocationList::from_der(&der).map_err(|error| wrong(&error))?;
-                let builder =
-                    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
-                // An authority without a list has withdrawn nothing.
-                let verifier =
-                    builder.with_crls([der.into()]).allow_unknown_revocation_status().build()?;
-                lists.push(Arc::new(List {
-                    content: content.into(),
-                    verifier,
-                    logged: Once::new(),
-                }));
-            }
-            _ => return Err(wrong(&"it holds something else, perhaps a key")),
         }
     }
-    // The parser passes over what it does not know, and a certificate that is passed over would stay valid.
-    if sections != text.matches("BEGIN ").count().max((!text.trim().is_empty()).into()) {
-        return Err(wrong(&"each one must begin at the start of a line of its own"));
+    Ok(withdrawn)
+}
+
+fn parse(Part { der, problem }: &Part, roots: &Arc<RootCertStore>) -> Result<Withdrawal, String> {
+    if let Some(problem) = *problem {
+        return Err(problem.to_owned());
     }
-    Ok(Withdrawn { lists, keys, ..Withdrawn::default() })
+    if let Ok(key) = public_key(&der[..].into()) {
+        return Ok(Withdrawal::Key(key));
+    }
+    let content = match OwnedCertRevocationList::from_der(der) {
+        Ok(list) => {
+            let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+            // An authority without a list has withdrawn nothing.
+            let builder = builder.with_crls([der.clone().into()]).allow_unknown_revocation_status();
+            let verifier = builder.build().map_err(|error| format!("is not valid: {error}"))?;
+            Content::Extended(list.into(), verifier)
+        }
+        Err(error) => Content::Plain(PlainList::parse(der, roots).ok_or_else(|| {
+            format!("is neither a certificate nor a supported revocation list ({error})")
+        })?),
+    };
+    Ok(Withdrawal::List(Arc::new(List { content, logged: Once::new() })))
 }
 
 fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, webpki::Error> {

@@ -87,8 +87,20 @@ fn the_readable_parts_of_an_unusable_file_count_but_do_not_refuse_the_node_itsel
     let file = [&own[..200], copied.trim(), &list(&key, "urn:a"), &own].concat();
     let chain = own + &authority.pem();
     let node = crate::TlsIdentity::from_pem(root.cert_pem(), &chain, &key.serialize_pem()).unwrap();
-    let node = node.outdated(file.as_bytes()).outdated(b"\xff");
+    let node = node.outdated(Some(file.as_bytes())).outdated(Some(b"\xff"));
     let accepted =
         all.map(|one| node.recognise(&[one.der().clone(), authority.der().clone()]).is_ok());
     assert_eq!(accepted, [false, false, true, true]);
+}
+
+#[test]
+fn a_cut_part_refuses_other_regions_only_if_it_names_their_authority() {
+    let root = DevCa::generate().unwrap();
+    let [eu, us] = ["eu", "us"].map(|name| root.identity(&name.parse().unwrap(), &[]).unwrap());
+    let foreign = list(&KeyPair::generate().unwrap(), "urn:a");
+    for (whole, is_accepted) in [(&us.chain[0][..], false), (foreign.as_bytes(), true)] {
+        let node = eu.outdated(Some(&whole[..whole.len() - 50]));
+        assert_eq!(node.recognise(&us.chain).is_ok(), is_accepted);
+        assert!(node.recognise(&eu.chain).is_ok());
+    }
 }

@@ -123,3 +123,49 @@ fn a_mistake_in_the_file_keeps_no_certificate_valid_and_commands_read_it_too() {
     let said = text(&list().stderr);
     assert!(said.contains("Revoked"), "{said}");
 }
+
+#[test]
+fn each_list_of_openssl_counts_at_a_running_node_and_a_damaged_one_refuses_all_users() {
+    let dir = tempdir().unwrap();
+    let made = Path::new("tests/cli/access/openssl");
+    let file = dir.path().join("withdrawn");
+    certificates(dir.path(), "eu");
+    std::fs::write(&file, "").unwrap();
+    let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
+        config.tls.client_ca = Some(made.join("ca.pem").canonicalize().unwrap());
+        config.tls.withdrawn = Some(file.clone());
+    });
+    node.done("access allow readers read probe");
+    node.done("access assign ann readers");
+    node.done("access assign bob readers");
+    let reads = |user| {
+        let made = made.display();
+        let command = format!("read --stream probe --cert {made}/{user}.pem --key {made}/key.pem");
+        node.run(&command).status.success()
+    };
+    let [pem, der, reason, numbered] =
+        ["version-1.pem", "version-1.der", "reason.pem", "numbered.der"]
+            .map(|name| read(&made.join(name)));
+    let mut forged = der.clone();
+    *forged.last_mut().unwrap() ^= 1;
+    for (what, content, is_whole) in [
+        ("version 1", Some(&pem[..]), true),
+        ("version 2 without a number", Some(&reason[..]), true),
+        ("DER", Some(&numbered[..]), true),
+        ("DER after PEM", Some(&[read(&made.join("ca.pem")), der].concat()[..]), true),
+        ("cut PEM", Some(&reason[..60]), false),
+        ("cut DER", Some(&numbered[..100]), false),
+        ("a wrong signature", Some(&forged[..]), false),
+        ("no file", None, false),
+    ] {
+        std::fs::write(&file, "").unwrap();
+        eventually("ann reads", || reads("ann"));
+        match content {
+            Some(content) => std::fs::write(&file, content).unwrap(),
+            None => std::fs::remove_file(&file).unwrap(),
+        }
+        eventually(what, || !reads("ann"));
+        assert_eq!(reads("bob"), is_whole, "{what}");
+        node.done("read --stream probe");
+    }
+}
