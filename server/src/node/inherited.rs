@@ -1,18 +1,19 @@
 //! Keeps access control off for a data folder of release 0.1, which had none, while the file does not name `[access]`.
 //!
 //! Release 0.2 turns access control on for the same file, and writes no note of that. So a folder counts as inherited
-//! only if 0.1 has stopped on it in an orderly way, and its log shows no later release. This release changes both,
-//! and therefore keeps its verdict in the name of an empty file. Older releases ignore that file, but would refuse
-//! a new key in `identity.toml`.
+//! only if 0.1 has stopped on it in an orderly way or was the only one to start on it, and its log shows no later
+//! release. This release changes both, and therefore keeps its verdict in the name of an empty file. Older releases
+//! ignore that file, but would refuse a new key in `identity.toml`.
 //!
 //! An older release may also run between two starts of this one. Every release gives the log's reserve its
 //! configured size at the start. An inherited folder has a slightly larger reserve, and the verdict counts only
 //! until that size is changed.
 
-use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use anabranch_core::atlas::access::{AUDIT, HEARTBEAT, STREAM};
 use anabranch_core::codec::Reader;
@@ -137,6 +138,7 @@ fn by_files(config: &ValidConfig, disk: &Arc<dyn Disk>) -> &'static str {
         // Without a reserve, only the log can tell of another release.
         (Ok(Some(_)), Err(_)) => UNDECIDED,
         _ if are_files_of_0_1(disk).unwrap_or(false) => UNDECIDED,
+        (Ok(None), _) if is_first_run_of_0_1(&config.data_dir, disk).unwrap_or(false) => UNDECIDED,
         _ => CONFIGURED,
     }
 }
@@ -161,10 +163,31 @@ fn are_files_of_0_1(disk: &Arc<dyn Disk>) -> io::Result<bool> {
     if ends_in_zeroes(&**disk)? {
         return Ok(false);
     }
+    Ok(newest_checkpoint(disk).is_some_and(|version| version < CHECKPOINT_OF_0_2))
+}
+
+/// Returns the version of the newest checkpoint.
+fn newest_checkpoint(disk: &Arc<dyn Disk>) -> Option<u8> {
     let unused = Arc::new(MemoryStates::default());
-    let latest = FileCheckpoints::new(Arc::clone(disk), CHECKPOINTS, unused).latest("region-0");
-    let version = latest.and_then(|latest| checkpoint_version(Reader::new(latest.bytes)).ok());
-    Ok(version.is_some_and(|version| version < CHECKPOINT_OF_0_2))
+    let latest = FileCheckpoints::new(Arc::clone(disk), CHECKPOINTS, unused).latest("region-0")?;
+    checkpoint_version(Reader::new(latest.bytes)).ok()
+}
+
+/// Returns true if release 0.1 has made the folder, and no node has started on it since. This holds after a kill too.
+fn is_first_run_of_0_1(dir: &Path, disk: &Arc<dyn Disk>) -> io::Result<bool> {
+    // Every start opens the states, and sled writes a snapshot whenever it opens them again.
+    for file in fs::read_dir(dir.join("states"))? {
+        if file?.file_name().to_string_lossy().starts_with("snap.") {
+            return Ok(false);
+        }
+    }
+    let of = |name: &str| fs::metadata(dir.join(name));
+    // States that were made after the birth of the log have replaced earlier ones.
+    let are_first = of("states/conf")?.modified()? <= of("identity.toml")?.modified()?;
+    // Later releases make their folders for the owner alone.
+    let is_public = of(LOG)?.permissions().mode() & 0o007 != 0;
+    let is_later = || newest_checkpoint(disk).is_some_and(|version| version >= CHECKPOINT_OF_0_2);
+    Ok(are_first && is_public && !is_later())
 }
 
 /// Returns true if the newest segment has zeroes ahead of its records. An orderly stop removes them.

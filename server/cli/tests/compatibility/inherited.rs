@@ -38,8 +38,22 @@ fn an_old_folder_stays_open_and_warns_until_its_file_names_access_control() {
     }
 }
 
+/// Each folder is that of a killed node of a real release, and is named after its runs.
 #[test]
-fn the_folder_of_a_killed_node_is_in_doubt_and_the_log_names_the_remedy() {
+fn a_killed_node_stays_open_if_no_later_release_can_have_run() {
+    for runs in ["0.1", "0.1-0.2", "0.1-states-removed-0.2", "0.2"] {
+        let mut site = Site::new();
+        site.tool("tar", &["-xpzf", release("0.1.0/killed.tar.gz").to_str().unwrap()]);
+        fs::rename(site.path(runs), site.path("eu")).unwrap();
+        for _ in 0..2 {
+            assert_eq!(starts_open(&mut site, ""), runs == "0.1", "{runs}");
+            site.end("eu", "KILL");
+        }
+    }
+}
+
+#[test]
+fn the_folder_of_a_restarted_and_killed_node_is_in_doubt_and_the_log_names_the_remedy() {
     let mut site = unpack(&release("0.1.0"));
     site.configure("");
     site.start("us");
