@@ -1,5 +1,7 @@
 //! `anabranch export`.
 
+mod old_import;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -90,6 +92,11 @@ async fn export(
 ) -> Result<Option<Exported>> {
     let status = client.status().await.map_err(explain)?;
     let held = Context::try_from(status.frontier.unwrap_or_default())?;
+    // Nodes take an old import for later than it is, so they must not apply the end date.
+    let is_old = !args.bounds.includes(u64::MAX)
+        && held.iter().any(|(origin, _)| old_import::may_be_in(origin));
+    let filter =
+        || if is_old { args.bounds.filter().before(u64::MAX) } else { args.bounds.filter() };
     let mut pins = Pins::new(client, &args.connect);
     let mut partitions = Partitions::default();
     let progress = Progress::new("exporting", status.position);
@@ -98,7 +105,7 @@ async fn export(
     let mut has_sources = true;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
-        let read = client.read_all().filter(args.bounds.filter()).with_sources();
+        let read = client.read_all().filter(filter()).with_sources();
         let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
             let mut event = event.map_err(explain)?;
@@ -185,11 +192,12 @@ fn taken(result: Result<(), HistoryError>) -> Result<bool> {
 /// Converts an event to an entry. An event that was imported keeps the time and region of its first
 /// import.
 fn entry(event: Event) -> Entry {
-    let unix_ms = event.happened_ms();
+    let (unix_ms, region) = old_import::happened(&event)
+        .unwrap_or_else(|| (event.happened_ms(), event.dot.origin.region.to_string()));
     let id = Some(event.id());
     let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
     metadata.remove(TIME_KEY);
-    let region = metadata.remove(REGION_KEY).unwrap_or_else(|| dot.origin.region.to_string());
+    let region = metadata.remove(REGION_KEY).unwrap_or(region);
     let source = source.map(|source| {
         let anabranch_client::Source { context, identity, place } = *source;
         Source { dot, stamp, place, context, identity }

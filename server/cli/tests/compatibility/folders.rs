@@ -86,3 +86,15 @@ fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
         site.done("verify --wait 50 --endpoint $EU,$US");
     }
 }
+
+#[test]
+fn an_import_of_the_first_release_is_exported_with_its_own_time() {
+    let mut site = unpack(&crate::release("0.1.0"));
+    REGIONS.into_iter().for_each(|name| site.start(name));
+    site.done("append lap-1 Timed --meta time=9 --meta region=us");
+    let early = parts(&site.done("export - --to 1971-01-01"));
+    let [old] = &early[..] else { panic!("{early:?}") };
+    assert!(old["stream"] == "old-1" && old["time"] == 7, "{old}");
+    let late = site.done("export - --from 1971-01-01");
+    assert!(late.contains("lap-1") && !late.contains("old-1"), "{late}");
+}
