@@ -20,7 +20,7 @@ const BEFORE_FORMAT: &str = "/format-";
 /// Release of a node, as its last message said.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announced {
-    /// Number of the release. Empty for 0.2.0 and older.
+    /// Number of the release. Empty for 0.2.0.
     pub version: Bytes,
     /// Newest format that the node reads.
     pub reads: Format,

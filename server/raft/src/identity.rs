@@ -59,11 +59,21 @@ impl Identity {
         }
         self.announced.read().get(&node).cloned()
     }
+    /// Returns the nodes whose last message was of release 0.1.
+    pub fn of_first_release(&self) -> Vec<u64> {
+        let announced = self.announced.read();
+        announced.iter().filter(|(_, node)| node.reads < Format::BASE).map(|(id, _)| *id).collect()
+    }
     /// Notes the release of the node that has sent a frame.
     pub(super) fn hear(&self, frame: &Frame) {
-        let reads = Format(u8::try_from(frame.reads).unwrap_or(u8::MAX)).max(Format::BASE);
-        // A copy, so that the rest of the message is freed.
-        let version = Bytes::copy_from_slice(&frame.version);
+        // Only release 0.1 does not name its cluster.
+        let (version, reads) = if frame.reads == 0 && frame.cluster.is_empty() {
+            ("0.1.0".into(), Format(1))
+        } else {
+            let reads = Format(u8::try_from(frame.reads).unwrap_or(u8::MAX)).max(Format::BASE);
+            // A copy, so that the rest of the message is freed.
+            (Bytes::copy_from_slice(&frame.version), reads)
+        };
         self.announced.write().insert(frame.from, Announced { version, reads, at: Instant::now() });
     }
     /// Returns the name of the cluster.
@@ -221,6 +231,15 @@ mod tests {
         assert_eq!(receiver.admit(&frame(&sender)), Ok(SHARD), "an empty node votes, too");
         sender.learn(SHARD, Incarnation(7));
         assert_eq!(receiver.admit(&frame(&sender)), Ok(SHARD));
+    }
+
+    #[test]
+    fn the_first_release_is_known_by_the_missing_cluster() {
+        let receiver = node("eu", 1);
+        for (cluster, reads, old) in [("", 0, &[2][..]), ("prod", 0, &[]), ("", 3, &[])] {
+            receiver.hear(&Frame { from: 2, cluster: cluster.into(), reads, ..Frame::default() });
+            assert_eq!(receiver.of_first_release(), old);
+        }
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub(super) fn sum_up(answers: &[Answer], reads: Format, within: Duration) -> Upg
 fn release_of(node: &NodeStatus, status: &StatusResponse, within: Duration) -> Node {
     let is_heard = node.silent_ms.is_some_and(|ms| Duration::from_millis(ms) < within);
     let (version, reads) = match node.release() {
+        _ if node.node == status.node && status.is_of_first_release() => (status.release(), 1),
         _ if node.node == status.node => (status.release(), node.reads.max(Format::BASE.0.into())),
         Some(version) if is_heard => (version, node.reads),
         _ => ("", 0),

@@ -12,14 +12,14 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::shard::{Destination, destination};
-use anabranch_core::{
-    Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp, groups, prepared,
-};
+use anabranch_core::system::SystemStream;
+use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
 use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
+use super::first_release::later_feature;
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
@@ -206,6 +206,9 @@ impl Gateway {
         append.trace = span.map(Span::as_parent).or(append.trace);
         let shard = self.shards().get(shard)?;
         check_regions(shard, append.regions)?;
+        if let Some(feature) = later_feature(shard, &append.submission.request.events) {
+            Box::pin(self.check_releases(shard, feature)).await?;
+        }
         let audited = if call.is_checked {
             Vec::new()
         } else {
@@ -475,7 +478,10 @@ fn has_home(shard: &Shard, append: &Append) -> bool {
     let Submission { request, expectations, .. } = &append.submission;
     // Their record is the last event.
     if request.events.last().is_some_and(|event| {
-        groups::name_in(&event.stream).is_some() || event.stream.starts_with(prepared::PREFIX)
+        matches!(
+            SystemStream::of(&event.stream),
+            Some(SystemStream::Group(_) | SystemStream::Prepared)
+        )
     }) {
         return true;
     }

@@ -116,6 +116,9 @@ pub async fn change(
     let procedure = Procedure { shard, gossip, own, region, began: Instant::now(), deadline };
     let changes = || shard.state().region(|state| state.membership().change());
     let before = changes();
+    if !matches!(goal, Goal::Lift(_)) && !shard.old_nodes().is_empty() {
+        return Err(ChangeError::Old { regions: own.to_string() });
+    }
     match goal {
         Goal::Park(terms) => procedure.park(terms).await,
         Goal::Return => procedure.let_return().await,
