@@ -7,9 +7,7 @@
 use std::sync::Arc;
 
 use anabranch_core::atlas::members::{Change, Decided, Status};
-use anabranch_core::kafka::group::{Offset, Offsets};
-use anabranch_core::kafka::kind::log_partitions;
-use anabranch_core::kafka::{Code, category_of, partition_stream};
+use anabranch_core::kafka::Code;
 use anabranch_core::region::Region;
 use anabranch_core::{Dot, RegionName};
 use anabranch_log::index::Direction;
@@ -25,7 +23,7 @@ use super::wire::{self, In, Out, Read};
 
 pub(super) const NO_EPOCH: i32 = -1;
 /// Epoch of a new installation. Some clients send 0 if they know none.
-const FIRST: i32 = 1;
+pub(super) const FIRST: i32 = 1;
 /// End of an epoch in which another region may have written more. No offset is beyond it.
 const OPEN: i64 = i64::MAX;
 
@@ -34,7 +32,8 @@ pub(super) fn read_epoch(from: &mut In, version: i16) -> Read<Option<i32>> {
     Ok(from.since(version, In::i32)?.filter(|epoch| *epoch >= FIRST))
 }
 
-fn after(changes: &[Decided]) -> i32 {
+/// Returns the epoch that these changes lead to.
+pub(super) fn after(changes: &[Decided]) -> i32 {
     let may_cut = |one: &&Decided| matches!(one.what, Change::Seal { .. } | Change::Restore { .. });
     FIRST + changes.iter().filter(may_cut).count() as i32
 }
@@ -86,8 +85,7 @@ impl Kafka {
 
     /// Returns the epoch in which an event was written.
     pub(super) fn epoch_of(&self, one: &PlacedEvent) -> i32 {
-        let mut held = one.source.bundle().header().context.clone();
-        held.advance(one.origin(), one.seq());
+        let held = one.held();
         self.state().region(|region| {
             let members = region.membership();
             after(&members.decided()[..members.known_to(&held) as usize])
@@ -104,41 +102,6 @@ impl Kafka {
         if is_old { Err(Code::FencedLeaderEpoch) } else { Ok(()) }
     }
 
-    /// Returns the newest epoch in which a client can have reached an offset. A follower that lacks the offset cannot tell.
-    pub(super) fn epoch_of_commit(&self, partition: &Partition, next: i64) -> Option<i32> {
-        let Partition::Log(stream) = partition else { return None };
-        let raft = self.gateway().shard_of_access().raft();
-        let is_ready = raft.leadership().borrow().ready;
-        let leads = is_ready && raft.is_in_touch();
-        self.state().region(|region| {
-            let is_held = next <= revisions(region, stream).cast_signed();
-            (leads || is_held).then(|| current(region, stream))
-        })
-    }
-
-    /// Returns true if any log topic may have been cut.
-    pub(super) fn has_epochs(&self) -> bool {
-        self.state().region(|region| after(region.membership().decided()) > FIRST)
-    }
-
-    /// Moves committed offsets of lost records back to the cut. Most clients do not check them. May wait for the disk.
-    pub(super) fn rewind(&self, offsets: &mut Offsets) -> Result<(), Code> {
-        for (topic, partitions) in offsets {
-            let Ok(category) = category_of(topic) else { continue };
-            if self.state().region(|region| log_partitions(region, &category)).is_none() {
-                continue;
-            }
-            for (nth, Offset { next, epoch, asked_epoch, .. }) in partitions {
-                let Some(epoch) = epoch.or(*asked_epoch) else { continue };
-                let stream = partition_stream(&category, nth.cast_unsigned());
-                if let Some(cut) = self.cut(&stream, epoch).map_err(unreadable)? {
-                    *next = cut.cast_signed().min(*next);
-                }
-            }
-        }
-        Ok(())
-    }
-
     fn end_of(&self, partition: &Partition, epoch: i32) -> Result<i64, Code> {
         let Partition::Log(stream) = partition else { return Ok(OPEN) };
         let own = self.gateway().identity().region();
@@ -151,7 +114,7 @@ impl Kafka {
     }
 
     /// Returns the offset after the last record of an epoch, unless more of them can arrive.
-    fn cut(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
+    pub(super) fn cut(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
         let known = self.state().region(|region| {
             let home =
                 &region.homes().of(stream).filter(|_| epoch < current(region, stream))?.region;

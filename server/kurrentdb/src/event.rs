@@ -141,8 +141,7 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
     event
         .metadata
         .extend(ticks.map(|ticks| (TIME_KEY.to_owned(), (ticks / TICKS_PER_MS).to_string())));
-    subject::check(&event.kind, &event.metadata).map_err(Status::invalid_argument)?;
-    subject::lift(&event.kind, &mut event.metadata);
+    subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
     Ok(event)
 }
 

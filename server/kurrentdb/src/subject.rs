@@ -18,6 +18,32 @@ fn fields(metadata: &BTreeMap<String, String>) -> Option<BTreeMap<String, &RawVa
 
 /// Refuses metadata that names `$subject`, but cannot be read. Its payload would stay without encryption.
 pub fn check(kind: &str, metadata: &BTreeMap<String, String>) -> Result<(), &'static str> {
+    subject_in(kind, metadata).map(drop)
+}
+
+/// Copies `$subject` from the client's metadata into ours, so that the gateway checks it and encrypts the payload.
+/// Refuses what [`check`] refuses.
+pub fn lift(kind: &str, metadata: &mut BTreeMap<String, String>) -> Result<(), &'static str> {
+    if let Some(subject) = subject_in(kind, metadata)? {
+        metadata.entry(SUBJECT.to_owned()).or_insert(subject);
+    }
+    Ok(())
+}
+
+fn subject_in(
+    kind: &str,
+    metadata: &BTreeMap<String, String>,
+) -> Result<Option<String>, &'static str> {
+    // A link has no payload to protect, and often repeats the metadata of its event.
+    if kind == LINK {
+        return Ok(None);
+    }
+    if let Some(all) = fields(metadata) {
+        let Some(value) = all.get(SUBJECT) else { return Ok(None) };
+        return Ok(
+            serde_json::from_str(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()))
+        );
+    }
     // Without its zeroes, the key is also found in UTF-16.
     let names_subject = |text: &str| {
         text.contains(['$', '\\'])
@@ -26,22 +52,10 @@ pub fn check(kind: &str, metadata: &BTreeMap<String, String>) -> Result<(), &'st
     let binary = metadata.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
     let is_named = metadata.get(METADATA).is_some_and(|text| names_subject(text))
         || binary.is_some_and(|bytes| names_subject(&String::from_utf8_lossy(&bytes)));
-    if is_named && kind != LINK && fields(metadata).is_none() {
+    if is_named {
         return Err("the metadata names $subject, but is not a JSON object in UTF-8");
     }
-    Ok(())
-}
-
-/// Copies `$subject` from the client's metadata into ours, so that the gateway checks it and encrypts the payload.
-///
-/// A link has no payload to protect, and often repeats the metadata of its event.
-pub fn lift(kind: &str, metadata: &mut BTreeMap<String, String>) {
-    let Some(value) = fields(metadata).and_then(|mut all| all.remove(SUBJECT)) else { return };
-    let subject: Option<String> =
-        serde_json::from_str(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()));
-    if let Some(subject) = subject.filter(|_| kind != LINK) {
-        metadata.entry(SUBJECT.to_owned()).or_insert(subject);
-    }
+    Ok(None)
 }
 
 /// Replaces `$subject` by `$forgotten` in the client's metadata.

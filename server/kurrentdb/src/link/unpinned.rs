@@ -38,7 +38,7 @@ impl Outline {
     }
 
     fn add(&mut self, one: &PlacedEvent) {
-        let held = held_by(one);
+        let held = one.held();
         let before = self
             .0
             .iter()
@@ -64,12 +64,6 @@ impl Outline {
             Some(rows[nth].here)
         })
     }
-}
-
-fn held_by(one: &PlacedEvent) -> Context {
-    let mut held = one.source.bundle().header().context.clone();
-    held.advance(one.origin(), one.seq());
-    held
 }
 
 /// Outlines of the streams that links pointed to lately. With them, a stream is read once, and not for each link.
@@ -106,7 +100,7 @@ impl Outlines {
         let outline = self.of(stream, end);
         let mut outline = outline.lock();
         visit(store, stream, outline.len()..end, |one| outline.add(one))?;
-        let held = by_dots(store, vec![link.clone()], |one| held_by(&one))?;
+        let held = by_dots(store, vec![link.clone()], |one| one.held())?;
         Ok(held.get(link).and_then(|held| outline.resolve(&link.origin, held, revision)))
     }
 

@@ -153,6 +153,12 @@ impl PlacedEvent {
     pub fn context(&self) -> &Context {
         &self.source.bundle().header().context
     }
+    /// Returns the event itself, and all that its region held when it was written.
+    pub fn held(&self) -> Context {
+        let mut held = self.context().clone();
+        held.advance(self.origin(), self.seq());
+        held
+    }
     /// Returns the index of the entry that holds the event.
     pub fn entry(&self) -> u64 {
         self.source.entry

@@ -41,7 +41,8 @@ impl Batch {
 
 /// Gives an event the metadata that it is stored with. Returns false if there is no room for its time and region.
 pub fn label(entry: &mut Entry) -> bool {
-    subject::lift(&entry.kind, &mut entry.metadata);
+    // The check of the file has refused metadata that cannot be read.
+    let _ = subject::lift(&entry.kind, &mut entry.metadata);
     try_label(entry)
 }
 
@@ -122,6 +123,10 @@ impl Sender {
             Ok(appended) if appended.repeated => self.tally.known += events.len() as u64,
             Ok(_) => self.tally.added += events.len() as u64,
             Err(error) if is_to_be_split(&error) => self.append_missing(events).await?,
+            // A tombstone or a forgotten subject refuses events that are not wanted anyway.
+            Err(AppendError::Refused(_)) if events.iter().any(|step| step.is_gone) => {
+                self.append_missing(events).await?;
+            }
             Err(error) => return Err(error.into()),
         }
         if self.tally.known == known {
@@ -144,6 +149,7 @@ impl Sender {
         for &step in events {
             let Entry { stream, kind, payload, line, .. } = &step.entry;
             match there.get(&(stream.as_str(), step.id)) {
+                _ if step.is_gone => self.tally.known += 1,
                 None => missing.push(step),
                 Some(found) if *found == content(kind, payload) => self.tally.known += 1,
                 Some(_) => {
