@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anabranch_base::admission::Method;
-use anabranch_engine::gateway::{Call, Pass, wire};
+use anabranch_engine::gateway::{Call, Counted, Pass, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::append_many_response::Outcome;
@@ -14,7 +14,6 @@ use tonic::{Status, Streaming};
 
 use super::Api;
 use super::malformed::in_words_of_ours;
-use super::measured::Counted;
 
 /// Answers on their way to a caller.
 pub(super) type Answers = BoxStream<'static, Result<v1::AppendManyResponse, Status>>;

@@ -2,12 +2,13 @@
 
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_server::Events;
+use futures_util::{StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Api;
 use super::append::traceparent;
 use super::append_many::Answers;
-use super::read::Frames;
+use super::read::{Frames, events_in};
 
 #[tonic::async_trait]
 impl Events for Api {
@@ -36,7 +37,10 @@ impl Events for Api {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let pass = self.pass(request.extensions());
         let trace = traceparent(request.metadata());
-        self.handle_read(pass, trace, request.into_inner()).await
+        let frames = self.handle_read(pass, trace, request.into_inner()).await?;
+        let gateway = self.gateway.clone();
+        let counted = frames.inspect_ok(move |frame| gateway.count_read(events_in(frame)));
+        Ok(Response::new(counted.boxed()))
     }
 
     async fn list_streams(

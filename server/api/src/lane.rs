@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Method;
 use anabranch_base::env::{Connection, GREETING_WITHIN};
-use anabranch_engine::gateway::{Call, Credentials, Pass, wire};
+use anabranch_engine::gateway::{Call, Counted, Credentials, Pass, wire};
 use anabranch_proto::lane::{
     self, ANSWER, CANCEL, Call as _, FAILED, Head, NOT_TAKEN, PING, USED_FOR, Wire,
 };
@@ -26,7 +26,6 @@ use tonic::Status;
 
 use super::Api;
 use super::malformed::unreadable;
-use super::measured::Counted;
 use super::metered::CALL_BYTES;
 
 /// Time that a client has to take the last answers of a lane.

@@ -52,7 +52,6 @@ pub use beside::Beside;
 pub use elsewhere::{Elsewhere, answer_call};
 pub use groups::is_repeat;
 pub use guarded::Guarded;
-pub use measured::outcome_of;
 pub use refusal::of_read;
 pub use serve::serve;
 

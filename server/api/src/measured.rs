@@ -4,16 +4,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use anabranch_base::admission::{Admission, Calls, Method, Outcome};
-use anabranch_core::atlas::access::Limit;
+use anabranch_base::admission::{Admission, Method, Outcome};
+use anabranch_engine::gateway::Counted;
 use anabranch_engine::gateway::forward::FORWARDED;
-use anabranch_proto::convert::refusal_of;
-use anabranch_proto::v1::refusal::Reason;
 use futures_util::FutureExt;
 use http::{Request, Response};
-use tokio::time::Instant;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 use tower::Service;
 
 /// Serves what `inner` serves, and counts how long each call takes until its answer begins. For a call with
@@ -61,56 +58,16 @@ where
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let answer = ready!(self.answer.poll_unpin(cx));
         if let (Some(call), Ok(response)) = (self.call.take(), &answer) {
-            // A call that fails has its status in the headers. Any other call has begun to answer.
-            call.end(Status::from_header_map(response.headers()).as_ref());
+            let extensions = response.extensions();
+            match (extensions.get::<Outcome>(), extensions.get::<Status>()) {
+                // Another protocol may refuse in an ordinary answer.
+                (Some(outcome), _) => call.end_as(*outcome),
+                (_, Some(status)) => call.end(Some(status)),
+                // A call that fails has its status in the headers. Any other call has begun to answer.
+                _ => call.end(Status::from_header_map(response.headers()).as_ref()),
+            }
         }
         Poll::Ready(answer)
-    }
-}
-
-/// A call that counts when it is dropped. If its caller gives up first, its outcome is unknown.
-pub(super) struct Counted {
-    method: Method,
-    began: Instant,
-    outcome: Outcome,
-    admission: Admission,
-}
-
-impl Counted {
-    pub(super) fn begin(admission: &Admission, method: Method) -> Self {
-        Self {
-            method,
-            began: Instant::now(),
-            outcome: Outcome::Unknown,
-            admission: admission.clone(),
-        }
-    }
-
-    pub(super) fn end(mut self, failure: Option<&Status>) {
-        self.outcome = failure.map_or(Outcome::Ok, outcome_of);
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let calls: &Calls = self.admission.calls();
-        calls.count(self.method, self.outcome, self.began.elapsed());
-    }
-}
-
-/// Returns the outcome that a status stands for. The reason in it says more than its code.
-pub fn outcome_of(status: &Status) -> Outcome {
-    match (refusal_of(status).and_then(|refusal| refusal.reason), status.code()) {
-        (Some(Reason::Unknown(_) | Reason::RegionsShort(_)), _) => Outcome::Unknown,
-        (Some(Reason::Forgetful(_)), _) => Outcome::Unavailable,
-        // A quota that is used up says nothing about the service.
-        (Some(Reason::Overload(full)), _) if full.what.parse::<Limit>().is_ok() => Outcome::Refused,
-        (_, Code::Ok) => Outcome::Ok,
-        (_, Code::DeadlineExceeded | Code::Unknown | Code::Cancelled) => Outcome::Unknown,
-        (_, Code::Unavailable | Code::ResourceExhausted | Code::Internal | Code::DataLoss) => {
-            Outcome::Unavailable
-        }
-        _ => Outcome::Refused,
     }
 }
 
@@ -119,8 +76,6 @@ mod tests {
     use std::convert::Infallible;
     use std::future::{pending, ready};
 
-    use anabranch_proto::convert::refused;
-    use anabranch_proto::v1::refusal;
     use tower::service_fn;
 
     use super::*;
@@ -161,28 +116,5 @@ mod tests {
         let mut service = Measured { inner: silent, admission: admission.clone() };
         drop(service.call(request("/anabranch.v1.Events/Append")));
         assert_eq!(counted(&admission), [("Append", "unknown", 1)]);
-    }
-
-    #[test]
-    fn only_mistakes_of_the_caller_count_as_refused() {
-        let with = |code, reason| refused(code, "no", reason);
-        let leader = String::new();
-        let busy = refusal::Overload { what: "commands".to_owned(), retry_after_ms: 100 };
-        let unknown = || Reason::Unknown(refusal::Unknown { waited_ms: 100 });
-        let forgetful = refusal::Forgetful::default();
-        for (status, outcome) in [
-            (Status::invalid_argument("a name is too long"), Outcome::Refused),
-            (Status::failed_precondition("another revision"), Outcome::Refused),
-            (with(Code::FailedPrecondition, Reason::Forgetful(forgetful)), Outcome::Unavailable),
-            (
-                with(Code::Unavailable, Reason::NotLeader(refusal::NotLeader { leader })),
-                Outcome::Unavailable,
-            ),
-            (with(Code::ResourceExhausted, Reason::Overload(busy)), Outcome::Unavailable),
-            (with(Code::DeadlineExceeded, unknown()), Outcome::Unknown),
-            (with(Code::Unavailable, unknown()), Outcome::Unknown),
-        ] {
-            assert_eq!(outcome_of(&status), outcome, "{status}");
-        }
     }
 }

@@ -3,18 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::keys::names_in;
 use anabranch_base::traces::{Span, TraceParent};
-use anabranch_core::atlas::access::Verb;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
-use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
+use anabranch_core::{Context, Cursor, SessionToken};
+use anabranch_engine::gateway::read::{NotRead, Plain, Reading, reveal};
 use anabranch_engine::gateway::validate::check_name;
-use anabranch_engine::gateway::{Failed, Shards, wire};
-use anabranch_engine::gateway::{Pass, seen_in};
-use anabranch_engine::shard::{Shard, ShardState};
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
+use anabranch_engine::shard::Shard;
+use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::{
     Place, Problem, TRACEPARENT, invalid, read_order, recorded_event, refusal_status,
 };
@@ -24,17 +22,16 @@ use anabranch_proto::v1::read_response::{
     Batch, CaughtUp, FellBehind, Frame as WireFrame, Heartbeat,
 };
 use anabranch_views::read::{
-    self, Content, Delivered, Direction, Filter, Frame, From, Reader, Run, Spec, Target,
+    Content, Delivered, Direction, Filter, Frame, From, Run, Spec, Target,
 };
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::Api;
 use super::concurrency::Annotating;
-use super::refusal::{of_read, write_lost};
+use super::refusal::of_read;
 use super::sources::sources;
-use super::subjects::reveal;
 
 /// Frames on their way to a caller.
 pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
@@ -47,46 +44,29 @@ struct Extras {
 }
 
 impl Api {
-    pub(super) async fn handle_read(
+    /// Begins a read. The protocol that sends the events counts them.
+    #[anabranch_base::boxed]
+    pub async fn handle_read(
         &self,
         pass: Arc<Pass>,
         trace: Option<TraceParent>,
         request: v1::ReadRequest,
-    ) -> Result<Response<Frames>, Status> {
+    ) -> Result<Frames, Status> {
         let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
         let mut spec = self.spec(request)?;
-        pass.check_some(&Verb::Read.on(spec.target.streams())).map_err(refusal_status)?;
-        spec.filter.reader = pass.permissions().cloned();
-        let quotas =
-            if spec.follow { pass.subscription().map_err(refusal_status)? } else { Vec::new() };
         spec.runs &= !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
-        // Positions of the global order count the events of all shards.
-        let shards = self.gateway.shards().of_target(match spec.order {
-            ReadOrder::Regional => &spec.target,
-            ReadOrder::Global => &Target::All,
-        });
-        // Runs are stored bytes, which may be encrypted.
-        spec.runs &= shards[0].state().keys().is_none();
-        let session = spec.session;
-        spec.session = seen_in_all(&session, &shards)?;
-        if let From::Cursor(cursor) = &mut spec.from {
-            cursor.context = seen_in_all(&cursor.context, &shards)?;
-        }
-        let states: read::Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
-        let tuning = self.gateway.settings().reading.clone();
-        let reader = Reader::open(states, spec, tuning).await.map_err(of_read)?;
-        let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
+        let reader = self.gateway.read(&pass, spec).await.map_err(not_read)?;
         let frames = self.frames(reader, Extras { annotating, with_sources }, trace);
-        let frames = self.while_allowed(pass, quotas, frames);
+        let frames = self.while_allowed(pass, Vec::new(), frames);
         if !upcast {
-            return Ok(Response::new(frames));
+            return Ok(frames);
         }
         let api = self.clone();
-        Ok(Response::new(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed()))
+        Ok(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed())
     }
 
     async fn upcast_frame(
@@ -102,12 +82,7 @@ impl Api {
     }
 
     /// Sends frames as fast as the caller takes them. The reader ends when the stream is dropped.
-    fn frames(
-        &self,
-        reader: Reader<ShardState>,
-        extras: Extras,
-        trace: Option<TraceParent>,
-    ) -> Frames {
+    fn frames(&self, reader: Reading, extras: Extras, trace: Option<TraceParent>) -> Frames {
         let api = self.clone();
         stream::unfold(Some(reader), move |open| {
             let api = api.clone();
@@ -116,17 +91,19 @@ impl Api {
                 let next = tokio::select! {
                     biased;
                     status = api.clone().over() => return Some((Err(status), None)),
-                    next = reader.next() => next,
+                    next = reader.next_frame() => next,
                 };
                 let _span = match &next {
-                    Ok(Some(frame)) => api.trace_frame(trace, &frame.content),
+                    Ok(Some((frame, _))) => api.trace_frame(trace, &frame.content),
                     _ => None,
                 };
                 match next {
-                    Ok(Some(frame)) => match answer(frame, api.gateway.shards(), extras).await {
-                        Ok(answer) => Some((Ok(answer), Some(reader))),
-                        Err(status) => Some((Err(status), None)),
-                    },
+                    Ok(Some((frame, payloads))) => {
+                        match answer(frame, payloads, api.gateway.shards(), extras).await {
+                            Ok(answer) => Some((Ok(answer), Some(reader))),
+                            Err(status) => Some((Err(status), None)),
+                        }
+                    }
                     Ok(None) => None,
                     Err(error) => Some((Err(of_read(error)), None)),
                 }
@@ -253,16 +230,24 @@ fn from(wire: Option<WireFrom>, direction: Direction) -> Result<From, Status> {
     })
 }
 
-/// Returns the part of a session or a cursor that is in these shards.
-fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Status> {
-    let mut all = Context::new();
-    for shard in shards {
-        all.merge(&seen_in(seen, shard).map_err(write_lost)?);
+pub(super) fn not_read(error: NotRead) -> Status {
+    match error {
+        NotRead::Refused(refusal) => refusal_status(refusal),
+        NotRead::Failed(error) => of_read(error),
     }
-    Ok(all)
 }
 
-async fn answer(frame: Frame, shards: &Shards, extras: Extras) -> Result<v1::ReadResponse, Status> {
+pub(super) fn events_in(response: &v1::ReadResponse) -> usize {
+    let Some(WireFrame::Batch(batch)) = &response.frame else { return 0 };
+    batch.events.len() + batch.runs.iter().map(|run| run.revisions.len()).sum::<usize>()
+}
+
+async fn answer(
+    frame: Frame,
+    payloads: Vec<Plain>,
+    shards: &Shards,
+    extras: Extras,
+) -> Result<v1::ReadResponse, Status> {
     let concurrency = match (&frame.content, extras.annotating) {
         (Content::Batch(events), Some(annotating)) => {
             annotating.concurrency(shards, events).await?
@@ -277,10 +262,7 @@ async fn answer(frame: Frame, shards: &Shards, extras: Extras) -> Result<v1::Rea
         }
         _ => Vec::new(),
     };
-    // All shards share the keys, and the count is shown for the node.
-    let shard = shards.first();
-    shard.state().tally().read(frame.content.events());
-    let mut response = response(frame, shard.state()).map_err(|error| of_read(error.into()))?;
+    let mut response = response(frame, payloads);
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
             event.concurrency = concurrency;
@@ -292,20 +274,16 @@ async fn answer(frame: Frame, shards: &Shards, extras: Extras) -> Result<v1::Rea
     Ok(response)
 }
 
-fn response(frame: Frame, state: &ShardState) -> Result<v1::ReadResponse, StoreError> {
+fn response(frame: Frame, payloads: Vec<Plain>) -> v1::ReadResponse {
     let content = match frame.content {
         Content::Batch(stored) => {
             let mut events: Vec<_> = stored.iter().map(recorded).collect();
-            for (one, event) in stored.iter().zip(&mut events) {
-                reveal(state, &one.event.event, event)?;
+            for (payload, event) in payloads.into_iter().zip(&mut events) {
+                reveal(payload, event);
             }
             WireFrame::Batch(Batch { events, ..Batch::default() })
         }
         Content::Runs(runs) => {
-            // Only a node without a master key sends runs. It may have been restored without its keys.
-            if let Some(name) = runs.iter().flat_map(|run| names_in(run.slice.bundle())).next() {
-                return Err(StoreError::KeyMissing { subject: name.subject.to_string() });
-            }
             let runs = runs.iter().map(run).collect();
             WireFrame::Batch(Batch { runs, ..Batch::default() })
         }
@@ -313,11 +291,11 @@ fn response(frame: Frame, state: &ShardState) -> Result<v1::ReadResponse, StoreE
         Content::FellBehind => WireFrame::FellBehind(FellBehind {}),
         Content::Heartbeat { blocked_by } => WireFrame::Heartbeat(Heartbeat { blocked_by }),
     };
-    Ok(v1::ReadResponse {
+    v1::ReadResponse {
         frame: Some(content),
         cursor: frame.cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
         session_token: frame.token.encode(),
-    })
+    }
 }
 
 fn run(run: &Run) -> v1::read_response::Run {

@@ -1,22 +1,20 @@
-//! Subjects: their payloads for readers, and the proof that their keys are destroyed.
+//! Subjects: the proof that their keys are destroyed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::admission::Account;
-use anabranch_base::keys::{Plain, plain};
+use anabranch_core::RegionName;
 use anabranch_core::atlas::members::Status as Standing;
-use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX, SUBJECT};
-use anabranch_core::{EventView, RegionName};
+use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_engine::gateway::Failed;
+use anabranch_engine::gateway::route::{Ask, decoded};
 use anabranch_engine::gateway::validate::check_group;
-use anabranch_engine::shard::{Shard, ShardState};
-use anabranch_log::store::StoreError;
+use anabranch_engine::shard::Shard;
+use anabranch_proto::Message;
 use anabranch_proto::v1::erasure_request::Reach;
 use anabranch_proto::v1::erasure_response::Node;
-use anabranch_proto::v1::retention_client::RetentionClient;
-use anabranch_proto::v1::{ErasureRequest, ErasureResponse, RecordedEvent};
-use bytes::Bytes;
+use anabranch_proto::v1::{ErasureRequest, ErasureResponse};
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 use tonic::Status;
@@ -30,24 +28,6 @@ const STREAMS_MAX: usize = 1_000;
 /// Longest wait for a node, and for the leader of another region, which waits for its nodes.
 const NODE_WITHIN: Duration = Duration::from_secs(1);
 const REGION_WITHIN: Duration = Duration::from_millis(1_500);
-
-/// Puts the plain payload into the message that was made of `stored`, or marks it as forgotten.
-pub(super) fn reveal(
-    state: &ShardState,
-    stored: &EventView,
-    event: &mut RecordedEvent,
-) -> Result<(), StoreError> {
-    match plain(state.keys(), stored)? {
-        Plain::AsStored => {}
-        Plain::Decrypted(payload) => event.payload = payload,
-        Plain::Forgotten => {
-            event.payload = Bytes::new();
-            let subject = event.metadata.remove(SUBJECT).unwrap_or_default();
-            event.metadata.insert(FORGOTTEN.to_owned(), subject);
-        }
-    }
-    Ok(())
-}
 
 impl Api {
     pub(super) async fn handle_erasure(
@@ -91,10 +71,9 @@ impl Asking<'_> {
                 .partition(|(_, standing)| *standing == Standing::Sealed)
         });
         let ask = |(region, _): (RegionName, Standing)| async move {
-            let answer = self
-                .api
-                .call_in(&region, ERASURE, &self.request(Reach::Region), REGION_WITHIN)
-                .await;
+            let request = self.request(Reach::Region).encode_to_vec();
+            let answer =
+                self.api.call_in(&region, ERASURE, request, REGION_WITHIN).await.and_then(decoded);
             answer.unwrap_or_else(|status| of_node(&region, 0, Err(status.message().to_owned())))
         };
         let (here, mut answers) = join(self.region(), join_all(others.into_iter().map(ask))).await;
@@ -119,9 +98,9 @@ impl Asking<'_> {
     }
 
     async fn other_node(&self, address: &str) -> Result<ErasureResponse, Status> {
-        let mut node = RetentionClient::new(self.api.gateway.leaders().channel(address)?);
-        let answer = timeout(NODE_WITHIN, node.erasure(self.request(Reach::Node))).await;
-        Ok(answer.map_err(|_| Status::unavailable("it does not answer"))??.into_inner())
+        let ask = Ask::once(ERASURE, tonic::Request::new(self.request(Reach::Node)));
+        let answer = timeout(NODE_WITHIN, self.api.gateway.ask_node(address, ask)).await;
+        decoded(answer.map_err(|_| Status::unavailable("it does not answer"))??)
     }
 
     async fn node(&self) -> ErasureResponse {

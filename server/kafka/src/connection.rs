@@ -7,13 +7,14 @@ use anabranch_base::admission::Caller;
 use anabranch_base::env::{Connection, GREETING_WITHIN, Remote};
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
-use anabranch_engine::gateway::{Credentials, Gateway, Pass};
+use anabranch_engine::gateway::{Counted, Credentials, Gateway, Pass};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use super::ahead::Ahead;
+use super::counted::{method_of, of_broken};
 use super::login::Sasl;
 use super::produce::Outcomes;
 use super::wire::{Broken, In, Out, Read};
@@ -186,16 +187,17 @@ impl Session {
         let is_served = |served: &&Served| {
             served.key == key && (served.oldest..=served.newest).contains(&version)
         };
-        let served = match (GREETINGS.iter().find(is_served), WORK.iter().find(is_served)) {
-            (Some(served), _) => served,
-            (_, Some(served)) => self.enter().await.map(|()| served)?,
-            _ if key == API_VERSIONS => {
-                let mut out = Out::to(&from, correlation);
-                list_versions(out.code(Some(Code::UnsupportedVersion)));
-                return Ok(Some(out.finish()));
-            }
-            _ => return Err(Broken::NotServed { key, version }),
-        };
+        let (served, is_work) =
+            match (GREETINGS.iter().find(is_served), WORK.iter().find(is_served)) {
+                (Some(served), _) => (served, false),
+                (_, Some(served)) => (served, true),
+                _ if key == API_VERSIONS => {
+                    let mut out = Out::to(&from, correlation);
+                    list_versions(out.code(Some(Code::UnsupportedVersion)));
+                    return Ok(Some(out.finish()));
+                }
+                _ => return Err(Broken::NotServed { key, version }),
+            };
         from.version = version;
         from.is_flexible = version >= served.flexible_from;
         from.tags()?;
@@ -204,7 +206,17 @@ impl Session {
         if key != API_VERSIONS {
             out.tags();
         }
-        Ok((served.handler)(self, from, &mut out).await?.then(|| out.finish()))
+        let method = method_of(key).filter(|_| is_work);
+        let counted = method.map(|method| Counted::begin(self.gateway().admission(), method));
+        let entered = if is_work { self.enter().await } else { Ok(()) };
+        let handled = match entered {
+            Ok(()) => (served.handler)(self, from, &mut out).await,
+            Err(refusal) => Err(refusal.into()),
+        };
+        if let Some(counted) = counted {
+            counted.end_as(handled.as_ref().err().map_or(out.outcome, of_broken));
+        }
+        Ok(handled?.then(|| out.finish()))
     }
 
     /// Logs in a client that has not used SASL, or renews its pass.

@@ -48,7 +48,8 @@ struct Wanted {
 #[derive(Clone)]
 enum Content {
     Nothing,
-    Records(Vec<u8>),
+    /// A batch, and the number of its records.
+    Records(Vec<u8>, usize),
     /// Deleted events up to the end.
     Deleted,
     /// Deleted events, of which the last is not found yet.
@@ -92,6 +93,10 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
         let fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
         drop(turn);
+        // The read may have waited, and found records from after a revocation.
+        if kafka.gateway().renew(&mut session.pass)? {
+            continue;
+        }
         let mut ahead = Vec::new();
         let mut logs = Vec::new();
         let mut has_category = false;
@@ -107,7 +112,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         }
         session.ahead.follow(&kafka, ahead);
         let has = |is: fn(&Fetched) -> bool| wire::entries(&fetched).any(is);
-        if !wants_some || has(|one| matches!(one, Err(_) | Ok((_, Content::Records(_))))) {
+        if !wants_some || has(|one| matches!(one, Err(_) | Ok((_, Content::Records(..))))) {
             break fetched;
         }
         let is_searching = has(|one| matches!(one, Ok((_, Content::Searching))));
@@ -127,7 +132,10 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         out.code(fetched.as_ref().err().copied());
         let (first, end, batch) = fetched.map_or((-1, -1, Vec::new()), |(held, content)| {
             let batch = match content {
-                Content::Records(batch) => batch,
+                Content::Records(batch, records) => {
+                    kafka.gateway().count_read(records);
+                    batch
+                }
                 // Such a batch takes a consumer to the end, so that its lag is 0.
                 Content::Deleted => batch::encode(held.end - 1, held.end, NO_EPOCH, &[]),
                 Content::Nothing | Content::Searching => Vec::new(),
@@ -201,7 +209,9 @@ impl Kafka {
             self.read(&partition, offset.max(held.start)..held.end, bytes.min(*room))?;
         *room = room.saturating_sub(bytes);
         let content = match records.first() {
-            Some((first, _)) => Content::Records(batch::encode(*first, next, epoch, &records)),
+            Some((first, _)) => {
+                Content::Records(batch::encode(*first, next, epoch, &records), records.len())
+            }
             None if next >= held.end => Content::Deleted,
             None => Content::Searching,
         };

@@ -11,17 +11,20 @@ mod ahead;
 mod batch;
 mod connection;
 mod coordinator;
+mod counted;
 mod epochs;
 mod fetch;
 mod groups;
 mod list_offsets;
 mod login;
+mod lost;
 mod memo;
 mod once;
 mod partition;
 mod produce;
 mod progress;
 mod record;
+mod stranded;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -32,7 +35,6 @@ pub use coordinator::Coordinator;
 
 use std::sync::Arc;
 
-use anabranch_api::Api;
 use anabranch_base::env::Listener;
 use anabranch_engine::gateway::Gateway;
 use anabranch_engine::shard::ShardState;
@@ -47,8 +49,8 @@ use topics::Partition;
 
 /// Parts that the port is served from.
 pub struct Parts {
-    /// The node's own services.
-    pub api: Api,
+    /// The node's gateway.
+    pub gateway: Gateway,
     /// Place for the offsets of category topics.
     pub states: Arc<SharedStates>,
     /// Name of the installation.
@@ -59,7 +61,7 @@ pub struct Parts {
 
 /// Things that all connections share.
 struct Kafka {
-    api: Api,
+    gateway: Gateway,
     offsets: Arc<Offsets>,
     cluster: String,
     distance: i32,
@@ -72,7 +74,7 @@ struct Kafka {
 
 impl Kafka {
     fn gateway(&self) -> &Gateway {
-        self.api.gateway()
+        &self.gateway
     }
 
     /// Returns the applied state. The global order is that of one log, so this protocol needs a region with one shard.
@@ -101,15 +103,12 @@ async fn serve_until(
     parts: Parts,
     stop: &mut (dyn Future<Output = ()> + Send + Unpin),
 ) {
-    let Parts { api, states, cluster, distance } = parts;
+    let Parts { gateway, states, cluster, distance } = parts;
     let stopping = watch::Sender::new(false);
-    let (offsets, counting) = Offsets::open(
-        Arc::clone(api.gateway().shard_of_access().state()),
-        states,
-        stopping.subscribe(),
-    );
+    let (offsets, counting) =
+        Offsets::open(Arc::clone(gateway.shard_of_access().state()), states, stopping.subscribe());
     let kafka = Arc::new(Kafka {
-        api,
+        gateway,
         offsets,
         cluster,
         distance,
@@ -122,6 +121,7 @@ async fn serve_until(
         let mut incoming =
             kafka.gateway().connections(listener, "kafka").take_until(Box::pin(stop));
         let mut open = JoinSet::new();
+        open.spawn(stranded::keep_converting(Arc::clone(&kafka)));
         while let Some(Ok(stream)) = incoming.next().await {
             while open.try_join_next().is_some() {}
             open.spawn(connection::serve(Arc::clone(&kafka), stream));

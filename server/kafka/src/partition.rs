@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use anabranch_base::keys::plain;
 use anabranch_core::Dot;
 use anabranch_core::kafka::kind::adds_partition;
 use anabranch_core::kafka::{Code, topic_stream};
+use anabranch_engine::gateway::read::payload;
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::offsets::NotBuilt;
@@ -156,7 +156,10 @@ impl Kafka {
             }
             let page = self.page(partition, found.next, room - found.bytes)?;
             for one in page.into_iter().take((open.end - found.next) as usize) {
-                if let Some(one) = one.filter(|one| self.is_record(one)) {
+                if let Some(one) = one
+                    && !adds_partition(&one.event.stream, &one.event.kind)
+                    && let Some(plain) = payload(self.state(), &one).map_err(unreadable)?
+                {
                     // A bundle has one stamp and one epoch.
                     if matches!(partition, Partition::Log(_))
                         && bundle.replace(one.stamp()) != Some(one.stamp())
@@ -167,10 +170,7 @@ impl Kafka {
                         }
                         found.epoch = epoch;
                     }
-                    let record = record_of(
-                        &one,
-                        plain(self.state().keys(), &one.event).map_err(unreadable)?,
-                    );
+                    let record = record_of(&one, plain);
                     found.bytes += record.bytes();
                     found.records.push((found.next, record));
                 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::Held;
+use anabranch_base::admission::{self, Held};
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::ProducerTag;
@@ -17,7 +17,7 @@ use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::transaction::Sequences;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Limits, Refusal, Request};
-use anabranch_engine::gateway::{AppendError, Call};
+use anabranch_engine::gateway::{AppendError, Call, outcome_of};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -161,8 +161,9 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
             written.into_iter().map(|written| Ok(written?.offset.cast_signed())).collect()
         }
     };
+    let worst = offsets.iter().filter_map(|offset| Some(offset.as_ref().err()?.2)).max();
     if acks == 0 {
-        return if offsets.iter().all(Result::is_ok) { Ok(false) } else { Err(Broken::NotWritten) };
+        return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));
     }
     let mut offsets = offsets.into_iter().zip(firsts);
     out.by_topic(topics, |out, ()| {
@@ -174,6 +175,8 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
         out.since(8, |out| out.length(0).optional_text(fault.map(|fault| &*fault.1)))
     });
     out.throttle(1);
+    // The codes cannot tell a quota from an outage.
+    out.outcome = worst.unwrap_or(admission::Outcome::Ok);
     Ok(true)
 }
 
@@ -296,7 +299,8 @@ impl Session {
         }
         // The region may remember only later batches of the producer.
         writer.find(retry, &submission(None, events).into()).await?.map_err(|_| {
-            Fault::new(Code::NotEnoughReplicas, "the batch before this one is not written yet")
+            let why = "the batch before this one is not written yet";
+            Fault(Code::NotEnoughReplicas, why.to_owned(), admission::Outcome::Refused)
         })
     }
 }
@@ -323,7 +327,7 @@ impl From<AppendError> for Fault {
             AppendError::Forgotten { .. } => Code::UnknownProducerId,
             AppendError::RegionsShort { .. } | AppendError::Unknown { .. } => Code::RequestTimedOut,
         };
-        Self::new(code, error)
+        Self(code, error.to_string(), outcome_of(&error.into()))
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_base::keys::Plain;
 use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY, parse_time};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Event, EventId};
+use anabranch_engine::gateway::read::Plain;
 use anabranch_log::store::PlacedEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,8 +1,8 @@
 use std::io::Write;
 
-use anabranch_base::keys::Plain;
 use anabranch_core::Limits;
 use anabranch_core::kafka::Code;
+use anabranch_engine::gateway::read::Plain;
 use anabranch_views::read::testing::Site;
 use bytes::Bytes;
 

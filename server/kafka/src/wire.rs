@@ -5,9 +5,12 @@
 //!
 //! Source: <https://kafka.apache.org/protocol>, KIP-482.
 
+use anabranch_base::admission::Outcome;
 use anabranch_core::codec::Put;
 use anabranch_core::kafka::Code;
 use bytes::{Buf, Bytes};
+
+use super::counted::of_code;
 
 /// Largest number of elements in all arrays of a request. Each takes far more memory than bytes.
 const ELEMENTS_MAX: usize = 32 * 1024;
@@ -22,7 +25,7 @@ pub(super) enum Broken {
     #[error("the request has {bytes} bytes, at most {limit} are allowed")]
     TooLarge { bytes: usize, limit: usize },
     #[error("a record that asks for no answer was not written")]
-    NotWritten,
+    NotWritten(Outcome),
     #[error(transparent)]
     Refused(#[from] anabranch_core::Refusal),
     #[error(transparent)]
@@ -40,19 +43,19 @@ pub(super) type Read<T> = Result<T, Broken>;
 /// Entries for partitions, by topic, in the order of a message.
 pub(super) type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
 
-/// Error for a client, with words for those versions that have room for them.
+/// Error for a client, with words for those versions that have room for them, and its outcome for the metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault(pub(super) Code, pub(super) String);
+pub(super) struct Fault(pub(super) Code, pub(super) String, pub(super) Outcome);
 
 impl Fault {
     pub(super) fn new(code: Code, why: impl ToString) -> Self {
-        Self(code, why.to_string())
+        Self(code, why.to_string(), of_code(code))
     }
 }
 
 impl From<Code> for Fault {
     fn from(code: Code) -> Self {
-        Self(code, format!("{code:?}"))
+        Self::new(code, format!("{code:?}"))
     }
 }
 
@@ -190,6 +193,8 @@ pub(super) fn varint(bytes: &mut Bytes) -> Read<u64> {
 /// An answer, as far as it is written.
 pub(super) struct Out {
     pub(super) version: i16,
+    /// Worst outcome of the codes so far.
+    pub(super) outcome: Outcome,
     is_flexible: bool,
     bytes: Vec<u8>,
 }
@@ -199,6 +204,7 @@ impl Out {
     pub(super) fn to(request: &In, correlation: i32) -> Self {
         let mut out = Self {
             version: request.version,
+            outcome: Outcome::Ok,
             is_flexible: request.is_flexible,
             bytes: Vec::with_capacity(128),
         };
@@ -252,6 +258,7 @@ impl Out {
         self.since(version, |out| out.i32(0))
     }
     pub(super) fn code(&mut self, code: Option<Code>) -> &mut Self {
+        self.outcome = self.outcome.max(code.map_or(Outcome::Ok, of_code));
         self.i16(code.map_or(0, |code| code as i16))
     }
     /// Writes a code, and from a version on its words.

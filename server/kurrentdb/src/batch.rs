@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use anabranch_base::admission::{Method, Outcome};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{EventId, Limits};
-use anabranch_engine::gateway::{Call, Over};
+use anabranch_engine::gateway::{Call, Counted, Over, outcome_of};
 use anabranch_proto::Message;
 use anabranch_proto::kurrentdb::{self as wire, Empty};
 use anabranch_proto::well_known::Any;
@@ -100,11 +101,9 @@ impl KurrentDb {
     /// Makes several appends as one. If that does not simply succeed, each is made by itself; their ids prevent doubles.
     async fn append_joined(&self, call: &Call, batches: &[Batch]) -> Option<Vec<Answer>> {
         let [first, _, ..] = batches else { return None };
-        let within = batches
-            .iter()
-            .map(|batch| batch.deadline)
-            .min()?
-            .checked_duration_since(Instant::now());
+        let began = Instant::now();
+        let within =
+            batches.iter().map(|batch| batch.deadline).min()?.checked_duration_since(began);
         let events = Vec::from_iter(batches.iter().flat_map(|batch| batch.gathered.events.clone()));
         let mut behind = events.len() as u64;
         let call = Call { within: Some(within?), ..call.clone() };
@@ -114,6 +113,7 @@ impl KurrentDb {
             .ok()
             .filter(|all| all.is_new)?;
         let answer = |batch: &Batch| {
+            call.pass.account.calls().count(Method::APPEND, Outcome::Ok, began.elapsed());
             behind -= batch.gathered.events.len() as u64;
             let revisions = all
                 .revisions
@@ -131,6 +131,7 @@ impl KurrentDb {
     }
 
     async fn append_batch(&self, call: &Call, mut batch: Batch) -> Answer {
+        let counted = Counted::begin(self.gateway().admission(), Method::APPEND);
         let response = batch.response();
         let within = batch.deadline.saturating_duration_since(Instant::now());
         let result = match batch.flaw {
@@ -139,6 +140,7 @@ impl KurrentDb {
                 Err(Status::deadline_exceeded("the time was over before the append began").into())
             }
             None if batch.gathered.is_too_large => {
+                counted.end_as(Outcome::Refused);
                 return Ok(wire::BatchResponse {
                     error: Some(beyond(&self.gateway().settings().limits)),
                     ..response
@@ -154,6 +156,11 @@ impl KurrentDb {
                 .await
             }
         };
+        counted.end_as(match &result {
+            Ok(_) => Outcome::Ok,
+            Err(Fault::Other(status)) => outcome_of(status),
+            Err(_) => Outcome::Refused,
+        });
         Ok(match result {
             Ok(written) => wire::BatchResponse { appended: Some(appended(&written)), ..response },
             Err(fault) => wire::BatchResponse { error: Some(error_of(fault)?), ..response },

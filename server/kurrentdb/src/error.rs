@@ -1,5 +1,7 @@
 //! Errors, in the form from which KurrentDB's clients make their typed exceptions. Some clients parse the texts.
 
+use std::sync::Arc;
+
 use anabranch_core::sequencer::Expected;
 use anabranch_core::{Limits, Refusal};
 use anabranch_log::store::StoreError;
@@ -32,11 +34,14 @@ pub(super) fn reword(path: &str, status: Status) -> Option<Status> {
 /// Returns a status of our API without its details. A client that does not know them would not try again.
 pub(super) fn plain(status: Status) -> Status {
     let message = status.message();
-    match status.code() {
+    let mut plain = match status.code() {
         Code::PermissionDenied => exception(Code::PermissionDenied, message, "access-denied", &[]),
         Code::ResourceExhausted => Status::unavailable(message),
         code => Status::new(code, message),
-    }
+    };
+    // The metrics need the details. A source is not sent.
+    plain.set_source(Arc::new(status));
+    plain
 }
 
 pub(super) fn refused(refusal: impl Into<Refusal>) -> Status {

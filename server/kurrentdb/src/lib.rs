@@ -10,7 +10,6 @@
 
 mod batch;
 mod discovery;
-mod erased;
 mod error;
 pub mod event;
 mod filter;

@@ -12,9 +12,9 @@ use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, ReadOrder};
 use anabranch_engine::gateway::Pass;
+use anabranch_engine::gateway::read::is_deleted_by_now;
 use anabranch_proto::kurrentdb::read_request::Options;
 use anabranch_proto::kurrentdb::read_response::{Checkpoint, Content, Progress};
-use anabranch_proto::v1::events_server::Events;
 use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::well_known::Timestamp;
@@ -25,6 +25,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use tonic::Status;
 
+use super::KurrentDb;
 use super::error::{deleted, missing, plain, refused, unreadable};
 use super::event::{IMPORTED_FROM, Uuids, dot_in, name_of, named};
 use super::filter::{Filter, Source};
@@ -32,7 +33,6 @@ use super::position::{Log, Place, Side};
 use super::show::Show;
 use super::streams::position;
 use super::write::State;
-use super::{KurrentDb, on_behalf};
 
 /// Number of events in a window of a filter, unless the client says another.
 const WINDOW: u32 = 32;
@@ -238,12 +238,8 @@ impl KurrentDb {
         pass: &Arc<Pass>,
         request: v1::ReadRequest,
     ) -> Result<Frames, Status> {
-        Ok(Events::read(&self.api, on_behalf(pass, request))
-            .await
-            .map_err(plain)?
-            .into_inner()
-            .map_err(plain)
-            .boxed())
+        let frames = self.api.handle_read(Arc::clone(pass), None, request).await.map_err(plain)?;
+        Ok(frames.map_err(plain).boxed())
     }
 
     /// Returns the state of a stream that the caller may read, and that is not closed for good.
@@ -376,11 +372,13 @@ impl Reading {
     async fn next(&mut self) -> Result<Option<Content>, Status> {
         loop {
             match self.due.next() {
-                Some(Due::Event(event)) if self.show.door.is_deleted_by_now(&event) => {
+                Some(Due::Event(event)) if is_deleted_by_now(self.show.door.state(), &event) => {
                     self.is_short = true
                 }
                 Some(Due::Event(event)) => {
-                    return Ok(Some(Content::Event(self.show.event(event).await?)));
+                    let event = self.show.event(event).await?;
+                    self.show.door.gateway().count_read(1);
+                    return Ok(Some(Content::Event(event)));
                 }
                 Some(Due::Ready(content)) => return Ok(Some(content)),
                 Some(Due::Failed(status)) => return Err(status),

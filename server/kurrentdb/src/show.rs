@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anabranch_core::EventId;
 use anabranch_core::atlas::access::Verb;
 use anabranch_engine::gateway::Pass;
+use anabranch_engine::gateway::read::redact;
 use anabranch_proto::v1::read_request::{From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::{kurrentdb as wire, v1};
@@ -47,7 +48,7 @@ impl Show {
         &self,
         mut event: v1::RecordedEvent,
     ) -> Result<wire::ReadEvent, Status> {
-        self.door.redact(&mut event);
+        redact(self.door.state(), &mut event);
         let position = self.position_of(&event);
         let (event, link) = if Source::of(&self.source).has_links() {
             let link = self.link_to(&event, position);

@@ -1,5 +1,6 @@
 //! The service `Streams`.
 
+use anabranch_base::admission::Outcome;
 use anabranch_core::sequencer::Expected;
 use anabranch_proto::kurrentdb::append_response::Wrong;
 use anabranch_proto::kurrentdb::streams_server::Streams;
@@ -44,13 +45,20 @@ impl Streams for KurrentDb {
             }
         }
         self.gateway().renew(&mut call.pass).map_err(refused)?;
-        Ok(Response::new(match self.append_events(&call, gathered.events, vec![check]).await {
-            Ok(written) => wire::AppendResponse { appended: Some(appended(&written)), wrong: None },
-            Err(Fault::Wrong(wrong)) if !wrong[0].is_of_deleted() => {
-                wire::AppendResponse { appended: None, wrong: Some(wrong_of(&wrong[0])) }
-            }
-            Err(fault) => return Err(status_of(fault)),
-        }))
+        let mut response =
+            Response::new(match self.append_events(&call, gathered.events, vec![check]).await {
+                Ok(written) => {
+                    wire::AppendResponse { appended: Some(appended(&written)), wrong: None }
+                }
+                Err(Fault::Wrong(wrong)) if !wrong[0].is_of_deleted() => {
+                    wire::AppendResponse { appended: None, wrong: Some(wrong_of(&wrong[0])) }
+                }
+                Err(fault) => return Err(status_of(fault)),
+            });
+        if response.get_ref().wrong.is_some() {
+            response.extensions_mut().insert(Outcome::Refused);
+        }
+        Ok(response)
     }
 
     async fn batch_append(

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use anabranch_api::{is_repeat, outcome_of};
-use anabranch_base::admission::{Held, Method, Outcome};
+use anabranch_api::is_repeat;
+use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
 use anabranch_core::event::ContentHash;
 use anabranch_core::region::{Known, RequestKey};
@@ -127,8 +127,7 @@ impl KurrentDb {
 
     /// Adds an event to an append.
     pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
-        subject::check(&event.kind, &event.metadata).map_err(Status::invalid_argument)?;
-        subject::lift(&event.kind, &mut event.metadata);
+        subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
         let limits = &self.gateway().settings().limits;
         let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());
         to.bytes +=
@@ -171,23 +170,6 @@ impl KurrentDb {
 
     /// Appends what a client has sent. `checks` are about any streams.
     pub(super) async fn append_events(
-        &self,
-        call: &Call,
-        events: Vec<Event>,
-        checks: Vec<Expectation>,
-    ) -> Result<Written, Fault> {
-        let began = Instant::now();
-        let result = self.route(call, events, checks).await;
-        let outcome = match &result {
-            Ok(_) => Outcome::Ok,
-            Err(Fault::Other(status)) => outcome_of(status),
-            Err(_) => Outcome::Refused,
-        };
-        call.pass.account.calls().count(Method::APPEND, outcome, began.elapsed());
-        result
-    }
-
-    async fn route(
         &self,
         call: &Call,
         events: Vec<Event>,

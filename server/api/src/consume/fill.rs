@@ -3,22 +3,19 @@
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
-use anabranch_base::keys::may_be_encrypted;
 use anabranch_core::Dot;
-use anabranch_core::atlas::access::Verb;
 use anabranch_core::groups::{Outcome, Receipt, Settings};
 use anabranch_engine::gateway::Pass;
+use anabranch_engine::gateway::read::{Plain, leased, reveal};
 use anabranch_engine::shard::ShardState;
-use anabranch_proto::convert::{Place, recorded_event, refusal_status};
+use anabranch_proto::convert::{Place, recorded_event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::delivery::Stored;
 use anabranch_views::read::groups::{AtHand, visit};
-use anabranch_views::read::is_deleted_in;
 use bytes::BytesMut;
 use tonic::Status;
 
-use crate::refusal::of_read;
-use crate::subjects::reveal;
+use crate::read::not_read;
 
 /// Size of the buffers that the events of an answer share.
 const COPY_BYTES: usize = 8 * 1024;
@@ -55,7 +52,6 @@ impl Filling {
     ) -> Result<Filled, Status> {
         let Self { state, settings, pass, takes_stored } = self;
         let mut deleted = Vec::new();
-        let mut allowed = Ok(());
         // Without a copy, each small event would keep its whole bundle in memory.
         let mut copies = BytesMut::new();
         let mut copy = |bytes: &[u8]| {
@@ -67,15 +63,14 @@ impl Filling {
         };
         let visited = visit(state.store(), at_hand, dots(receipts), |nth, source, event| {
             let bundle = source.bundle();
-            if !settings.has(event.stream) || is_deleted_in(&**state, bundle, event) {
+            let payload =
+                if settings.has(event.stream) { leased(state, pass, bundle, event)? } else { None };
+            let Some(payload) = payload else {
                 deleted.push((receipts[nth].clone(), Outcome::Done));
                 return Ok(());
-            }
-            if allowed.is_ok() {
-                allowed = pass.check_on(Verb::Consume, event.stream);
-            }
+            };
             let (position, revision) = source.numbers(event);
-            if *takes_stored && !may_be_encrypted(event.payload) {
+            if *takes_stored && matches!(payload, Plain::AsStored) {
                 let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
                 deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
                 return Ok(());
@@ -84,10 +79,10 @@ impl Filling {
             let mut recorded =
                 recorded_event(bundle.origin(), bundle.stamp(), &view, revision, place);
             recorded.payload = copy(event.payload);
-            reveal(state, &view, deliveries[nth].event.insert(Box::new(recorded)))
+            reveal(payload, deliveries[nth].event.insert(Box::new(recorded)));
+            Ok(())
         });
-        allowed.map_err(refusal_status)?;
-        visited.map_err(|error| of_read(error.into()))?;
+        visited.map_err(not_read)?;
         Ok((deliveries, deleted))
     }
 }

@@ -7,11 +7,26 @@ use anabranch_core::Durations;
 /// Start of the path of every counted method. Service and method follow.
 const PATH: &str = "/anabranch.v1.";
 
-/// Path of the reads of KurrentDB's clients. They count as ours, and so do their appends.
-const KURRENTDB_READ: &str = "/event_store.client.streams.Streams/Read";
+/// Ends of the paths of KurrentDB's calls, and the methods that they count as.
+const KURRENTDB: [(&str, &str); 14] = [
+    ("Streams/Append", "Events/Append"),
+    ("Streams/Read", "Events/Read"),
+    ("Streams/BatchAppend", "Events/AppendMany"),
+    ("Streams/Delete", "Retention/Truncate"),
+    ("Streams/Tombstone", "Retention/Truncate"),
+    ("StreamsService/AppendSession", "Events/Append"),
+    ("StreamsService/AppendRecords", "Events/Append"),
+    ("PersistentSubscriptions/Read", "Groups/Fetch"),
+    ("PersistentSubscriptions/Create", "Groups/Create"),
+    ("PersistentSubscriptions/Update", "Groups/Change"),
+    ("PersistentSubscriptions/Delete", "Groups/Change"),
+    ("PersistentSubscriptions/ReplayParked", "Groups/Change"),
+    ("PersistentSubscriptions/GetInfo", "Groups/Describe"),
+    ("PersistentSubscriptions/List", "Groups/List"),
+];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 44] = [
+const METHODS: [(&str, &str); 50] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -38,6 +53,7 @@ const METHODS: [(&str, &str); 44] = [
     ("Retention", "SetRule"),
     ("Retention", "ListRules"),
     ("Retention", "Erasure"),
+    ("Retention", "DeletedIds"),
     ("Classes", "Get"),
     ("Classes", "List"),
     ("Classes", "Declare"),
@@ -56,6 +72,12 @@ const METHODS: [(&str, &str); 44] = [
     ("Cluster", "ChangeMembership"),
     ("Cluster", "ChangeRegion"),
     ("Cluster", "Upgrade"),
+    // Only Kafka's clients call these.
+    ("Events", "Fetch"),
+    ("Kafka", "Metadata"),
+    ("Kafka", "Groups"),
+    ("Kafka", "Transactions"),
+    ("Kafka", "Admin"),
 ];
 
 /// A method of the API.
@@ -72,8 +94,16 @@ impl Method {
 
     /// Returns the method with this path; `None` for services that are not ours, such as health checks.
     pub fn at(path: &str) -> Option<Self> {
-        let ours = path.strip_prefix(PATH).or((path == KURRENTDB_READ).then_some("Events/Read"));
-        let (service, name) = ours?.split_once('/')?;
+        let of_kurrentdb = || {
+            let (_, end) = path.rsplit_once('.')?;
+            KURRENTDB.iter().find(|(known, _)| *known == end).map(|(_, ours)| *ours)
+        };
+        Self::named(path.strip_prefix(PATH).or_else(of_kurrentdb)?)
+    }
+
+    /// Returns the method with a name such as `Events/Append`.
+    pub fn named(name: &str) -> Option<Self> {
+        let (service, name) = name.split_once('/')?;
         METHODS.iter().position(|known| *known == (service, name)).map(Self)
     }
 
@@ -88,8 +118,8 @@ impl Method {
     }
 }
 
-/// Outcome of a call, as seen by those who promise that the service is available.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Outcome of a call, as seen by those who promise that the service is available. A greater one is worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// It succeeded.
     Ok,
@@ -170,7 +200,8 @@ mod tests {
                 }
             }
         }
-        assert_eq!(METHODS.len(), wanted.len(), "a method was removed");
+        let first_of_kafka = Method::named("Events/Fetch").unwrap();
+        assert_eq!(first_of_kafka.0, wanted.len(), "a method was removed");
         assert_eq!(Method::at("/grpc.health.v1.Health/Check"), None);
         assert_eq!((Method::APPEND.service(), Method::APPEND.name()), ("Events", "Append"));
     }

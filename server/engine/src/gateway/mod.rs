@@ -1,4 +1,4 @@
-//! The gateway: appending, as every protocol shares it.
+//! The gateway: appending and [reading](read), as every protocol shares them.
 //!
 //! A protocol reads its callers' messages, asks the gateway and writes answers in its own words. It need
 //! not know which node leads, which shard a stream is in, or which region is its home. `anabranch.v1`
@@ -23,17 +23,21 @@
 //!
 //! A [`Refusal`] means that nothing was written. An append that may have been written is never called
 //! refused ([`AppendError`]). Nodes and regions pass appends on in messages of `anabranch.v1`.
-//! Those conversions are in `wire`; nothing else here knows a protocol's words.
+//! Those conversions are in `wire`; nothing here knows the words of another protocol.
 
 mod access;
 mod append;
 pub mod carry;
+mod counted;
 mod failure;
+mod first_release;
 pub mod forward;
 mod groups;
 mod hand_over;
 mod neighbours;
+pub mod read;
 mod rights;
+pub mod route;
 mod schemas;
 mod settings;
 mod shards;
@@ -47,6 +51,7 @@ pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password
 pub use append::{Append, Appended, Call};
 pub use append::{in_some_shards, with_margin};
 pub use carry::{AnswerCall, Coordinate};
+pub use counted::{Counted, outcome_of};
 pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
 pub use neighbours::{Leader, Neighbour};
@@ -74,7 +79,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::shard::Shard;
 use carry::Tally;
-use forward::Leaders;
+use route::Leaders;
 
 /// Parts that a gateway is made of.
 pub struct Parts {
@@ -120,6 +125,8 @@ struct Inner {
     dispatches: BTreeMap<ShardId, parking_lot::Mutex<groups::Dispatches>>,
     coordinator: OnceLock<Arc<dyn Coordinate>>,
     schemas: Schemas,
+    /// Time at which the other regions last named no node of release 0.1.
+    no_old_node_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     stopping: CancellationToken,
     /// True once the region goes on without this node.
     has_left: watch::Sender<bool>,
@@ -152,6 +159,7 @@ impl Gateway {
             dispatches: shards.keys().map(|shard| (*shard, Default::default())).collect(),
             coordinator: OnceLock::new(),
             schemas: Schemas::default(),
+            no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),
             has_left: watch::Sender::new(false),
             identity,
@@ -200,10 +208,6 @@ impl Gateway {
     /// The node's gossip, if it runs.
     pub fn gossip(&self) -> Option<Gossip> {
         self.inner.gossip.borrow().clone()
-    }
-    /// Connections to the nodes that lead, for questions that only a leader can answer.
-    pub fn leaders(&self) -> &Leaders {
-        &self.inner.leaders
     }
     /// Appends that were carried to and from other regions.
     pub fn carried(&self) -> &Tally {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Deposit, Held};
 use anabranch_core::EventId;
+use anabranch_engine::gateway::read::is_deleted_by_now;
 use anabranch_proto::{Message, v1};
 use parking_lot::Mutex;
 use tonic::Status;
@@ -37,7 +38,9 @@ impl Unsent {
     pub(super) async fn take(&self, door: &KurrentDb) -> Result<Option<v1::RecordedEvent>, Status> {
         let kept = self.kept.lock().take();
         match kept.and_then(|kept| kept.withdraw().ok()) {
-            Some((event, _)) => Ok(Some(event).filter(|event| !door.is_deleted_by_now(event))),
+            Some((event, _)) => {
+                Ok(Some(event).filter(|event| !is_deleted_by_now(door.state(), event)))
+            }
             None => door.event_at(&door.gateway().own_pass(), &self.stream, self.revision).await,
         }
     }

@@ -19,7 +19,8 @@ pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) ->
     event.is_stub() || is_cut(view, bundle.origin(), event.seq, event.stream, event.kind)
 }
 
-fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
+/// Does the same as [`is_deleted`], for an event that is not a stub.
+pub fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &str) -> bool {
     view.region(|region| {
         let deleted = region.retention().deleted();
         !deleted.is_empty()

@@ -98,18 +98,18 @@ pub fn by_dots<T>(
     visit(store, &AtHand::default(), dots.iter().collect(), |_, source, event| {
         let event = source.keep(event);
         found.insert(event.dot(), keep(event));
-        Ok(())
+        Ok::<_, StoreError>(())
     })?;
     Ok(found)
 }
 
 /// Shows `visitor` each of these events that the store holds, with its place in `dots`. Reads each bundle once.
-pub fn visit(
+pub fn visit<E: From<StoreError>>(
     store: &Store,
     at_hand: &AtHand,
     dots: Vec<&Dot>,
-    mut visitor: impl FnMut(usize, &BundleRef, &EventRef<'_>) -> Result<(), StoreError>,
-) -> Result<(), StoreError> {
+    mut visitor: impl FnMut(usize, &BundleRef, &EventRef<'_>) -> Result<(), E>,
+) -> Result<(), E> {
     let mut dots: Vec<_> = dots.into_iter().zip(0..).collect();
     dots.sort_unstable();
     let mut dots = dots.into_iter().peekable();

@@ -38,7 +38,7 @@ pub use reader::oldest;
 pub use stream::revisions;
 
 pub use abroad::cut_abroad;
-pub use deleted::{is_deleted, is_deleted_in};
+pub use deleted::{is_cut, is_deleted, is_deleted_in};
 pub use error::ReadError;
 pub use filter::Filter;
 pub use reader::{Content, Frame, Reader};

@@ -1,0 +1,173 @@
+//! Reading for a caller: permissions, deleted events, decryption and counts. A protocol only encodes what it gets here.
+//!
+//! | events are found by | function | used by |
+//! |---|---|---|
+//! | target and cursor | [`Gateway::read`] | `Events.Read`, KurrentDB's reads, the console |
+//! | lease | [`leased`] | consumer groups by gRPC and on lanes, KurrentDB's persistent subscriptions |
+//! | offset | [`payload`] | Kafka's fetches |
+
+pub use anabranch_base::keys::Plain;
+
+use std::sync::Arc;
+
+use anabranch_base::keys::{may_be_encrypted, names_in, plain};
+use anabranch_core::atlas::access::Verb;
+use anabranch_core::subject::{FORGOTTEN, SUBJECT};
+use anabranch_core::{Bundle, Context, Dot, EventRef, ReadOrder, Refusal};
+use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_proto::v1::RecordedEvent;
+use anabranch_views::read::{
+    self, Content, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted, is_deleted_in,
+};
+use bytes::Bytes;
+
+use super::{Gateway, Pass, Taken, seen_in};
+use crate::shard::{Shard, ShardState};
+
+/// Reason why a caller gets no events.
+#[derive(Debug, thiserror::Error)]
+pub enum NotRead {
+    /// The caller lacks a permission, has used up a quota, or has seen events that are lost.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The read has failed.
+    #[error(transparent)]
+    Failed(#[from] ReadError),
+}
+
+impl From<StoreError> for NotRead {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// A read in progress.
+pub struct Reading {
+    reader: Reader<ShardState>,
+    /// Any shard: all of them share the keys.
+    state: Arc<ShardState>,
+    _quotas: Vec<Taken>,
+}
+
+impl Gateway {
+    /// Begins a read of the events that the caller may read. The read must end when [`renew`](Self::renew) finds a change.
+    #[anabranch_base::boxed]
+    pub async fn read(&self, pass: &Pass, mut spec: Spec) -> Result<Reading, NotRead> {
+        pass.check_some(&Verb::Read.on(spec.target.streams()))?;
+        spec.filter.reader = pass.permissions().cloned();
+        let quotas = if spec.follow { pass.subscription()? } else { Vec::new() };
+        // Positions of the global order count the events of all shards.
+        let shards = self.shards().of_target(match spec.order {
+            ReadOrder::Regional => &spec.target,
+            ReadOrder::Global => &Target::All,
+        });
+        let state = Arc::clone(self.shards().first().state());
+        // Runs are stored bytes, which may be encrypted.
+        spec.runs &= state.keys().is_none();
+        let session = spec.session;
+        spec.session = seen_in_all(&session, &shards)?;
+        if let read::From::Cursor(cursor) = &mut spec.from {
+            cursor.context = seen_in_all(&cursor.context, &shards)?;
+        }
+        let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
+        let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
+        let reader = reader.having_seen(&session).on_account(Arc::clone(&pass.account));
+        Ok(Reading { reader, state, _quotas: quotas })
+    }
+
+    /// Counts events that are sent to a caller. A protocol may read more than it sends.
+    pub fn count_read(&self, events: usize) {
+        // The count is shown for the node.
+        self.shards().first().state().tally().read(events);
+    }
+}
+
+/// Returns the part of a session or a cursor that is in these shards.
+fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Refusal> {
+    let mut all = Context::new();
+    for shard in shards {
+        all.merge(&seen_in(seen, shard)?);
+    }
+    Ok(all)
+}
+
+impl Reading {
+    /// Does the same as [`Reader::next`], and adds the payload of each event of a batch. Runs are sent as they are stored.
+    #[anabranch_base::boxed]
+    pub async fn next_frame(&mut self) -> Result<Option<(Frame, Vec<Plain>)>, ReadError> {
+        let Some(frame) = self.reader.next().await? else { return Ok(None) };
+        let mut payloads = Vec::new();
+        match &frame.content {
+            Content::Batch(events) => {
+                payloads.reserve_exact(events.len());
+                for one in events {
+                    payloads.push(plain(self.state.keys(), &one.event.event)?);
+                }
+            }
+            Content::Runs(runs) => {
+                // Only a node without a master key sends runs. It may have been restored without its keys.
+                if let Some(name) = runs.iter().flat_map(|run| names_in(run.slice.bundle())).next()
+                {
+                    return Err(StoreError::KeyMissing { subject: name.subject.to_string() }.into());
+                }
+            }
+            Content::CaughtUp | Content::FellBehind | Content::Heartbeat { .. } => {}
+        }
+        Ok(Some((frame, payloads)))
+    }
+}
+
+/// Returns the payload of an event for a member of a consumer group; `None` if the event is deleted.
+#[inline]
+pub fn leased(
+    state: &ShardState,
+    pass: &Pass,
+    bundle: &Bundle,
+    event: &EventRef<'_>,
+) -> Result<Option<Plain>, NotRead> {
+    if is_deleted_in(state, bundle, event) {
+        return Ok(None);
+    }
+    pass.check_on(Verb::Consume, event.stream)?;
+    if !may_be_encrypted(event.payload) {
+        return Ok(Some(Plain::AsStored));
+    }
+    Ok(Some(plain(state.keys(), &bundle.view(event))?))
+}
+
+/// Returns the payload of an event for a caller who may read its whole category; `None` if the event is deleted.
+#[inline]
+pub fn payload(state: &ShardState, one: &PlacedEvent) -> Result<Option<Plain>, StoreError> {
+    if is_deleted(state, one) { Ok(None) } else { plain(state.keys(), &one.event).map(Some) }
+}
+
+/// Puts a payload into the message that was made of the stored event, or marks the event as forgotten.
+#[inline]
+pub fn reveal(payload: Plain, event: &mut RecordedEvent) {
+    match payload {
+        Plain::AsStored => {}
+        Plain::Decrypted(payload) => event.payload = payload,
+        Plain::Forgotten => {
+            event.payload = Bytes::new();
+            let subject = event.metadata.remove(SUBJECT).unwrap_or_default();
+            event.metadata.insert(FORGOTTEN.to_owned(), subject);
+        }
+    }
+}
+
+/// Returns true if an event was deleted while it waited in memory for a client.
+pub fn is_deleted_by_now(state: &ShardState, event: &RecordedEvent) -> bool {
+    let dot = || Dot::try_from(event.dot.clone()?).ok();
+    !state.region(|region| region.retention().deleted().is_empty())
+        && dot()
+            .is_some_and(|dot| is_cut(state, &dot.origin, dot.seq, &event.stream, &event.r#type))
+}
+
+/// Removes the payload if its subject was forgotten while the event waited in memory for a client.
+pub fn redact(state: &ShardState, event: &mut RecordedEvent) {
+    if let Some(keys) = state.keys()
+        && event.metadata.get(SUBJECT).is_some_and(|subject| keys.is_forgotten(subject))
+    {
+        reveal(Plain::Forgotten, event);
+    }
+}
