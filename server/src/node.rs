@@ -262,7 +262,7 @@ impl Node {
             serve_kafka(
                 listener,
                 kafka::Parts {
-                    api: api.clone(),
+                    gateway: gateway.clone(),
                     states,
                     cluster: config.cluster.clone(),
                     distance,

@@ -6,10 +6,10 @@ use anabranch_core::Request as Events;
 use anabranch_core::atlas::access::{Change, Holder, Rule, Setting, check_name};
 use anabranch_core::sequencer::Submission;
 use anabranch_engine::gateway::forward::passed_on;
+use anabranch_engine::gateway::route::Ask;
 use anabranch_engine::gateway::{Append, Failed, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
-use anabranch_proto::v1::access_client::AccessClient;
 use anabranch_proto::v1::access_server::Access;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -131,9 +131,8 @@ impl Api {
                 wanted: Some(Rule::OPERATE.into()),
                 session_token: token.clone(),
             };
-            AccessClient::new(self.gateway.leaders().channel(&node.api_address)?)
-                .explain(passed_on(question, NODES_WITHIN))
-                .await
+            let ask = Ask::once("/anabranch.v1.Access/Explain", passed_on(question, NODES_WITHIN));
+            self.gateway.ask_node(&node.api_address, ask).await
         };
         let all = join(
             self.await_session(shard, token.clone(), 0),

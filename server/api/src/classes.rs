@@ -11,13 +11,13 @@ use anabranch_core::{Context, Digest, Refusal, RegionName};
 use anabranch_engine::gateway::forward::{
     forwarded_for, passed_on, set_on_behalf, set_shard, was_forwarded,
 };
+use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::seen_in;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{Problem, invalid, refusal_status};
-use anabranch_proto::v1;
-use anabranch_proto::v1::classes_client::ClassesClient;
 use anabranch_proto::v1::classes_server::Classes as Service;
 use anabranch_proto::v1::hand_over_request::What;
+use anabranch_proto::{Message, v1};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -255,9 +255,9 @@ impl Api {
         let message = request.get_ref();
         let limit = page_size(message.limit)?;
         let pass = self.pass(request.extensions());
-        if let Some(address) = self.leader_elsewhere(shard, request) {
-            let list = async |mut leader: ClassesClient<_>, request| leader.list(request).await;
-            return self.ask_leader(shard, &address, request, list).await;
+        if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(request.metadata())) {
+            let (ask, deadline) = self.for_leader(shard, "/anabranch.v1.Classes/List", request);
+            return decoded(self.gateway.ask_leader(shard, &address, ask, deadline).await?);
         }
         self.await_session(shard, message.session_token.clone(), message.deadline_ms).await?;
         let heard = shard.heard();
@@ -282,9 +282,9 @@ impl Api {
         shard: &Shard,
         request: &Request<v1::GetClassRequest>,
     ) -> Result<v1::GetClassResponse, Status> {
-        if let Some(address) = self.leader_elsewhere(shard, request) {
-            let get = async |mut leader: ClassesClient<_>, request| leader.get(request).await;
-            return self.ask_leader(shard, &address, request, get).await;
+        if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(request.metadata())) {
+            let (ask, deadline) = self.for_leader(shard, "/anabranch.v1.Classes/Get", request);
+            return decoded(self.gateway.ask_leader(shard, &address, ask, deadline).await?);
         }
         let v1::GetClassRequest { category, after, limit, session_token, deadline_ms } =
             request.get_ref();
@@ -349,33 +349,19 @@ impl Api {
         Ok(seen)
     }
 
-    /// Returns the address of the leader if the question has to be passed on to it.
-    fn leader_elsewhere<T>(&self, shard: &Shard, request: &Request<T>) -> Option<String> {
-        let leadership = shard.raft().leadership().borrow().clone();
-        let elsewhere = !leadership.mine && !was_forwarded(request.metadata());
-        leadership.leader.filter(|_| elsewhere).map(|(_, node)| node.api_address)
-    }
-
-    async fn ask_leader<T: Clone, R>(
+    /// Returns a question as it is passed on to the leader, and its deadline.
+    fn for_leader(
         &self,
         shard: &Shard,
-        address: &str,
-        request: &Request<T>,
-        ask: impl AsyncFnOnce(
-            ClassesClient<tonic::transport::Channel>,
-            Request<T>,
-        ) -> Result<Response<R>, Status>,
-    ) -> Result<R, Status> {
+        method: &'static str,
+        request: &Request<impl Message + Clone + 'static>,
+    ) -> (Ask, Instant) {
         let left = within(request.metadata()).unwrap_or(self.gateway.settings().append_within);
-        let leader = ClassesClient::new(self.gateway.leaders().channel(address)?);
-        let leadership = shard.raft().leadership();
-        let deadline = Instant::now() + left;
         let pass = self.pass(request.extensions());
         let mut request = passed_on(request.get_ref().clone(), left);
         set_shard(request.metadata_mut(), shard.id());
         set_on_behalf(request.metadata_mut(), &pass.on_behalf());
-        let asked = ask(leader, request);
-        Ok(self.gateway.leaders().hear(address, leadership, deadline, asked).await?.into_inner())
+        (Ask::once(method, request), Instant::now() + left)
     }
 }
 

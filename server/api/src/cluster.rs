@@ -9,13 +9,13 @@ use anabranch_base::env::is_address;
 use anabranch_core::RegionName;
 use anabranch_core::atlas::access::Rule;
 use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
+use anabranch_engine::gateway::route::{Ask, decoded};
 use anabranch_engine::gateway::with_margin;
 use anabranch_engine::regions::{self, ChangeError, Changed, Deciders, Goal, Terms};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, shard};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_region_request::Goal as Wanted;
-use anabranch_proto::v1::cluster_client::ClusterClient;
 use anabranch_proto::v1::cluster_server::Cluster;
 use anabranch_raft::Node;
 use tokio::time::Instant;
@@ -182,7 +182,11 @@ impl Api {
         match leadership.leader.map(|(_, node)| node.api_address) {
             _ if leadership.mine => change_here(shard, message, deadline).await,
             Some(address) if may_pass_on => {
-                self.change_there(shard, &address, message, deadline).await
+                let request =
+                    passed_on(message, deadline.saturating_duration_since(Instant::now()));
+                let ask = Ask::once("/anabranch.v1.Cluster/ChangeMembership", request);
+                decoded(self.gateway.ask_leader(shard, &address, ask, deadline).await?)
+                    .map(Response::new)
             }
             known => Err(not_leader("this node does not lead the shard", known.as_deref())),
         }
@@ -190,20 +194,6 @@ impl Api {
 
     pub(super) fn shard_at(&self, wire: u32) -> Result<&Shard, Status> {
         Ok(self.gateway.shards().get(shard("shard", wire)?)?)
-    }
-
-    async fn change_there(
-        &self,
-        shard: &Shard,
-        address: &str,
-        message: v1::ChangeMembershipRequest,
-        deadline: Instant,
-    ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
-        let mut leader = ClusterClient::new(self.gateway.leaders().channel(address)?);
-        let left = deadline.saturating_duration_since(Instant::now());
-        let leadership = shard.raft().leadership();
-        let asked = leader.change_membership(passed_on(message, left));
-        self.gateway.leaders().hear(address, leadership, deadline, asked).await
     }
 }
 

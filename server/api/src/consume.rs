@@ -10,20 +10,19 @@ use std::time::Duration;
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
 use anabranch_core::{Context, Dot, Refusal, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
+use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::wire::read_receipts;
 use anabranch_engine::gateway::{Call, ClaimError, Failed, Pass};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
-use anabranch_proto::v1;
-use anabranch_proto::v1::groups_client::GroupsClient;
 use anabranch_proto::v1::settlement::Outcome as Asked;
+use anabranch_proto::{Message, v1};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::Api;
-use super::elsewhere::other_leader;
 use super::groups::named;
 use super::read::token_of;
 use super::refusal::{of_read, short_ms};
@@ -108,7 +107,7 @@ impl Api {
                 tracing::debug!(group, error = %failed.error, "deleted events are settled by a later fetch");
             }
         }
-        shard.state().tally().read(answer.deliveries.len());
+        self.gateway.count_read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
         answer.session_token = token_of(shard, seen);
         Ok(answer)
@@ -125,18 +124,15 @@ impl Api {
             named(region, &request.group).map(|group| self.gateway.dispatcher_of(group))
         })?;
         if region != *self.gateway.identity().region() {
-            return with_receipts(self.call_in(&region, CLAIM, &request, CLAIM_WITHIN).await?);
+            let answer = self.call_in(&region, CLAIM, request.encode_to_vec(), CLAIM_WITHIN);
+            return with_receipts(decoded(answer.await?)?);
         }
         let Some(address) = other_leader(shard) else {
             return self.handle_claim(pass, request).await;
         };
-        let leaders = self.gateway.leaders();
-        let mut leader = GroupsClient::new(leaders.channel(&address)?);
-        let asked = leader.claim(passed_on(request, CLAIM_WITHIN));
-        let answer = leaders
-            .hear(&address, shard.raft().leadership(), Instant::now() + CLAIM_WITHIN, asked)
-            .await;
-        with_receipts(answer?.into_inner())
+        let ask = Ask::once(CLAIM, passed_on(request, CLAIM_WITHIN));
+        let answer = self.gateway.ask_leader(shard, &address, ask, Instant::now() + CLAIM_WITHIN);
+        with_receipts(decoded(answer.await?)?)
     }
 
     pub(super) async fn handle_claim(

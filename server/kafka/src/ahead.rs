@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anabranch_api::Api;
 use anabranch_core::class::Home;
 use anabranch_core::kafka::Code;
 use anabranch_core::{Context, RegionName};
+use anabranch_engine::gateway::Gateway;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -52,7 +52,7 @@ impl Ahead {
             let is_current = |one: &&Arc<Inquiry>| one.home == home || kafka.has_lost_home(one);
             let found = known.get(&place).into_iter().chain(&begun).find(is_current).cloned();
             let inquiry = found.unwrap_or_else(|| {
-                let inquiry = Arc::new(Inquiry::begin(kafka.api.clone(), home));
+                let inquiry = Arc::new(Inquiry::begin(kafka.gateway().clone(), home));
                 begun.push(Arc::clone(&inquiry));
                 inquiry
             });
@@ -62,14 +62,14 @@ impl Ahead {
 }
 
 impl Inquiry {
-    fn begin(api: Api, home: Option<Home>) -> Self {
+    fn begin(gateway: Gateway, home: Option<Home>) -> Self {
         let written = Arc::new(OnceLock::new());
         let answer = Arc::clone(&written);
         let only = home.as_ref().map(|home| home.region.clone());
         let mut asking = JoinSet::new();
         asking.spawn(async move {
             loop {
-                if let Some(all) = written_in(&api, only.clone()).await {
+                if let Some(all) = written_in(&gateway, only.clone()).await {
                     answer.get_or_init(|| all);
                     return;
                 }
@@ -81,12 +81,12 @@ impl Inquiry {
 }
 
 /// Returns what this node and a home hold. Without a home, asks all members.
-async fn written_in(api: &Api, home: Option<RegionName>) -> Option<Context> {
-    let state = api.gateway().shard_of_access().state();
+async fn written_in(gateway: &Gateway, home: Option<RegionName>) -> Option<Context> {
+    let state = gateway.shard_of_access().state();
     let members = || state.region(|region| region.members().to_vec());
     let mut all = state.frontier();
     for region in home.map_or_else(members, |home| vec![home]) {
-        all.merge(&frontier_of(api, &region).await?);
+        all.merge(&frontier_of(gateway, &region).await?);
     }
     // A node that has applied nothing does not know the members.
     (!all.is_empty() || !members().is_empty()).then_some(all)

@@ -101,7 +101,9 @@ impl Kafka {
     pub(super) async fn catch_up(&self) -> bool {
         let deadline = Instant::now() + APPLIED_WITHIN;
         while Instant::now() < deadline {
-            if let Some(held) = frontier_of(&self.api, self.gateway().identity().region()).await {
+            if let Some(held) =
+                frontier_of(self.gateway(), self.gateway().identity().region()).await
+            {
                 return self.state().await_context(&held, deadline).await.is_ok();
             }
             sleep(ASK_EVERY).await;

@@ -29,7 +29,7 @@ impl Session {
         self.pass
             .check_some(&Verb::Append.on(Streams::ALL))
             .map_err(|_| Code::TransactionalIdAuthorizationFailed)?;
-        ask_transaction(&self.kafka.api, &self.pass.on_behalf(), id, request, batches).await
+        ask_transaction(self.gateway(), &self.pass.on_behalf(), id, request, batches).await
     }
 
     /// Lets the open transaction commit offsets of a group, and returns its ticket.

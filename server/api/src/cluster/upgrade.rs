@@ -7,9 +7,10 @@ use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::format::Feature;
 use anabranch_core::{Region, ShardId};
 use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
+use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
+use anabranch_proto::Message;
 use anabranch_proto::convert::refusal_status;
-use anabranch_proto::v1::cluster_client::ClusterClient;
-use anabranch_proto::v1::{UpgradeRequest, UpgradeResponse};
+use anabranch_proto::v1::{StatusRequest, StatusResponse, UpgradeRequest, UpgradeResponse};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
@@ -18,7 +19,7 @@ use tonic::{Response, Status};
 use super::survey::sum_up;
 use crate::Api;
 use crate::append::within;
-use crate::elsewhere::other_leader;
+use crate::elsewhere::STATUS;
 use crate::refusal::{not_leader, unknown};
 
 /// Silence after which a node counts as not heard.
@@ -67,8 +68,9 @@ impl Api {
             });
         }
         let answers = join_all(logs.into_iter().map(|(region, shard)| async move {
-            let status = self.status_in(&region, shard, ANSWER_WITHIN).await;
-            (region, status)
+            let request = StatusRequest { shard: shard.0.into() }.encode_to_vec();
+            let status = self.call_in(&region, STATUS, request, ANSWER_WITHIN).await;
+            (region, status.and_then(decoded::<StatusResponse>))
         }));
         sum_up(&answers.await, identity.reads(), heard_within)
     }
@@ -84,13 +86,13 @@ impl Api {
         let shard = self.gateway.shards().get(ShardId(0))?;
         let leadership = shard.raft().leadership();
         if let Some(address) = other_leader(shard).filter(|_| !was_forwarded(call)) {
-            let leaders = self.gateway.leaders();
-            let mut leader = ClusterClient::new(leaders.channel(&address)?);
             // An older leader does not know the call, so it could not say what is wrong.
             self.check_all_nodes().await?;
             let left = within.saturating_sub(began.elapsed());
-            let asked = leader.upgrade(passed_on(UpgradeRequest { finalize: true }, left));
-            return leaders.hear(&address, leadership, began + within, asked).await;
+            let request = passed_on(UpgradeRequest { finalize: true }, left);
+            let ask = Ask::once("/anabranch.v1.Cluster/Upgrade", request);
+            let answer = self.gateway.ask_leader(shard, &address, ask, began + within).await?;
+            return decoded(answer).map(Response::new);
         }
         self.check_all_nodes().await?;
         if !leadership.borrow().ready {

@@ -6,11 +6,10 @@ use std::time::Duration;
 use anabranch_base::env::TokioNet;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::{Context, Limits, ProducerId, Refusal, SessionToken};
-use anabranch_engine::gateway::forward::{Leaders, answer};
+use anabranch_engine::gateway::route::{Ask, Leaders, Repeat};
 use anabranch_engine::gateway::{Failed, Settings};
 use anabranch_proto::v1::aggregates_client::AggregatesClient;
 use anabranch_proto::v1::cluster_client::ClusterClient;
-use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_request::{All, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::refusal::Reason;
@@ -221,21 +220,34 @@ async fn a_leader_that_dies_with_an_append_leaves_it_unknown_and_what_it_said_is
         }
     });
     let leaders = Leaders::new(Arc::new(TokioNet), None, SOON);
-    let append = |address: String| {
-        let channel = leaders.channel(&address).unwrap();
-        async move {
-            let appending = EventsClient::new(channel).append(append_of(vec![event("a-1")])).await;
-            answer(appending.unwrap_err(), &address, Duration::from_millis(7))
-        }
+    let (_seen, leadership) = watch::channel(Leadership::default());
+    let append = async |address: &str, repeat| {
+        let request = Request::new(append_of(vec![event("a-1")]));
+        let asked = Ask::once("/anabranch.v1.Events/Append", request)
+            .send(leaders.channel(address).unwrap());
+        let slow = async {
+            sleep(Duration::from_millis(7)).await;
+            asked.await
+        };
+        leaders
+            .hear(address, leadership.clone(), Instant::now() + SOON, repeat, slow)
+            .await
+            .unwrap_err()
     };
-    let told = append(address).await;
+    let told = append(&address, Repeat::Never).await;
     assert_eq!(told.code(), Code::Unavailable, "{told:?}");
-    assert!(matches!(reason(&told), Reason::Unknown(unknown) if unknown.waited_ms == 7));
-    let told = append("127.0.0.1:1".to_owned()).await;
+    assert!(matches!(reason(&told), Reason::Unknown(unknown) if unknown.waited_ms >= 7));
+    let told = append(&address, Repeat::Allowed).await;
+    assert!(told.code() == Code::Unavailable && told.details().is_empty(), "{told:?}");
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let told = append(&closed.local_addr().unwrap().to_string(), Repeat::Never).await;
     assert!(matches!(reason(&told), Reason::NotLeader(_)), "nothing was sent: {told:?}");
 
-    let full = Failed::from(Refusal::DiskFull).into();
-    let passed = answer(full, "a:1", Duration::ZERO);
+    let full = async { Err::<(), Status>(Failed::from(Refusal::DiskFull).into()) };
+    let passed =
+        leaders.hear("a:1", leadership.clone(), Instant::now() + SOON, Repeat::Allowed, full);
+    let passed = passed.await.unwrap_err();
     assert_eq!(passed.code(), Code::ResourceExhausted);
     let says = "the disk is full; appends are refused until there is space again";
     assert_eq!(passed.message(), says);
@@ -256,7 +268,7 @@ async fn who_waits_for_a_leader_that_is_replaced_is_not_left_waiting() {
         let answered = async move {
             answer.await.map(Response::new).map_err(|gone| Status::internal(gone.to_string()))
         };
-        leaders.hear("api-1:1", leadership.clone(), Instant::now() + SOON, answered)
+        leaders.hear("api-1:1", leadership.clone(), Instant::now() + SOON, Repeat::Never, answered)
     };
     let (_frozen, silence) = oneshot::channel();
     let (alive, last_word) = oneshot::channel();

@@ -1,6 +1,5 @@
 //! The question what a region holds. The answer covers everything that the region had acknowledged when it was asked.
 
-use anabranch_api::Api;
 use anabranch_core::codec::Reader;
 use anabranch_core::{Context, RegionName};
 use anabranch_engine::gateway::Gateway;
@@ -25,9 +24,10 @@ pub(super) async fn answer(gateway: &Gateway) -> Result<Reply, Trouble> {
 }
 
 /// Asks the leader of a region once. Returns `None` if it does not answer.
-pub(crate) async fn frontier_of(api: &Api, region: &RegionName) -> Option<Context> {
-    let asked = question(api, "", Request::Frontier).encode(&[]);
-    let reply = api.coordinate_in(region, asked, ANSWER_WITHIN).await.ok()?;
+pub(crate) async fn frontier_of(gateway: &Gateway, region: &RegionName) -> Option<Context> {
+    let asked = question(gateway, "", Request::Frontier).encode(&[]);
+    let reply =
+        gateway.coordinate(region, asked, gateway.way_to(region, ANSWER_WITHIN)).await.ok()?;
     let Reply::Frontier(encoded) = serde_json::from_slice(&reply).ok()? else { return None };
     Context::decode(&mut Reader::new(encoded.into())).ok()
 }

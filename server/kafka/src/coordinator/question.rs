@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use anabranch_api::Api;
 use anabranch_base::env::blocking;
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::kafka::{
     Code, GROUP_PREFIX, Move, TRANSACTION_PREFIX, group, is_id, transaction,
 };
 use anabranch_core::{DecodeError, RegionName};
-use anabranch_engine::gateway::Gateway;
+use anabranch_engine::gateway::{Gateway, route};
 use anabranch_views::read::newest;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,9 +19,6 @@ use super::{ANSWER_WITHIN, Trouble, commit};
 
 /// Time for which a node tries to reach a coordinator before it tells its client to try again.
 const TRY_FOR: Duration = Duration::from_secs(5);
-/// First and longest pause between two tries.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Request, as it travels between nodes. Batches follow its JSON.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,6 +30,9 @@ pub(super) struct Question {
     pub(super) from: String,
     /// Epoch of the ledger that the sender knows.
     pub(super) epoch: u32,
+    /// User whose quota a new group counts on.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) on_behalf: String,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -142,56 +141,62 @@ impl Question {
     }
 
     /// Asks the coordinator, wherever it is.
-    async fn ask(mut self, api: &Api, batches: Vec<Bytes>) -> Result<Reply, Code> {
-        let deadline = Instant::now() + TRY_FOR;
-        let mut pause = PAUSE_FIRST;
+    async fn ask(mut self, gateway: &Gateway, batches: Vec<Bytes>) -> Result<Reply, Code> {
+        let mut pauses = route::pauses(Instant::now() + TRY_FOR);
         loop {
-            let why = match self.ask_once(api, &batches).await {
+            let why = match self.ask_once(gateway, &batches).await {
                 Ok(Reply::Refused(code)) => return Err(code),
                 Ok(Reply::Again(why)) | Err(why) => why,
                 Ok(reply) => return Ok(reply),
             };
-            if Instant::now() + pause >= deadline {
+            let Some(pause) = pauses.next() else {
                 tracing::debug!(
                     ledger = self.ledger(),
                     why,
                     "the coordinator does not answer; the Kafka client will ask again"
                 );
                 return Err(Code::CoordinatorNotAvailable);
-            }
+            };
             sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
         }
     }
 
-    pub(super) async fn ask_once(&mut self, api: &Api, batches: &[Bytes]) -> Result<Reply, String> {
-        let place = self.place(api.gateway()).await.map_err(|trouble| trouble.to_string())?;
+    pub(super) async fn ask_once(
+        &mut self,
+        gateway: &Gateway,
+        batches: &[Bytes],
+    ) -> Result<Reply, String> {
+        let place = self.place(gateway).await.map_err(|trouble| trouble.to_string())?;
         self.epoch = place.head.map_or(0, |head| head.epoch);
-        let reply = api.coordinate_in(&place.home, self.encode(batches), ANSWER_WITHIN).await;
+        let way = gateway.way_to(&place.home, ANSWER_WITHIN);
+        let reply = gateway.coordinate(&place.home, self.encode(batches), way).await;
         serde_json::from_slice(&reply.map_err(|status| status.message().to_owned())?)
             .map_err(|error| error.to_string())
     }
 }
 
-pub(super) fn question(api: &Api, id: &str, request: Request) -> Question {
+pub(super) fn question(gateway: &Gateway, id: &str, request: Request) -> Question {
     Question {
         id: id.to_owned(),
         request,
-        from: api.gateway().identity().region().to_string(),
+        from: gateway.identity().region().to_string(),
         epoch: 0,
+        on_behalf: String::new(),
     }
 }
 
 /// Asks the coordinator of a group.
 pub(crate) async fn ask_group(
-    api: &Api,
+    gateway: &Gateway,
+    on_behalf: String,
     name: &str,
     request: group::Request,
 ) -> Result<group::Answer, Code> {
     if !is_id(name) {
         return Err(Code::InvalidGroupId);
     }
-    match question(api, name, Request::Group(request)).ask(api, Vec::new()).await? {
+    let asked = Question { on_behalf, ..question(gateway, name, Request::Group(request)) };
+    match asked.ask(gateway, Vec::new()).await? {
         Reply::Group(answer) => Ok(answer),
         _ => Err(Code::CoordinatorNotAvailable),
     }
@@ -199,7 +204,7 @@ pub(crate) async fn ask_group(
 
 /// Asks the coordinator of a transactional id. `batches` go with a request to stage them.
 pub(crate) async fn ask_transaction(
-    api: &Api,
+    gateway: &Gateway,
     on_behalf: &str,
     id: &str,
     request: transaction::Request,
@@ -210,10 +215,10 @@ pub(crate) async fn ask_transaction(
     }
     let request = Request::Transaction {
         request,
-        asked_ms: api.gateway().clock().unix_ms(),
+        asked_ms: gateway.clock().unix_ms(),
         on_behalf: on_behalf.to_owned(),
     };
-    match question(api, id, request).ask(api, batches).await? {
+    match question(gateway, id, request).ask(gateway, batches).await? {
         Reply::Transaction(answer) => Ok(answer),
         _ => Err(Code::CoordinatorNotAvailable),
     }
