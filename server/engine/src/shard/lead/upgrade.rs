@@ -11,14 +11,17 @@ use anabranch_gossip::Gossip;
 use anabranch_log::Log;
 use anabranch_raft::RaftGroup;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Lead;
 use crate::shard::wishes::Wishes;
 use crate::shard::{Shard, ShardState};
 
-/// Pause between two looks for a higher format.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+/// Pause between two looks for a higher format, at the start of a term. A new installation finalizes then.
+const PAUSE_FIRST: Duration = Duration::from_millis(25);
+/// Longest such pause. An operator may wait for weeks. But a region that has finalized sends no events until this
+/// one follows.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Upgrade {
     state: Arc<ShardState>,
@@ -42,6 +45,7 @@ impl Upgrade {
     /// Finalizes every format that becomes due in this term.
     pub(super) async fn run(self, term: u64) -> Infallible {
         let identity = self.raft.identity();
+        let began = Instant::now();
         while self.state.region(Region::format) < identity.reads() {
             let format = self.due().min(identity.reads());
             if format > self.state.region(Region::format)
@@ -50,7 +54,7 @@ impl Upgrade {
             {
                 tracing::info!(region = %identity.region(), shard = %self.raft.shard(), %format, "finalized the log");
             }
-            sleep(LOOK_EVERY).await;
+            sleep((began.elapsed() / 200).clamp(PAUSE_FIRST, PAUSE_MAX)).await;
         }
         std::future::pending().await
     }
