@@ -191,7 +191,7 @@ fn any_fits(
                 Some(selection) => selection.passes_over(shard.state(), &cut, wanted)?,
                 None => {
                     saved.hides(shard.state(), &cut, wanted)?
-                        || plain::may_pass_over(shard.state(), &cut, wanted)?
+                        || plain::may_pass_over(shard.state(), &cut, saved.stamp, wanted)?
                 }
             };
             if passes_over {

@@ -1,8 +1,10 @@
 //! Savepoints that do not say which events they were taken for. Everything here may wait for the disk.
 
-use anabranch_core::Context;
+use std::collections::BTreeMap;
+
 use anabranch_core::groups::{self, Record, Retrace};
 use anabranch_core::region::Region;
+use anabranch_core::{Context, Stamp};
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
@@ -13,57 +15,65 @@ use super::saved::Selection;
 const PAGE_EVENTS: usize = 256;
 const PAGE_BYTES: usize = 1024 * 1024;
 
-/// Returns true if a reset to `cut` would drop events that wait for the group, and may never have been handled.
+/// Returns true if a start at `cut` would drop events that the group wants, and that may never have been handled.
 ///
-/// Earlier versions saved the places of groups in this form. So a place is safe if a group for the same events has been there.
+/// Earlier versions saved the places of groups in this form. So the savepoint counts as one of any group that had been there
+/// when it was `saved`. If none had, it is a subscription's, and only a new group may begin there.
 pub(super) fn may_pass_over(
     state: &ShardState,
     cut: &Context,
+    saved: Stamp,
     wanted: &Selection,
 ) -> Result<bool, StoreError> {
-    let alike: Vec<_> = state.region(|region| {
-        let all = region.groups().iter().map(|(name, group)| (name, group.settings()));
-        all.filter(|(name, settings)| Selection::of(name, settings).settings() == wanted.settings())
-            .map(|(name, settings)| (name.clone(), settings.attempts))
-            .collect()
-    });
-    // No events wait for a new group.
-    if alike.iter().all(|(name, _)| *name != wanted.group)
-        || !wanted.waits_in(state, cut, |_| true)?
-    {
+    if !wanted.waits_in(state, cut, |_| true)? {
         return Ok(false);
     }
-    for (name, attempts) in alike {
-        if has_been_at(state, &name, Retrace::new(cut, attempts))? {
+    let visitors = visitors(state, cut, saved, &wanted.group)?;
+    for visitor in &visitors {
+        if !visitor.passes_over(state, cut, wanted)? {
             return Ok(false);
         }
     }
-    Ok(true)
+    Ok(!visitors.is_empty() || state.region(|region| region.groups().named(&wanted.group).is_ok()))
 }
 
-fn has_been_at(
+/// Returns the groups that had been at `cut` by the time `saved`, also deleted ones. The group `own` may have come later.
+fn visitors(
     state: &ShardState,
-    group: &str,
-    mut place: Retrace<'_>,
-) -> Result<bool, StoreError> {
+    cut: &Context,
+    saved: Stamp,
+    own: &str,
+) -> Result<Vec<Selection>, StoreError> {
     let listing = state.region(Region::listing);
-    for stream in listing.names_after(0).filter(|stream| groups::name_in(stream) == Some(group)) {
+    let mut all = BTreeMap::<_, (Selection, Retrace<'_>)>::new();
+    // The stream with the starts of a group is listed before those with its settlements.
+    for stream in listing.names_after(0) {
+        let Some(name) = groups::name_in(stream) else { continue };
         let mut next = 0;
         let end = state.region(|region| revisions(region, stream));
-        while next < end && !place.is_found() {
-            let page = state.store().read_applied(
-                stream,
-                next,
-                Direction::Forward,
-                PAGE_EVENTS,
-                PAGE_BYTES,
-            )?;
-            let Some(last) = page.last() else { break };
-            next = last.revision + 1;
-            let records =
-                page.iter().flat_map(|one| Record::read(&one.event.kind, &one.event.payload));
-            records.for_each(|record| place.take(record));
+        while next < end && !all.get(name).is_some_and(|(_, place)| place.is_found()) {
+            let store = state.store();
+            let page =
+                store.read_applied(stream, next, Direction::Forward, PAGE_EVENTS, PAGE_BYTES)?;
+            next += page.len() as u64;
+            for one in page.iter().filter(|one| name == own || one.stamp() <= saved) {
+                let Ok(record) = Record::read(&one.event.kind, &one.event.payload) else {
+                    continue;
+                };
+                if let Record::Started { settings, .. } = &record {
+                    // A name can be used again for other events.
+                    let selection = Selection::of(name, settings);
+                    if all.get(name).is_none_or(|(known, _)| {
+                        one.stamp() <= saved && known.settings() != selection.settings()
+                    }) {
+                        all.insert(name, (selection, Retrace::new(cut, settings.attempts)));
+                    }
+                }
+                if let Some((_, place)) = all.get_mut(name) {
+                    place.take(record);
+                }
+            }
         }
     }
-    Ok(place.is_found())
+    Ok(all.into_values().filter(|(_, place)| place.is_found()).map(|(group, _)| group).collect())
 }

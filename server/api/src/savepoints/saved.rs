@@ -3,7 +3,7 @@
 use anabranch_core::atlas::access::{Permissions, Verb, of_group};
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Dot, EventRef};
+use anabranch_core::{Context, Dot, EventRef, Stamp};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
@@ -106,6 +106,7 @@ impl Selection {
 /// Newest event of a savepoint's stream.
 pub(super) struct Saved {
     pub(super) cursor: Bytes,
+    pub(super) stamp: Stamp,
     /// `None` if it was saved without access control, or by an earlier version.
     pub(super) author: Option<String>,
     /// Present permissions of the roles that the author had.
@@ -139,6 +140,7 @@ impl Saved {
                     .map(|roles| state.region(|region| region.access().permissions(&roles))),
                 author: value(Pass::AUTHOR),
                 selection: value(SELECTION).and_then(|json| serde_json::from_str(&json).ok()),
+                stamp: one.stamp(),
                 cursor: one.event.payload,
             }
         }))

@@ -68,12 +68,31 @@ async fn a_plain_savepoint_drops_no_waiting_events_unless_a_like_group_was_there
     node.done("groups reset payroll end");
     node.done("groups reset payroll start");
     node.refuses("groups reset payroll savepoint:shop", "would skip");
+    node.refuses("groups create audit --category wages --from savepoint:shop", "would skip");
     node.done("groups reset twin savepoint:shop");
     node.done("groups create new --type Placed --from savepoint:shop");
     save_as_earlier_versions("payroll").await;
     for place in ["start", "savepoint:payroll", "savepoint:shop"] {
         node.done(&format!("groups reset payroll {place}"));
     }
+    node.done("groups delete shop");
+    node.refuses("groups create audit --type Raised --from savepoint:shop", "would skip");
+}
+
+#[tokio::test]
+async fn a_group_that_began_at_a_plain_savepoint_vouches_for_no_other() {
+    let (_dir, node) = Node::alone();
+    let client = node.root();
+    node.done("groups create payroll --category wages");
+    node.done("append wages-1 Raised");
+    node.done("append orders-1 Placed");
+    let mut events = client.read_all().events();
+    while events.next().await.transpose().unwrap().is_some() {}
+    client.save("read", &events.cursor().unwrap()).await.unwrap();
+    node.done("groups create twin --category wages --from savepoint:read");
+    node.refuses("groups reset payroll savepoint:read", "would skip");
+    node.done("groups reset twin start");
+    node.done("groups reset twin savepoint:read");
 }
 
 #[tokio::test]
