@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::refusal::Invalid;
 use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED};
-use anabranch_core::subject;
+use anabranch_core::{EventId, subject};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_client::RetentionClient;
 
@@ -15,6 +15,8 @@ use crate::event::{Event, NewEvent, event};
 
 /// Longest time that a node waits for other regions to confirm an erasure.
 const ERASURE_WITHIN: Duration = Duration::from_secs(6);
+/// Number of streams in one request for deleted ids.
+const STREAMS_AT_ONCE: usize = 1_000;
 
 impl NewEvent {
     /// Names the person whom the payload is about, so that [`Client::forget`] can erase it. The name itself stays readable.
@@ -82,6 +84,33 @@ impl Client {
         asking.answer_within += ERASURE_WITHIN;
         asking.patience += ERASURE_WITHIN;
         self.ask(asking, ask).await
+    }
+
+    /// Calls `found` with the stream and the id of each deleted event in these streams, if a client gave it that id.
+    /// Leaves out streams that the user may not read.
+    pub async fn deleted_ids(
+        &self,
+        mut streams: &[String],
+        found: &mut (dyn FnMut(&str, EventId) + Send),
+    ) -> Result<(), ReadError> {
+        let mut revision = 0;
+        while let Some(part) = streams.chunks(STREAMS_AT_ONCE).next() {
+            let session_token = self.session().to_send();
+            let request =
+                &v1::DeletedIdsRequest { streams: part.to_vec(), revision, session_token };
+            let ask = |channel| async {
+                RetentionClient::new(channel).deleted_ids(request.clone()).await
+            };
+            // Revisions differ between regions.
+            let page = self.ask(self.asking(false), ask).await?;
+            for stream in &page.streams {
+                let ids = stream.ids.iter().filter_map(|id| id[..].try_into().ok());
+                ids.for_each(|id| found(&stream.name, EventId(id)));
+            }
+            streams = &streams[part.len().min(page.streams_done as usize)..];
+            revision = page.revision;
+        }
+        Ok(())
     }
 
     /// Returns the rules of retention that apply.

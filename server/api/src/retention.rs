@@ -1,5 +1,7 @@
 //! The service `anabranch.v1.Retention`.
 
+mod deleted;
+
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Streams, Verb};
@@ -54,6 +56,14 @@ impl Retention for Api {
         self.check(&request, &Verb::Delete.on(Streams::ALL))?;
         let account = self.account(request.extensions());
         self.handle_erasure(&account, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn deleted_ids(
+        &self,
+        request: Request<v1::DeletedIdsRequest>,
+    ) -> Result<Response<v1::DeletedIdsResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        self.handle_deleted_ids(pass, request.into_inner()).await.map(Response::new)
     }
 
     async fn truncate(&self, request: Request<v1::TruncateRequest>) -> Changed {

@@ -3,6 +3,7 @@
 mod aggregates;
 mod difference;
 mod earlier;
+mod gone;
 mod links;
 mod own;
 mod replay;
@@ -347,6 +348,11 @@ fn producer_id(file: &blake3::Hash, args: &Args) -> ProducerId {
 /// Makes the id of the event's number and content, so that the lines of a file that has grown are
 /// recognised.
 fn event_id(entry: &Entry, number: u64) -> EventId {
+    ids_by_line(entry)(number)
+}
+
+/// Returns [`event_id`] as a function of the number. The content is hashed once.
+fn ids_by_line(entry: &Entry) -> impl Fn(u64) -> EventId {
     let mut hasher = blake3::Hasher::new_derive_key("anabranch import event");
     let texts = [&entry.region, &entry.stream, &entry.kind].map(|text| text.as_bytes());
     let metadata = entry.metadata.iter().flat_map(|(key, value)| [key, value]);
@@ -354,8 +360,10 @@ fn event_id(entry: &Entry, number: u64) -> EventId {
     for part in texts.into_iter().chain([&entry.payload[..]]).chain(metadata) {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
     }
-    hasher.update(&number.to_le_bytes()).update(&(entry.unix_ms / 1_000).to_le_bytes());
-    EventId(half(&hasher.finalize()))
+    let seconds = (entry.unix_ms / 1_000).to_le_bytes();
+    move |number| {
+        EventId(half(&hasher.clone().update(&number.to_le_bytes()).update(&seconds).finalize()))
+    }
 }
 
 /// Returns a hash of the type and payload of an event.

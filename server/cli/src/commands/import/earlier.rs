@@ -11,6 +11,7 @@ use anabranch_proto::convert::TRACEPARENT;
 use anyhow::Result;
 use tonic::Code;
 
+use super::gone::Gone;
 use super::replay::{Checked, Step};
 use super::send::label;
 use super::{Remarks, half, own};
@@ -29,11 +30,13 @@ pub struct Earlier {
     streams: BTreeMap<String, HashMap<EventId, Content>>,
     /// Id of the event that each line has taken.
     lines: HashMap<u64, EventId>,
+    gone: Gone,
 }
 
 impl Earlier {
-    /// Notes an event that is to be appended. Exports are left out: they have ids, and their order is checked.
+    /// Notes an event that is to be appended. Lines of exports cannot move, because their order is checked.
     pub fn note(&mut self, entry: &Entry) {
+        self.gone.note(&entry.stream);
         if entry.source.is_none() {
             self.streams.entry(entry.stream.clone()).or_default();
         }
@@ -56,10 +59,14 @@ impl Earlier {
             remarks.count(denied, "streams may not be read; lines that have moved since an earlier import are added to them again");
         }
         self.streams.retain(|_, stored| !stored.is_empty());
-        if !self.streams.is_empty() {
+        // After the reads, so that an event which is deleted meanwhile is found by one of the two.
+        self.gone.read(client).await?;
+        if !self.streams.is_empty() || !self.gone.is_empty() {
             self.match_ids(file)?;
         }
         remarks.count(self.match_contents(file)?, "events were imported before, from other lines");
+        let unsure = self.gone.match_lines(file, &mut self.lines)?;
+        remarks.count(unsure, "lines count as new, but their streams have deleted events that no line was matched with");
         Ok(())
     }
 
@@ -69,6 +76,8 @@ impl Earlier {
             step.id = *id;
             step.is_stored = true;
         }
+        step.is_gone = self.gone.has(&step.entry.stream, step.id);
+        step.is_stored |= step.is_gone;
     }
 
     /// Returns false if the user may not read these events.
@@ -79,7 +88,10 @@ impl Earlier {
                 Err(ReadError::Refused { code: Code::PermissionDenied, .. }) => return Ok(false),
                 event => event?,
             };
-            if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id) {
+            if let Some(id) = event.own_id.filter(|_| event.is_forgotten()) {
+                self.gone.add(&event.stream, id);
+            } else if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id)
+            {
                 stored.insert(
                     id,
                     content(&event.stream, &event.kind, &event.payload, &event.metadata),
@@ -94,7 +106,8 @@ impl Earlier {
         for entry in file.open()? {
             let Step { entry, id, .. } = Step::alone(entry?);
             let stored = self.streams.get_mut(&entry.stream).and_then(|stored| stored.remove(&id));
-            if stored.is_some() && entry.source.is_none() {
+            let is_gone = self.gone.take(&entry.stream, id);
+            if (stored.is_some() || is_gone) && entry.source.is_none() {
                 self.lines.insert(entry.line, id);
             }
         }

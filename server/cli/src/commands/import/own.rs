@@ -22,7 +22,6 @@ use anabranch_core::{
 
 use super::{Remarks, TIMEOUT};
 use crate::commands::WrongUsage;
-use crate::commands::kafka::partitions;
 
 /// Treatment of an event by the import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +55,7 @@ impl Fate {
             Some(Home(_)) => Self::Home,
             Some(_) if is_copy => Self::Dropped,
             Some(Schema(_)) => Self::Schema,
-            Some(Unknown) if entry.stream.starts_with(partitions::PREFIX) => Self::Partitions,
+            Some(Partitions) => Self::Partitions,
             Some(Group(_) | Savepoint | Prepared | ProtocolState) => Self::Progress,
             Some(Retention) if entry.kind == retention::RULE_SET => Self::Rule,
             Some(Regions | Access | Audit | Heartbeat | Retention | Forgotten) => Self::Dropped,

@@ -100,6 +100,8 @@ pub struct Step {
     pub id: EventId,
     /// True if an earlier import is known to have brought it.
     pub is_stored: bool,
+    /// True if it was deleted or forgotten since.
+    pub is_gone: bool,
     /// True if its region did not hold the event before it in its stream.
     pub is_concurrent: bool,
     /// True if another region has written the same request. The two counted once, so this one is left out.
@@ -111,7 +113,7 @@ impl Step {
     pub fn alone(entry: Entry) -> Self {
         let given = own::id_for_lists(&entry).or(entry.id);
         let id = given.unwrap_or_else(|| event_id(&entry, entry.line));
-        Self { entry, id, is_stored: false, is_concurrent: false, is_retry: false }
+        Self { entry, id, is_stored: false, is_gone: false, is_concurrent: false, is_retry: false }
     }
 }
 

@@ -112,7 +112,10 @@ fn of_writers(channel: &Channel) -> Vec<Asked> {
 
 /// Calls whose answers name wages only to those who may know of them.
 fn lists(channel: &Channel, region: Option<&str>) -> Vec<Asked> {
-    let mut all: Vec<Asked> = calls! { channel, None; Retention.list_rules ListRulesRequest {}; };
+    let mut all: Vec<Asked> = calls! { channel, None;
+        Retention.list_rules ListRulesRequest {};
+        Retention.deleted_ids DeletedIdsRequest { streams: ["wageslips-9".to_owned()] };
+    };
     all.extend(calls! { channel, region;
         Aggregates.definitions DefinitionsRequest {};
         Classes.list ListClassesRequest {};
@@ -151,6 +154,8 @@ async fn with_wages([eu, us]: [crate::region::Region; 2]) -> [Node; 2] {
     let define = DefineRequest { definition: DEFINITION.into(), ..Default::default() };
     Aggregates::new(eu.channel(Some("root"))).define(define).await.unwrap();
     eu.done("append wages-2 Paid");
+    eu.done("append wageslips-9 Paid");
+    eu.done("delete wageslips-9");
     eu.done("groups create payers --category wages");
     eu.done("retention set --category wageslips --max-events 5");
     eu.await_done("classes declare wages eu");

@@ -133,3 +133,25 @@ fn lines_that_have_moved_are_not_added_again() {
         import(dir.path(), &region, &line("filler-1", 1).repeat(100)).unwrap();
     }
 }
+
+#[test]
+fn deleted_events_do_not_come_back_when_their_lines_move() {
+    let (dir, region) = one_region();
+    let adds = |text: &str, added: u64| {
+        let file = dir.path().join("events.ndjson");
+        std::fs::write(&file, text).unwrap();
+        let said = at(&region, &format!("import {}", file.display()));
+        assert!(said.starts_with(&format!("{added} events added")), "{said}");
+    };
+    // More than one page of ids, and more lines than are searched in full.
+    let long = String::from_iter((1..=2_100).map(|time| line("long-1", time)));
+    let equal = line("cut-1", 1).repeat(3);
+    let closed = line("closed-1", 1);
+    adds(&format!("{long}{equal}{closed}"), 2_104);
+    at(&region, "delete long-1");
+    at(&region, "delete cut-1 --before 2");
+    adds(&format!("{}{long}{equal}", "\n".repeat(1_500)), 0);
+    at(&region, "delete closed-1 --tombstone");
+    adds(&format!("{closed}{equal}{}{}", line("cut-1", 1), line("long-1", 9_000)), 2);
+    assert_eq!(at(&region, "read --stream cut-1").lines().count(), 2);
+}

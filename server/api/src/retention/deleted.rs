@@ -1,0 +1,67 @@
+//! Ids of deleted events. They outlast compaction.
+
+use std::sync::Arc;
+
+use anabranch_core::atlas::access::Verb;
+use anabranch_engine::gateway::validate::at_most;
+use anabranch_engine::gateway::{Failed, Pass, Shards};
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
+use anabranch_proto::v1::deleted_ids_response::Stream;
+use anabranch_proto::v1::{DeletedIdsRequest, DeletedIdsResponse};
+use anabranch_views::read::{is_deleted, revisions};
+use tonic::Status;
+
+use crate::Api;
+use crate::refusal::of_read;
+
+const STREAMS_MAX: usize = 1_000;
+/// Number of events that one call looks at, and their bytes in each stream.
+const PAGE_EVENTS: usize = 2_000;
+const PAGE_BYTES: usize = 1024 * 1024;
+
+impl Api {
+    pub(super) async fn handle_deleted_ids(
+        &self,
+        pass: Arc<Pass>,
+        asked: DeletedIdsRequest,
+    ) -> Result<DeletedIdsResponse, Status> {
+        at_most("streams", "names", STREAMS_MAX, asked.streams.len()).map_err(Failed::from)?;
+        self.await_session_in_all(asked.session_token.clone()).await?;
+        let gateway = self.gateway.clone();
+        let account = Arc::clone(&pass.account);
+        let found = account.long_work(move |_| page(gateway.shards(), &pass, asked)).await;
+        found.map_err(|error| of_read(error.into()))
+    }
+}
+
+fn page(
+    shards: &Shards,
+    pass: &Pass,
+    asked: DeletedIdsRequest,
+) -> Result<DeletedIdsResponse, StoreError> {
+    let mut page = DeletedIdsResponse { revision: asked.revision, ..Default::default() };
+    let mut room = PAGE_EVENTS;
+    for name in asked.streams {
+        let state = shards.of_stream(&name).state();
+        let (is_whole, end) = state.region(|region| {
+            (region.retention().deleted().of_stream(&name).is_empty(), revisions(region, &name))
+        });
+        if !is_whole && page.revision < end && pass.may_on(Verb::Read, &name) {
+            let store = state.store();
+            let events =
+                store.read_applied(&name, page.revision, Direction::Forward, room, PAGE_BYTES)?;
+            let deleted = events.iter().filter(|one| is_deleted(&**state, one));
+            let ids = deleted.filter_map(|one| Some(one.event.id?.0.to_vec().into())).collect();
+            page.streams.push(Stream { name, ids });
+            page.revision += events.len() as u64;
+            room = room.saturating_sub(events.len());
+            if page.revision < end || room == 0 {
+                break;
+            }
+        }
+        page.streams_done += 1;
+        page.revision = 0;
+    }
+    Ok(page)
+}
