@@ -30,6 +30,10 @@ const ID_BYTES: usize = 255;
 pub const GROUP_PREFIX: &str = "$kafka.group-";
 /// Beginning of the streams `ID/REGION` with the ledgers of transactional ids.
 pub const TRANSACTION_PREFIX: &str = "$kafka.transaction-";
+/// Beginning of the streams `ID/REGION` with the staged batches of transactional ids.
+pub const STAGED_PREFIX: &str = "$kafka.staged-";
+/// Key of the metadata that names the stream of a staged batch.
+pub const STAGED_STREAM: &str = "stream";
 
 /// Error code of Kafka's protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +68,7 @@ pub enum Code {
     InvalidPartitions = 37,
     InvalidConfig = 40,
     InvalidRequest = 42,
+    PolicyViolation = 44,
     OutOfOrderSequenceNumber = 45,
     InvalidProducerEpoch = 47,
     InvalidTxnState = 48,

@@ -74,7 +74,6 @@ impl Gateway {
         let limits = &self.settings().limits;
         check(&decided(stream.clone(), 0, COMMITTED, events.clone()).into(), limits)?;
         self.check_payloads(shard, &call.pass.account, &events).await?;
-        call.pass.check_streams(self.shards(), shard, &events).await?;
         // With these, the sequencer checks that its region may write all the streams.
         let streams: BTreeSet<_> = events.iter().map(|event| event.stream.clone()).collect();
         let expectations = streams

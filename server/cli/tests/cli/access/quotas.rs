@@ -144,3 +144,23 @@ async fn a_group_counts_as_one_stream_of_its_creator() {
     node.refuses("groups create c --category job --user ann", "its quota is 2");
     node.done("groups create a --category job --user ann");
 }
+
+#[tokio::test]
+async fn a_prepare_reserves_its_streams_until_it_is_decided() {
+    let (_dir, mut node) = Node::alone();
+    node.user("ann", &["append job"]).await;
+    node.done("access quota user ann streams 3");
+    node.done("append job-1 Queued --prepare one --user ann");
+    node.refuses("append job-2 Queued --prepare two --user ann", "its quota is 3");
+    node.done("transactions abort one --user ann");
+    node.done("append job-2 Queued --prepare one --user ann");
+    node.done("append job-3 Queued --user ann");
+    node.process.kill();
+    node.process.spawn(anabranch::<&str>([]));
+    node.await_done("append probe Probed");
+    node.refuses("append job-4 Queued --user ann", "its quota is 3");
+    node.done("access quota user ann streams 1");
+    node.done("transactions commit one --user ann");
+    node.done("access quota user ann streams 4");
+    node.done("append job-4 Queued --user ann");
+}

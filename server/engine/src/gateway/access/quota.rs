@@ -3,9 +3,10 @@
 //! A caller takes from a gauge, and gives back when it is done. The gauge of a rate drains with time instead. The last
 //! request may exceed a quota, so that even the largest one can be made; later ones then wait longer.
 
+mod reserved;
 mod streams;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use super::Pass;
 use crate::gateway::{Gateway, Shards};
 use crate::shard::Shard;
-use streams::{StreamCount, counts};
+use streams::{StreamCount, begun_by};
 
 /// Time to wait before the next attempt, beyond the time that a rate needs to drain.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -123,7 +124,7 @@ impl Quota {
         Refusal::Overloaded { what: limit.to_string(), retry_after, why }
     }
 
-    /// Takes room for the streams that the events would begin.
+    /// Takes room for the streams that the events would begin or reserve.
     async fn take_streams(
         &self,
         shards: &Shards,
@@ -137,28 +138,25 @@ impl Quota {
             }
             Holder::User(_) => pass.permissions().map(|all| (**all).clone()).unwrap_or_default(),
         };
-        let new = shard.state().region(|region| {
-            let streams = events.iter().map(|event| &event.stream);
-            let new = streams.filter(|stream| {
-                region.stream(stream).is_none() && counts(&permissions, shard.id(), stream)
-            });
-            new.collect::<BTreeSet<_>>().len() as u64
-        });
-        if new == 0 {
+        let new = begun_by(&permissions, shard, events);
+        if new.is_empty() {
             return Ok(None);
         }
         // Taken before the count. So a stream that another append begins meanwhile is in one of the two.
-        let taken = self.take(new)?;
+        let taken = self.take(new.len() as u64)?;
         let gauge = Arc::clone(&self.gauge);
         let states: Vec<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let holder = self.holder.clone();
-        let own = pass
+        let (own, new) = pass
             .account
-            .append_work(move |_| gauge.streams.lock().update(&holder, permissions, &states))
+            .append_work(move |_| gauge.streams.lock().update(&holder, permissions, &states, &new))
             .await
             .map_err(|error| {
                 Refusal::no_leader(format!("this node cannot count streams: {error}"))
             })?;
+        if new == 0 {
+            return Ok(Some(taken));
+        }
         let fits = own + taken.ahead + new <= self.most;
         let mut level = self.gauge.level.lock();
         level.total = own;
@@ -190,7 +188,7 @@ impl Pass {
         })
     }
 
-    /// Refuses events of a transaction whose new streams would exceed a quota now. Reserves no room.
+    /// Refuses events whose new streams would exceed a quota now. Reserves no room.
     pub async fn check_streams(
         &self,
         shards: &Shards,

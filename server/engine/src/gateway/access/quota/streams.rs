@@ -3,18 +3,20 @@
 //! Ordinary streams and their settings count for all who may write them. No rule names the streams of groups, savepoints and
 //! transactions. They count for the user who began them, whom the metadata of the first event names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Holder, Permissions, Verb};
-use anabranch_core::groups::{self, Record, SAVEPOINT_PREFIX};
+use anabranch_core::groups::{self, Record};
 use anabranch_core::region::Region;
-use anabranch_core::{Event, ShardId, prepared, retention};
+use anabranch_core::system::SystemStream;
+use anabranch_core::{Event, ShardId, kafka, prepared, retention};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{Store, StoreError};
 
+use super::reserved::{self, Reservation};
 use crate::gateway::Pass;
-use crate::shard::ShardState;
+use crate::shard::{Shard, ShardState};
 
 impl Pass {
     /// Key of the metadata with the name of the author.
@@ -22,7 +24,7 @@ impl Pass {
     /// Key of the metadata with the roles of the author, separated by spaces.
     pub const ROLES: &str = "roles";
 
-    /// Returns the metadata that names a user as the author of a savepoint or a prepare.
+    /// Returns the metadata that names a user as the author of a system stream.
     pub fn authorship(&self) -> BTreeMap<String, String> {
         let Some(roles) = self.roles() else { return BTreeMap::new() };
         let roles = Vec::from_iter(roles.iter().map(String::as_str)).join(" ");
@@ -45,36 +47,87 @@ pub(super) struct StreamCount {
     permissions: Permissions,
     seen: Vec<usize>,
     own: u64,
+    /// Transactions of the holder, each with the number of its shard.
+    transactions: Vec<(usize, Reservation)>,
 }
 
 impl StreamCount {
-    /// Counts the new streams, and returns the total. May wait for the disk.
+    /// Counts the new streams, and returns the total with the reserved ones. Also returns how many of `wanted` are not
+    /// reserved. May wait for the disk.
     pub(super) fn update(
         &mut self,
         holder: &Holder,
         permissions: Permissions,
         shards: &[Arc<ShardState>],
-    ) -> Result<u64, StoreError> {
+        wanted: &BTreeSet<String>,
+    ) -> Result<(u64, u64), StoreError> {
         if self.permissions != permissions {
             *self = Self { permissions, ..Self::default() };
         }
         self.seen.resize(shards.len(), 0);
+        let mut reserved = BTreeSet::new();
+        self.count(holder, shards, &mut reserved)?;
+        for (shard, transaction) in &mut self.transactions {
+            let streams = transaction.update(&shards[*shard])?;
+            reserved.extend(streams.filter(|stream| may_write(&self.permissions, stream)).cloned());
+        }
+        let new = wanted.difference(&reserved).count();
+        // A commit may have turned reserved streams into real ones meanwhile.
+        self.count(holder, shards, &mut reserved)?;
+        Ok((self.own + reserved.len() as u64, new as u64))
+    }
+
+    /// Counts the streams that were not seen yet, and removes them from `reserved`.
+    fn count(
+        &mut self,
+        holder: &Holder,
+        shards: &[Arc<ShardState>],
+        reserved: &mut BTreeSet<String>,
+    ) -> Result<(), StoreError> {
         for ((shard, seen), id) in shards.iter().zip(&mut self.seen).zip(0..) {
             for stream in shard.region(Region::listing).names_after(*seen) {
                 let counts = may_write(&self.permissions, stream)
                     || (has_author(ShardId(id), stream)
                         && has_begun(holder, shard.store(), stream)?);
+                // Batches of 0.2.0 name no author.
+                let reserves = (counts && stream.starts_with(prepared::PREFIX))
+                    || match reserved::first_staged(shard, stream)? {
+                        Some(target) => {
+                            may_write(&self.permissions, &target)
+                                || has_begun(holder, shard.store(), stream)?
+                        }
+                        None => false,
+                    };
+                if reserves {
+                    self.transactions.push((id.into(), Reservation::of(stream)));
+                }
+                reserved.remove(stream);
                 *seen += 1;
                 self.own += u64::from(counts);
             }
         }
-        Ok(self.own)
+        Ok(())
     }
 }
 
-/// Returns true if a stream counts for a caller who begins it.
-pub(super) fn counts(permissions: &Permissions, shard: ShardId, stream: &str) -> bool {
-    has_author(shard, stream) || may_write(permissions, stream)
+/// Returns the streams that the events would begin or reserve, and that count for their caller.
+pub(super) fn begun_by(
+    permissions: &Permissions,
+    shard: &Shard,
+    events: &[Event],
+) -> BTreeSet<String> {
+    let promised = Vec::from_iter(events.iter().flat_map(reserved::promised_by));
+    // A ledger that moves to another region begins a stream there, but has its name already.
+    let events = events.iter().filter(|event| {
+        !kafka::is_ledger(&event.stream) || event.metadata.contains_key(Pass::AUTHOR)
+    });
+    let streams = events.map(|event| &event.stream).chain(&promised);
+    shard.state().region(|region| {
+        let new = streams.filter(|stream| region.stream(stream).is_none());
+        new.filter(|stream| has_author(shard.id(), stream) || may_write(permissions, stream))
+            .cloned()
+            .collect()
+    })
 }
 
 fn may_write(permissions: &Permissions, stream: &str) -> bool {
@@ -85,9 +138,14 @@ fn may_write(permissions: &Permissions, stream: &str) -> bool {
 }
 
 fn has_author(shard: ShardId, stream: &str) -> bool {
-    stream.starts_with(SAVEPOINT_PREFIX)
-        || stream.starts_with(prepared::PREFIX)
-        || (shard == ShardId(0) && is_of_group(stream))
+    use SystemStream::*;
+    SystemStream::of(stream).is_some_and(|system| match system {
+        Savepoint | Prepared => true,
+        Group(_) => shard == ShardId(0) && is_of_group(stream),
+        ProtocolState => kafka::is_ledger(stream),
+        Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Home(_) | Schema(_)
+        | Topic(_) | Partitions | Retention | Metadata | Forgotten | Unknown => false,
+    })
 }
 
 /// Returns true for the first stream of a group. Its settlements are never refused for want of a stream.
