@@ -16,8 +16,10 @@ import epochs
 import groups
 import kinds
 import logins
+import lost
 import offsets
 import producers
+import quotas
 import records
 import tools
 import tours
@@ -25,7 +27,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [epochs, logins, groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [epochs, lost, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)

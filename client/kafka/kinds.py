@@ -66,6 +66,18 @@ def a_category_topic_exists_before_its_first_event(world: World) -> str:
     return "`kafka create --category`"
 
 
+def an_event_that_an_earlier_version_stranded_reaches_its_topic(world: World) -> str:
+    us = world.us
+    # This order leads to the same state: an empty log topic, and an event outside its partitions.
+    us.anabranch("append", "stranded-17", "Placed", "--data", "17")
+    us.anabranch("append", "stranded-partitions", "PartitionAdded")
+    us.anabranch("classes", "declare", "stranded", "us")
+    world.settle(us)
+    topic = world.await_topic("stranded", CATEGORY_PARTITIONS)
+    assert values(world.asia.consume(topic, topic, 1)) == ["17"]
+    return "without another append"
+
+
 def a_log_topic_refuses_events_outside_its_partitions(world: World) -> str:
     topic = world.log_topic("strict", world.us, partitions=2)
     world.us.write(topic, ["x"])
@@ -80,5 +92,6 @@ CHECKS = [
     a_consumer_may_create_the_topic_of_a_category,
     a_home_of_an_operator_outlasts_the_log_topic,
     a_category_topic_exists_before_its_first_event,
+    an_event_that_an_earlier_version_stranded_reaches_its_topic,
     a_log_topic_refuses_events_outside_its_partitions,
 ]

@@ -22,24 +22,24 @@ USERS = {
 
 
 class SecureCluster(Cluster):
-    def __init__(self):
+    def __init__(self, first: int = 21320, name: str = "secure"):
         issuer = f'issuer = "https://login.example", audience = "anabranch", keys-file = "{TESTDATA}/jwks.json"'
         settings = f'tls.client-ca = "client-ca.pem"\naccess.issuers.corp = {{{issuer}}}'
-        super().__init__(21320, "secure", sizes={"eu": 1}, settings=settings)
+        super().__init__(first, name, sizes={"eu": 1}, settings=settings)
         for user in ["carol", "reader", "writer", "stranger"]:
             subprocess.run([BINARY, "certs", "client", user, "--dir", self.folder], check=True, capture_output=True)
 
     def endpoint_flags(self, region, ports):
-        files = ["--ca", "secure/ca.pem", "--cert", "secure/eu.pem", "--key", "secure/eu-key.pem"]
+        files = ["--ca", f"{self.name}/ca.pem", "--cert", f"{self.name}/eu.pem", "--key", f"{self.name}/eu-key.pem"]
         return ["--endpoint", f"https://127.0.0.1:{ports[0]}", *files]
 
     def client(self, **settings):
-        return Region(self, "eu", ssl_ca_location="secure/ca.pem", **settings)
+        return Region(self, "eu", ssl_ca_location=f"{self.name}/ca.pem", **settings)
 
     def with_certificate(self, user):
         files = {
-            "ssl_certificate_location": f"secure/users/{user}.pem",
-            "ssl_key_location": f"secure/users/{user}-key.pem",
+            "ssl_certificate_location": f"{self.name}/users/{user}.pem",
+            "ssl_key_location": f"{self.name}/users/{user}-key.pem",
         }
         return self.client(security_protocol="SSL", **files)
 

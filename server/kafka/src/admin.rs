@@ -152,6 +152,16 @@ impl Session {
         if is_declared || self.has_stream(&name, |_| true).await {
             return Err(Fault::new(Code::TopicAlreadyExists, format!("the topic {topic} exists")));
         }
+        // A refusal after the declaration would leave the home behind.
+        let gateway = self.gateway();
+        let fits = self.pass.check_streams(
+            gateway.shards(),
+            gateway.shard_of_access(),
+            &added.request.events,
+        );
+        if let Err(refusal @ Refusal::NotNow(_)) = fits.await {
+            return Err(Fault::new(Code::PolicyViolation, refusal));
+        }
         if only_checks {
             return Ok(());
         }
@@ -228,6 +238,7 @@ impl Session {
             let code = match &error {
                 AppendError::Refused(
                     Refusal::HomeUnconfirmed { .. }
+                    | Refusal::Overloaded { .. }
                     | Refusal::NoLeader { .. }
                     | Refusal::NotLeader { .. },
                 ) if Instant::now() < deadline => {
@@ -239,6 +250,7 @@ impl Session {
                 AppendError::Refused(Refusal::Class(_) | Refusal::Invalid(_)) => {
                     Code::InvalidRequest
                 }
+                AppendError::Refused(Refusal::NotNow(_)) => Code::PolicyViolation,
                 _ => Code::RequestTimedOut,
             };
             return Err(Fault::new(code, error));

@@ -60,7 +60,7 @@ impl Session {
         self.pass
             .check_some(&Verb::Consume.on(Streams::ALL))
             .map_err(|_| Code::GroupAuthorizationFailed)?;
-        coordinator::ask_group(&self.kafka.api, group, request).await
+        coordinator::ask_group(self.kafka.gateway(), self.pass.on_behalf(), group, request).await
     }
 
     /// Refuses unless the caller may consume all these topics of a group.

@@ -113,7 +113,7 @@ impl Session {
 
     async fn is_over(&self, ticket: &str, Pending { id, offsets }: &Pending) -> bool {
         match ask_transaction(
-            &self.kafka.api,
+            self.kafka.gateway(),
             "",
             id,
             transaction::Request::Expire(ticket.to_owned()),

@@ -11,12 +11,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_api::Api;
-use anabranch_base::admission::Caller;
 use anabranch_base::env::blocking;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
-use anabranch_core::kafka::{Code, group};
+use anabranch_core::kafka::{Code, STAGED_PREFIX, STAGED_STREAM, group};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Event, Limits, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
@@ -29,16 +27,13 @@ use tokio::time::{Instant, sleep};
 
 use super::ledger::{Along, Ledger, events_in, read, stream_of};
 use super::question::{Question, Reply, question};
-use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby};
+use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of};
 use crate::batch::Batch;
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
 use crate::record::events_of;
 
-const STAGED_PREFIX: &str = "$kafka.staged-";
 const COMMIT_PREFIX: &str = "$kafka.commit-";
-/// Key of the metadata that names the stream of a staged batch.
-const STREAM: &str = "stream";
 /// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
 const PAGE_EVENTS: usize = 5_000;
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
@@ -121,12 +116,25 @@ impl Coordinator {
         if *state == before {
             open.confirm(gateway).await?;
         } else {
-            let along = along(gateway, id, state, asked, &answer);
+            let along = if is_known {
+                along(gateway, id, state, asked, &answer)
+            } else {
+                Along { pass: Some(pass_of(gateway, &asked.on_behalf)), ..Along::default() }
+            };
             if state.commit().is_some() {
                 self.committing.lock().insert(id.clone());
             }
             let decided = Instant::now();
-            open.ledger.store(gateway, along).await?;
+            // Producers give up at these codes.
+            let code = if is_known {
+                Code::InvalidRecord
+            } else {
+                Code::TransactionalIdAuthorizationFailed
+            };
+            match open.ledger.store(gateway, along).await {
+                Err(trouble) if trouble.is_over_quota() => return Ok(Err(code)),
+                stored => stored?,
+            }
             self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
         }
         *slot = Some(open);
@@ -162,12 +170,9 @@ impl Coordinator {
                 continue;
             }
             for name in groups {
-                let kept = ask_group(
-                    &Api::new(gateway.clone()),
-                    &name,
-                    group::Request::Keep(ticket.clone()),
-                )
-                .await;
+                let kept =
+                    ask_group(gateway, String::new(), &name, group::Request::Keep(ticket.clone()))
+                        .await;
                 kept.map_err(|_| Trouble::GroupAway(name))?;
             }
             ledger.state.finish();
@@ -224,8 +229,8 @@ impl Coordinator {
     }
 
     async fn resume(&self, gateway: &Gateway, id: String) {
-        let api = Api::new(gateway.clone());
-        let why = match question(&api, &id, super::Request::Resume).ask_once(&api, &[]).await {
+        let why = match question(gateway, &id, super::Request::Resume).ask_once(gateway, &[]).await
+        {
             Ok(Reply::Again(why)) | Err(why) => why,
             Ok(_) => return,
         };
@@ -252,8 +257,13 @@ fn along(
         });
         return Along { events: began.into_iter().collect(), ..Along::default() };
     };
+    let pass = pass_of(gateway, &asked.on_behalf);
     let staged = |((target, _), batch)| Event {
-        metadata: [(STREAM.to_owned(), target)].into(),
+        metadata: pass
+            .authorship()
+            .into_iter()
+            .chain([(STAGED_STREAM.to_owned(), target)])
+            .collect(),
         ..Event::bare(stream_of_kind(STAGED_PREFIX, id, state), "BatchStaged", batch)
     };
     let new = heads
@@ -261,8 +271,6 @@ fn along(
         .zip(asked.batches)
         .zip(outcomes)
         .filter(|(_, outcome)| **outcome == Ok(true));
-    let pass =
-        gateway.pass_of_node(Caller::Region(gateway.identity().region().clone()), &asked.on_behalf);
     Along {
         events: new.map(|(batch, _)| staged(batch)).collect(),
         pass: Some(pass),
@@ -325,7 +333,8 @@ fn read_page(
     for revision in staged.clone() {
         let found = store.read_applied(staging, revision, Direction::Forward, 1, 1)?.pop();
         let batch = found.and_then(|one| {
-            let (_, stream) = one.event.metadata().into_iter().find(|(key, _)| **key == *STREAM)?;
+            let (_, stream) =
+                one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM)?;
             let records = Batch::decode(one.event.payload, &Limits::DEFAULT)
                 .ok()?
                 .records(&Limits::DEFAULT)

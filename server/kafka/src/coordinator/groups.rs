@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::ledger::{self, Along, Head, Ledger};
 use super::question::{Place, Question};
-use super::{Coordinator, Open, Trouble, asking_region, is_on_standby};
+use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
 
 /// Longest time for which a new group waits until the other regions have heard of it.
 const HEARD_WITHIN_MS: u64 = 30_000;
@@ -32,9 +32,12 @@ impl Coordinator {
         // The slot is empty until the state is stored, so a request that fails or is dropped leaves nothing behind.
         let (mut open, place) = Open::of(gateway, question, slot.take()).await?;
         let is_new = place.head.is_none();
-        if let Some(epoch) = epoch_to_take_over(&place, own) {
+        let epoch = epoch_to_take_over(&place, own);
+        if let Some(epoch) = epoch {
             open.ledger.state.take_over(epoch);
-            open.ledger.store(gateway, Along { epoch: Some(epoch), ..Along::default() }).await?;
+        }
+        if open.fence(gateway, question).await? || epoch.is_some() {
+            open.ledger.store(gateway, Along { epoch, ..Along::default() }).await?;
         }
         let next_home = place
             .wanted
@@ -54,7 +57,11 @@ impl Coordinator {
         let is_harmless = matches!(answer, Ok(group::Answer::Wait(_)))
             || (is_heartbeat && answer.is_ok() && gateway.shard_of_access().raft().is_in_touch());
         if open.ledger.state.take_change() {
-            open.ledger.store(gateway, Along::default()).await?;
+            let pass = is_new.then(|| pass_of(gateway, &question.on_behalf));
+            match open.ledger.store(gateway, Along { pass, ..Along::default() }).await {
+                Err(trouble) if trouble.is_over_quota() => return Ok(Err(Code::PolicyViolation)),
+                stored => stored?,
+            }
         } else if !is_harmless {
             open.confirm(gateway).await?;
         }

@@ -104,7 +104,7 @@ pub(super) struct Ledger<T> {
 pub(super) struct Along {
     /// Events of other streams.
     pub(super) events: Vec<Event>,
-    /// Caller whose quotas they count on.
+    /// Caller whose quotas they count on, and the author of a new ledger.
     pub(super) pass: Option<Arc<Pass>>,
     /// Next home.
     pub(super) home: Option<RegionName>,
@@ -176,6 +176,9 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         record.metadata =
             [(EPOCH.to_owned(), epoch.to_string()), (HOME.to_owned(), head.home.to_string())]
                 .into();
+        if let Some(pass) = along.pass.as_ref().filter(|_| self.head.is_none()) {
+            record.metadata.extend(pass.authorship());
+        }
         let expected =
             self.own_events.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
         let events = along.events.into_iter().chain([record]).collect();

@@ -8,6 +8,7 @@
 //! this node still leads. Everything in its memory can be lost at any time. A request may arrive twice, and late.
 
 mod commit;
+mod fence;
 mod frontier;
 mod groups;
 mod ledger;
@@ -19,14 +20,16 @@ pub(super) use groups::known_groups;
 pub(super) use question::{ask_group, ask_transaction};
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::admission::Caller;
 use anabranch_base::env::blocking;
-use anabranch_core::RegionName;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group::Group;
 use anabranch_core::kafka::transaction::Transaction;
-use anabranch_engine::gateway::{Coordinate, Failed, Gateway};
+use anabranch_core::{Refusal, RegionName};
+use anabranch_engine::gateway::{AppendError, Coordinate, Failed, Gateway, Pass};
 use anabranch_log::store::StoreError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -61,6 +64,14 @@ enum Trouble {
     Store(#[from] StoreError),
     #[error("{}", .0.error)]
     Append(Failed),
+}
+
+impl Trouble {
+    /// Returns true if an append would have exceeded a quota of streams. Asking again does not help.
+    fn is_over_quota(&self) -> bool {
+        let Self::Append(failed) = self else { return false };
+        matches!(&*failed.error, AppendError::Refused(Refusal::NotNow(why)) if why.field == "events" && why.actual > why.limit)
+    }
 }
 
 impl From<Failed> for Trouble {
@@ -107,6 +118,8 @@ struct Open<T> {
     began: Option<Instant>,
     /// True once the other regions are known to have heard of the group.
     is_heard_of: bool,
+    /// Number of changes of regions that were decided at the group's last request.
+    changes: Option<usize>,
 }
 
 impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
@@ -145,6 +158,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
                 ledger: blocking(move || Ledger::load(&reader, &name, head)).await?,
                 began: None,
                 is_heard_of: false,
+                changes: None,
             },
             place,
         ))
@@ -176,6 +190,10 @@ fn asking_region(gateway: &Gateway, question: &Question) -> Option<RegionName> {
         .state()
         .region(|region| region.membership().is_active(&from))
         .then_some(from)
+}
+
+fn pass_of(gateway: &Gateway, on_behalf: &str) -> Arc<Pass> {
+    gateway.pass_of_node(Caller::Region(gateway.identity().region().clone()), on_behalf)
 }
 
 fn is_on_standby(gateway: &Gateway) -> bool {

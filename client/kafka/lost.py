@@ -1,0 +1,41 @@
+"""A group skips none of the heir's records, even if its clients name no leader epochs."""
+
+from contextlib import closing
+
+from cluster import eventually
+from confluent_kafka import TopicPartition
+from epochs import commit
+from librdkafka import Record, checked, numbered, take, values
+from world import World, world_to_break
+
+TOPIC = "unchecked"
+
+
+def groups_go_back_to_the_cut_without_epochs(_: World) -> str:
+    lost = TopicPartition(TOPIC, 0, 30)
+    with world_to_break(21364, "lost", TOPIC) as world, closing(world.us.consumer("running")) as member:
+        us, asia = world.us, world.asia
+        member.subscribe([TOPIC])
+        take(member, 10)
+        member.pause(member.assignment())
+        world.cluster.kill("eu")
+        checked(member.commit(offsets=[lost], asynchronous=False))
+        world.cluster.seal("eu", by="us")
+        eventually("asia knows the cut", lambda: asia.committed("running", TOPIC) == {0: 10})
+        commit(us, "at-the-heir", lost)
+        # This one is stored without any epoch, like those of 0.2.0.
+        commit(asia, "elsewhere", lost)
+        us.write(TOPIC, more := numbered("more", 25))
+        asia.await_records(TOPIC, 35)
+
+        offsets = [us.committed("at-the-heir", TOPIC), asia.committed("elsewhere", TOPIC)]
+        members = us.describe("running").members
+        assert (offsets, members) == ([{0: 10}, {0: 10}], []), (offsets, members)
+        member.resume(member.assignment())
+        assert values(map(Record.of, take(member, 1))) == more[:1]
+        assert values(asia.consume("elsewhere", TOPIC, 25)) == more
+        assert asia.committed("elsewhere", TOPIC) == {0: 35}
+    return "members must join again, and late commits move back"
+
+
+CHECKS = [groups_go_back_to_the_cut_without_epochs]
