@@ -3,6 +3,7 @@
 //! Each payload has a word between `<~` and `~>`. A way returns all that it got as text, and the test compares the words.
 //! Add a new way to [`Way`], and a new reason to hide an event to [`STREAMS`].
 
+mod counts;
 mod sockets;
 mod ways;
 
@@ -15,10 +16,13 @@ use crate::backup::destroy;
 use crate::deleting::is_in_log;
 use crate::lifecycle::at;
 use crate::ports::free_address;
-use ways::{Reader, Way};
+use ways::{CERTIFICATE, Mode, Reader, Target, Way};
 
 /// Stream, subject of its old event, command that hides events, and events that stay. Each stream gets `old` and `new`.
-const STREAMS: [(&str, &str, &str, &[&str]); 11] = [
+type Row = (&'static str, &'static str, &'static str, &'static [&'static str]);
+
+/// All streams. Those of `topic` are the partitions of a log topic.
+const STREAMS: [Row; 16] = [
     ("open-deleted", "", "delete open-deleted", &[]),
     ("open-closed", "", "delete open-closed --tombstone", &[]),
     ("open-truncated", "", "delete open-truncated --before 1", &["new"]),
@@ -30,7 +34,21 @@ const STREAMS: [(&str, &str, &str, &[&str]); 11] = [
     ("open-last", "", "", &["old", "new"]),
     ("secret-truncated", "", "delete secret-truncated --before 1", &["new"]),
     ("secret-last", "p2", "", &["old", "new"]),
+    ("topic-0", "", "delete topic-0", &[]),
+    ("topic-1", "", "delete topic-1 --before 1", &["new"]),
+    ("topic-2", "", "retention set --stream topic-2 --max-age 1s", &[]),
+    ("topic-3", "p3", "forget p3", &["new"]),
+    ("topic-4", "p2", "", &["old", "new"]),
 ];
+
+fn has_keys(node: &Node) -> bool {
+    !node.config.master_key_command.is_empty()
+}
+
+/// Returns the streams that a node can have. Subjects need a master key.
+fn streams(node: &Node) -> impl Iterator<Item = Row> {
+    STREAMS.into_iter().filter(move |(_, subject, ..)| subject.is_empty() || has_keys(node))
+}
 
 fn words(text: &str) -> Vec<&str> {
     let mut words: Vec<_> =
@@ -40,8 +58,8 @@ fn words(text: &str) -> Vec<&str> {
 }
 
 /// Returns the words that stay in the streams with a prefix.
-fn kept(prefix: &str) -> Vec<String> {
-    let streams = STREAMS.iter().filter(|(stream, ..)| stream.starts_with(prefix));
+fn kept(node: &Node, prefix: &str) -> Vec<String> {
+    let streams = streams(node).filter(|(stream, ..)| stream.starts_with(prefix));
     let mut kept: Vec<_> = streams
         .flat_map(|(stream, .., kept)| kept.iter().map(move |age| format!("{stream}/{age}")))
         .collect();
@@ -49,24 +67,25 @@ fn kept(prefix: &str) -> Vec<String> {
     kept
 }
 
-async fn installation() -> (TempDir, Node) {
+async fn installation(master_key_command: &[&str]) -> (TempDir, Node) {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
     let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
-        config.master_key_command = vec!["echo".into(), "ab".repeat(32)];
+        config.master_key_command = master_key_command.iter().map(|word| (*word).into()).collect();
         config.log.segment_size = Size::mib(1);
         config.listen.kafka = Some(free_address().to_string());
         config.listen.console = Some(free_address().to_string());
         config.listen.global = Some(free_address().to_string());
     });
     node.user("root", &["administer"]).await;
-    node.user("ann", &["read open", "consume open", "read links"]).await;
+    node.user("ann", &["read open", "consume open", "read links", "append orders"]).await;
     (dir, node)
 }
 
 async fn write_and_hide(node: &Node) {
     let client = node.root();
-    for (stream, subject, ..) in STREAMS {
+    node.done("kafka create topic --partitions 8");
+    for (stream, subject, ..) in streams(node) {
         let category = anabranch_core::event::category(stream);
         let [mut old, new] =
             ["old", "new"].map(|age| event(category).payload(format!("\"<~{stream}/{age}~>\"")));
@@ -82,12 +101,32 @@ async fn write_and_hide(node: &Node) {
                 .unwrap();
         }
     }
-    for (_, _, command, _) in STREAMS.iter().filter(|row| !row.2.is_empty()) {
+    for (_, _, command, _) in streams(node).filter(|row| !row.2.is_empty()) {
         node.done(command);
     }
     eventually("the rules have deleted", || {
-        words(&node.done("read --category open")) == kept("open")
+        ["open", "topic"]
+            .iter()
+            .all(|name| words(&node.done(&format!("read --category {name}"))) == kept(node, name))
     });
+}
+
+/// Returns who reads which category, and in which ways.
+fn readers(node: &Node) -> Vec<(&'static str, &'static str, Vec<Way>)> {
+    if !has_keys(node) {
+        let runs = [Order::Regional, Order::Global].map(|order| {
+            [Mode::Forwards, Mode::Subscription].map(|mode| Way::Native(Target::All, order, mode))
+        });
+        return vec![(CERTIFICATE, "", runs.concat())];
+    }
+    let of = |user| {
+        [
+            (user, "open", Way::all()),
+            (user, "secret", Way::all()),
+            (user, "topic", vec![Way::Kafka]),
+        ]
+    };
+    ["root", "ann"].map(of).concat()
 }
 
 /// Reads in every way, and returns what is wrong.
@@ -95,14 +134,12 @@ async fn faults(node: &Node, stage: &str) -> Vec<String> {
     let mut faults = Vec::new();
     // The global order and the offsets follow the log, so events may come late. None may ever be too many.
     let mut patience = SOON;
-    for (user, category) in
-        [("root", "open"), ("root", "secret"), ("ann", "open"), ("ann", "secret")]
-    {
+    for (user, category, ways) in readers(node) {
         let reader = Reader::new(node, user, category);
-        let allowed = kept(if user == "root" { "" } else { "open" });
-        let is_forbidden = (user, category) == ("ann", "secret");
-        let wanted = if is_forbidden { Vec::new() } else { kept(category) };
-        for way in Way::all() {
+        let allowed = kept(node, if user == "ann" { "open" } else { "" });
+        let is_forbidden = user == "ann" && category != "open";
+        let wanted = if is_forbidden { Vec::new() } else { kept(node, category) };
+        for way in ways {
             let began = Instant::now();
             loop {
                 let read = tokio::time::timeout(SOON, reader.read(way))
@@ -166,18 +203,29 @@ async fn archive(node: &mut Node, folder: PathBuf) {
 
 fn restore(node: &mut Node, dir: &Path) {
     let [place, keys] = ["backup", "keys"].map(|name| dir.join(name).display().to_string());
-    at(&node.process, &format!("backup create {place} --keys {keys}"));
+    let keys = if has_keys(node) { format!(" --keys {keys}") } else { String::new() };
+    at(&node.process, &format!("backup create {place}{keys}"));
     destroy(&mut node.process);
     node.config.node = 2;
     node.config.nodes[0].id = 2;
     std::fs::write(node.process.config(), node.config.to_toml()).unwrap();
-    at(&node.process, &format!("restore {place} --as installation --keys {keys}"));
+    at(&node.process, &format!("restore {place} --as installation{keys}"));
     start_again(node);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_read_shows_the_same_events() {
-    let (dir, mut node) = installation().await;
+    check_each_stage(&["echo", &"ab".repeat(32)]).await;
+}
+
+/// Only a node without a master key sends runs, and only to a caller who may read everything.
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_runs_show_the_same_events() {
+    check_each_stage(&[]).await;
+}
+
+async fn check_each_stage(master_key_command: &[&str]) {
+    let (dir, mut node) = installation(master_key_command).await;
     write_and_hide(&node).await;
     let check = async |node: &Node, stage: &str| {
         let faults = faults(node, stage).await;
@@ -191,7 +239,7 @@ async fn every_way_to_read_shows_the_same_events() {
 
     let file = dir.path().join("all.ndjson").display().to_string();
     node.done(&format!("export {file}"));
-    let (_dir, other) = installation().await;
+    let (_dir, other) = installation(master_key_command).await;
     other.done(&format!("import {file}"));
     check(&other, "exported and imported").await;
 }

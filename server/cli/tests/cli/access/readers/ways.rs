@@ -10,6 +10,10 @@ use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
 
 use super::*;
+use crate::access::lanes::on_lane_alone;
+
+/// Name for the caller with the certificate of the region.
+pub const CERTIFICATE: &str = "certificate";
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Target {
@@ -29,7 +33,9 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy)]
 pub enum Way {
     Native(Target, Order, Mode),
+    Annotated,
     Group { upcast: bool },
+    Lane,
     Kurrent(Target, Order, Mode),
     Links,
     Persistent,
@@ -40,7 +46,7 @@ pub enum Way {
 
 impl Way {
     pub fn all() -> Vec<Self> {
-        let mut all = vec![Self::Links, Self::Persistent, Self::Kafka];
+        let mut all = vec![Self::Annotated, Self::Lane, Self::Links, Self::Persistent, Self::Kafka];
         all.extend([false, true].map(|upcast| Self::Group { upcast }));
         for (order, name) in [(Order::Regional, "regional"), (Order::Global, "global")] {
             all.push(Self::Export(name));
@@ -68,13 +74,18 @@ pub struct Reader<'a> {
     global: Channel,
 }
 
+fn builder(node: &Node, user: &str) -> Builder {
+    node.builder().login(Login::password(user, PASSWORD))
+}
+
 fn payload(event: &Event) -> String {
     String::from_utf8_lossy(&event.payload).into_owned()
 }
 
 impl<'a> Reader<'a> {
     pub fn new(node: &'a Node, user: &'a str, category: &'a str) -> Self {
-        let client = node.builder().login(Login::password(user, PASSWORD)).build().unwrap();
+        let client =
+            if user == CERTIFICATE { node.root() } else { builder(node, user).build().unwrap() };
         let global = node.channel_to(
             format!("https://{}", node.config.listen.global.as_ref().unwrap()),
             Some(user),
@@ -101,7 +112,12 @@ impl<'a> Reader<'a> {
         let Self { node, user, .. } = self;
         match way {
             Way::Native(target, order, mode) => self.native(name, target, order, mode).await,
-            Way::Group { upcast } => self.group(upcast).await,
+            Way::Annotated => {
+                let read = self.client.read_all().with_conflicts().with_sources().upcast(true);
+                Ok(read.collect().await?.iter().map(payload).collect())
+            }
+            Way::Group { upcast } => self.group(&self.client, upcast).await,
+            Way::Lane => self.group(&on_lane_alone(node, builder(node, user)).await, false).await,
             Way::Kurrent(target, order, mode) => {
                 match self.kurrent(name, target, order, mode).await {
                     Err(status)
@@ -166,10 +182,10 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn group(&self, upcast: bool) -> Result<String> {
-        let group = self.client.group("readers").upcast(upcast);
+    async fn group(&self, of_member: &Client, upcast: bool) -> Result<String> {
+        let group = self.client.group("readers");
         group.create().category(self.category).await?;
-        let member = group.member();
+        let member = of_member.group("readers").upcast(upcast).member();
         let mut all = String::new();
         while group.describe(None).await?.lag_events > 0 {
             let fetched = member.fetch(100).await?;
