@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anabranch_gossip::{Callers, Certified, LiveTls, region_server_name};
 use futures_util::{FutureExt, Stream, StreamExt};
+use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -72,9 +73,16 @@ impl Secured {
                 (tls, config)
             }
         };
-        let stream = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?))
-            .accept(connection)
-            .await?;
+        let acceptor = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?));
+        let stream = match acceptor.accept(connection).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, mut refused)) => {
+                // Closing with unread bytes resets the connection, and the caller would lose the alert.
+                let _ = refused.shutdown().await;
+                let _ = copy(&mut refused, &mut sink()).await;
+                return Err(error);
+            }
+        };
         let (certified, ending) = stream
             .get_ref()
             .1

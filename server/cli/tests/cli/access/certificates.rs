@@ -168,4 +168,7 @@ fn each_list_of_openssl_counts_at_a_running_node_and_a_damaged_one_refuses_all_u
         assert_eq!(reads("bob"), is_whole, "{what}");
         node.done("read --stream probe");
     }
+    let append =
+        format!("append probe Probed --cert {0}/ann.pem --key {0}/key.pem", made.display());
+    node.refuses(&append, "nothing was written");
 }
