@@ -34,10 +34,13 @@ impl Process {
         let booted = std::fs::read_to_string("/proc/stat").ok()?;
         let booted = booted.lines().find_map(|line| line.strip_prefix("btime "))?;
         let booted_s: u64 = booted.trim().parse().ok()?;
-        let pages = field(24)?;
+        // This needs no page size, which rustix cannot read under valgrind.
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let resident_kib: u64 = resident.split_whitespace().next()?.parse().ok()?;
         Some(Self {
             cpu_s: (field(14)? + field(15)?) as f64 / TICKS,
-            memory_bytes: pages * rustix::param::page_size() as u64,
+            memory_bytes: resident_kib * 1024,
             files: std::fs::read_dir("/proc/self/fd").ok()?.count() as u64,
             files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
             started_unix_s: booted_s as f64 + field(22)? as f64 / TICKS,
