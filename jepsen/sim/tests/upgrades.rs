@@ -29,8 +29,8 @@ use tonic::transport::{Channel, Endpoint};
 
 const OLD: Format = Format::BASE;
 const NEW: Format = Format::NEWEST;
-/// Seeds of the run with faults. A debug build is too slow for more than one.
-const SEEDS: Range<u64> = if cfg!(debug_assertions) { 3..4 } else { 1..9 };
+/// Seeds of the run with faults. Only `just soak`, which plants bugs, runs all.
+const SEEDS: Range<u64> = if cfg!(feature = "planted-bugs") { 1..9 } else { 3..4 };
 const SETTLE: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(60);
 const FIRST: NodeAt = NodeAt(0, 0);

@@ -233,8 +233,9 @@ fn for_seeds(usual: Range<u64>, trial: impl Fn(u64)) {
         .without_time()
         .with_ansi(false);
     let _logging = tracing::subscriber::set_default(log.with_test_writer().finish());
-    // A seed takes ten times as long without optimisation. `just soak` runs all.
-    let end = if cfg!(debug_assertions) { usual.end.min(usual.start + 2) } else { usual.end };
+    // Only `just soak`, which plants bugs, runs all seeds.
+    let is_soak = cfg!(feature = "planted-bugs");
+    let end = if is_soak { usual.end } else { usual.end.min(usual.start + 2) };
     for seed in asked.unwrap_or(usual.start..end) {
         println!("seed {seed}");
         trial(seed);
