@@ -35,7 +35,7 @@ doc:
 
 # Runs all tests.
 test:
-    cargo test --workspace
+    cargo test --release --workspace
 
 # Lists functions and files that grew past 70 and 600 lines since `base`.
 tidy base="main":
@@ -59,12 +59,8 @@ fuzz *args:
 
 # Puts every known bug back, one after the other. The simulation must find each of them.
 bugs:
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1..51
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 100200..100250 --seconds 32
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 3000000..3000040 --seconds 32
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 4000001..4000040 --seconds 32
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 1000000..1000050
-    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --seeds 2000000..2000050
+    cargo run --release -p anabranch-sim --features planted-bugs -- --bugs --jobs 1
+    cargo test --release -p anabranch-core --features planted-bugs --lib --test model planted
     cargo test --release -p anabranch-sim --features planted-bugs --test upgrades --test disasters
 
 # Runs the planted bugs and the full sweep, in which every kind of fault must strike often. For changes to the engine.

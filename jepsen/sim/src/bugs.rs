@@ -2,6 +2,23 @@
 //!
 //! This needs the feature `planted-bugs`. Without it, the code under test has no switches for bugs.
 
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+
+/// Returns the bugs of `bugs.txt`, each with a seed that finds it and the seconds of that run.
+///
+/// # Errors
+/// A line is malformed.
+pub fn listed() -> anyhow::Result<BTreeMap<&'static str, (u64, u64)>> {
+    let read = |line: &'static str| {
+        let mut words = line.split_whitespace();
+        Some((words.next()?, (words.next()?.parse().ok()?, words.next()?.parse().ok()?)))
+    };
+    let lines = include_str!("../bugs.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| read(line).with_context(|| format!("read {line:?} in bugs.txt"))).collect()
+}
+
 /// Puts bugs back into the code under test, for the rest of the process.
 ///
 /// # Errors
@@ -48,4 +65,22 @@ pub fn all(seed: u64) -> Vec<String> {
 #[cfg(not(feature = "planted-bugs"))]
 pub fn all(_: u64) -> Vec<String> {
     Vec::new()
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_core::planted::Bug;
+
+    #[test]
+    fn every_bug_has_a_seed_or_another_check() {
+        let listed = super::listed().unwrap();
+        let unseen = [Bug::VoteNotSynced, Bug::UnsyncedTailBelieved, Bug::AppendStreamEndAwaited];
+        let others =
+            [Bug::OF_MEMBERS, Bug::OF_GROUPS, Bug::OF_UPGRADES, Bug::OF_DISASTERS, &unseen]
+                .concat();
+        for bug in Bug::ALL {
+            assert_ne!(listed.contains_key(bug.name()), others.contains(bug), "{bug:?}");
+        }
+        assert_eq!(listed.len() + others.len(), Bug::ALL.len());
+    }
 }

@@ -75,7 +75,7 @@ struct Args {
     /// Puts a known bug back into the code. Can be given several times. Needs the feature planted-bugs.
     #[arg(long)]
     plant: Vec<String>,
-    /// Puts every known bug back, one after the other, and counts the seeds until it is found.
+    /// Puts every known bug back, one after the other, and runs seeds until it is found. Without --seeds, begins at those of bugs.txt.
     #[arg(long)]
     bugs: bool,
     /// Folder for the pages that show failed runs.
@@ -282,32 +282,41 @@ fn figures(tally: &Tally) {
 /// Runs the simulation with each known bug. Returns true if all bugs are found.
 fn bank(args: &Args) -> anyhow::Result<bool> {
     let mut found_all = true;
-    let names =
-        if args.plant.is_empty() { bugs::all(args.seeds.start) } else { args.plant.clone() };
+    let listed = bugs::listed()?;
+    let names = match (&args.plant[..], args.seeds.is_empty()) {
+        ([], true) => listed.keys().map(ToString::to_string).collect(),
+        ([], false) => bugs::all(args.seeds.start),
+        (named, _) => named.to_vec(),
+    };
     anyhow::ensure!(
-        !names.is_empty(),
+        cfg!(feature = "planted-bugs"),
         "this program has no planted bugs; build it with `--features planted-bugs`"
     );
-    println!("| bug | seeds | found by |\n|---|---|---|");
+    println!("| bug | seeds | found by | seed |\n|---|---|---|---|");
     for bug in names {
         let mut campaign = campaign(args, Vec::new());
+        if let Some(&(seed, seconds)) = listed.get(&*bug).filter(|_| args.seeds.is_empty()) {
+            campaign.then = seed..seed + SPARE_SEEDS;
+            campaign.like.seconds = seconds;
+        }
+        let first = campaign.then.start;
         campaign.planted = vec![bug.clone()];
         campaign.first_only = true;
         campaign.progress = false;
         let tally = campaign.run()?;
         match tally.failures.first() {
             Some(failure) => {
-                let seeds = failure.job.seed - args.seeds.start + 1;
+                let seeds = failure.job.seed - first + 1;
                 let laws = if failure.laws.is_empty() {
                     failure.words.clone()
                 } else {
                     failure.laws.join(", ")
                 };
-                println!("| {bug} | {seeds} | {laws} |");
+                println!("| {bug} | {seeds} | {laws} | {} |", failure.job.seed);
             }
             None => {
                 found_all = false;
-                println!("| {bug} | not in {} | |", tally.coverage.seeds);
+                println!("| {bug} | not in {} | | |", tally.coverage.seeds);
             }
         }
     }
