@@ -68,16 +68,17 @@ def refuses_later_features(site: Site) -> None:
     site.restart("us", 1, site.new)
     site.says("us", "append probe-1 Probed --regions 2", "in 2 regions")
     site.refuses("us", delete, "of eu")
-    for node in [1, 2]:
-        site.restart("eu", node, site.new)
-    for _ in range(2):
-        site.says("us", "append probe-1 Probed --regions 2", "in 2 regions")
-        site.says("eu", "upgrade status", "node 3 of eu is too old (0.1.0)")
-        print(f"node {site.leader('eu')} leads")
-        for region, node in [("eu", 1), ("eu", 2), ("us", 1)]:
-            site.refuses(region, delete, "node 3 of eu", node)
-        # A new node leads afterwards.
-        site.restart("eu", 3, site.old)
+    leader = site.leader("eu")
+    follower = 2 if leader == 1 else 1
+    site.restart("eu", follower, site.new)
+    site.refuses("eu", delete, f"node {leader} of eu", follower)
+    site.restart("eu", 3 - follower, site.new)
+    # A new node leads afterwards.
+    site.restart("eu", 3, site.old)
+    site.says("us", "append probe-1 Probed --regions 2", "in 2 regions")
+    site.says("eu", "upgrade status", "node 3 of eu is too old (0.1.0)")
+    for region, node in [("eu", 1), ("eu", 2), ("us", 1)]:
+        site.refuses(region, delete, "node 3 of eu", node)
     for command in ["retention set --category note --max-events 1", "groups create all --category note", "access assign ann clerks"]:
         site.refuses("eu", command, "node 3 of eu")
     assert not site.operate(site.new, "regions sign")
