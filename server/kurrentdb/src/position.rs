@@ -5,18 +5,23 @@
 //!
 //! Programs compare positions with those that they have stored. So an installation that began with long positions keeps them,
 //! in all calls, until its operator says otherwise.
+//!
+//! From low to high, short positions are those of the global order, of first lives, and of later [`lives`].
+
+pub(super) mod lives;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Dot, EventId, Origin, Seq};
+use anabranch_core::{Context, Dot, EventId, Incarnation, Origin, Seq};
 use anabranch_engine::gateway::Pass;
 use anabranch_views::read::{Snapshot, cut_abroad, cut_at};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
+use self::lives::{GlobalMarks, JUMP_MAX, is_tagged, jump_of};
 use super::KurrentDb;
 use super::error::unreadable;
 
@@ -24,28 +29,50 @@ use super::error::unreadable;
 const EVENTS_MAX: u64 = 1 << 44;
 /// End of the whole numbers that a double holds exactly.
 const EXACT_END: u64 = 1 << 53;
+/// End of the positions of the global order.
+const GLOBAL_END: u64 = JUMP_MAX + 3 * EVENTS_MAX;
+/// Start of the short positions of later lives.
+const LATER_START: u64 = 1 << 52;
 /// Number of events by which a log may be ahead of this node. A position beyond that belongs to another log.
 const AHEAD_MAX: u64 = 1 << 32;
 /// Longest wait for the events or words that a position is about.
 const PLACE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Position before the first event of a log. Clients store positions, so marks must never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mark(u64);
 
 impl Mark {
-    pub(super) const GLOBAL: Self = Self(EVENTS_MAX);
+    const GLOBAL: Self = Self(EVENTS_MAX);
 
     fn of(origin: &Origin) -> Self {
-        Self(2 * EVENTS_MAX + hash_of(origin) % (EXACT_END - 3 * EVENTS_MAX))
+        Self(GLOBAL_END + hash_of(origin) % (LATER_START - GLOBAL_END - EVENTS_MAX))
     }
 
     fn long(origin: &Origin) -> Self {
         Self((2 + hash_of(origin) % ((1 << 19) - 2)) * EVENTS_MAX)
     }
 
+    fn hashed(origin: &Origin, is_long: bool) -> Self {
+        if is_long { Self::long(origin) } else { Self::of(origin) }
+    }
+
+    /// Returns the second mark that a life gets with its admission, above those of its region's earlier lives.
+    fn raised(region: &Region, origin: &Origin, is_long: bool) -> Option<Self> {
+        let jump = jump_of(region, origin)?;
+        let name = hash_of(&Origin { incarnation: Incarnation(0), ..origin.clone() });
+        let short = LATER_START + name % (EXACT_END - LATER_START - JUMP_MAX - EVENTS_MAX) + jump;
+        Some(Self(if is_long { (1 << 63) - EXACT_END + short } else { short }))
+    }
+
     fn own(region: &Region, wants_short: bool) -> Option<Self> {
-        region.origin().map(if wants_short || !began_long(region) { Self::of } else { Self::long })
+        Some(Self::usual(region, region.origin()?, !wants_short && began_long(region)))
+    }
+
+    fn usual(region: &Region, own: &Origin, is_long: bool) -> Self {
+        let rises = is_tagged(own) || (!is_long && region.membership().was_renewed(&own.region));
+        let raised = Self::raised(region, own, is_long).filter(|_| rises);
+        raised.unwrap_or_else(|| Self::hashed(own, is_long))
     }
 
     /// Returns the number of the event at `position`, if the position counts from this mark.
@@ -97,27 +124,66 @@ fn began_long(region: &Region) -> bool {
     origins(region).into_iter().any(|origin| origin.incarnation.is_of_early_founder())
 }
 
-/// Returns the log that a position counts in, and the number of its event.
-fn log_of(region: &Region, position: u64) -> Result<(Log, u64), Status> {
-    if position / EVENTS_MAX == 1 {
-        return Ok((Log::Global, position - Mark::GLOBAL.0));
-    }
-    let marks = origins(region)
-        .into_iter()
-        .flat_map(|origin| [(origin, Mark::of(origin)), (origin, Mark::long(origin))]);
-    let fitting = Vec::from_iter(
-        marks.filter_map(|(origin, mark)| Some((origin, mark.number_in(region, position)?))),
-    );
-    let problem = match fitting[..] {
-        [(origin, number)] if Some(origin) == region.origin() => return Ok((Log::Own, number)),
-        [(origin, number)] => return Ok((Log::Abroad(origin.clone()), number)),
-        [] if position < EVENTS_MAX => "was not given out by Anabranch; it may be one of KurrentDB",
-        [] => "is of a region that is not known here",
-        _ => "fits two regions",
-    };
-    Err(Status::invalid_argument(format!(
+/// Mark of a regional order that a position counts from.
+struct Fit<'a> {
+    origin: &'a Origin,
+    mark: Mark,
+    is_long: bool,
+}
+
+fn invalid(position: u64, problem: &str) -> Status {
+    Status::invalid_argument(format!(
         "position {position} {problem}; read from the start, or see docs/kurrentdb.md"
-    )))
+    ))
+}
+
+fn not_admitted() -> Status {
+    Status::unavailable("this region is not admitted yet, so its positions are not settled")
+}
+
+fn fit_of(region: &Region, position: u64) -> Result<Option<Fit<'_>>, Status> {
+    let mut fits = Vec::new();
+    for origin in origins(region) {
+        for is_long in [false, true] {
+            let raised = Mark::raised(region, origin, is_long);
+            let marks = raised.into_iter().chain([Mark::hashed(origin, is_long)]);
+            let fitting = marks.filter(|mark| mark.number_in(region, position).is_some());
+            fits.extend(fitting.map(|mark| Fit { origin, mark, is_long }));
+        }
+    }
+    // The positions of a life end where those of the next one begin.
+    fits.sort_by_key(|fit| fit.mark);
+    let Some(last) = fits.pop() else { return Ok(None) };
+    if fits.iter().any(|fit| fit.origin.region != last.origin.region || fit.mark == last.mark) {
+        return Err(invalid(position, "fits two regions"));
+    }
+    Ok(Some(last))
+}
+
+fn place_of(region: &Region, position: u64, side: Side) -> Result<Place, Status> {
+    let events = |mark: Mark| (position - mark.0).saturating_sub(u64::from(side == Side::Before));
+    if let Some(Fit { origin, mark, .. }) = fit_of(region, position)? {
+        let is_own = Some(origin) == region.origin();
+        let log = if is_own { Log::Own } else { Log::Abroad(origin.clone()) };
+        return Ok(Place { log, events: events(mark) });
+    }
+    let (mark, kept) = GlobalMarks::of(region).around(position);
+    let problem = if position < EVENTS_MAX {
+        "was not given out by Anabranch; it may be one of KurrentDB"
+    } else if position < GLOBAL_END && kept.is_some_and(|kept| events(mark) > kept) {
+        "is of an event that was lost when the installation was restored"
+    } else if mark.number_in(region, position).is_some() {
+        return Ok(Place { log: Log::Global, events: events(mark) });
+    } else if position < GLOBAL_END && !is_admitted(region) {
+        return Err(not_admitted());
+    } else {
+        "is of a region that is not known here"
+    };
+    Err(invalid(position, problem))
+}
+
+fn is_admitted(region: &Region) -> bool {
+    region.origin().is_some_and(|own| region.membership().is_present(own))
 }
 
 impl KurrentDb {
@@ -128,22 +194,45 @@ impl KurrentDb {
         mark.ok_or_else(|| Status::unavailable("the region is not born yet"))
     }
 
-    /// Returns the mark for a reader that resumes at `position`. After a long position it gets long ones: read models
-    /// ignore events whose position is below their checkpoint.
+    /// Returns the marks of the global order. Only an admitted life knows all restores.
+    pub(super) fn global_marks(&self) -> Result<GlobalMarks, Status> {
+        let marks =
+            self.state().region(|region| is_admitted(region).then(|| GlobalMarks::of(region)));
+        marks.ok_or_else(not_admitted)
+    }
+
+    /// Returns the present incarnation of this region.
+    pub(super) fn life(&self) -> Option<Incarnation> {
+        self.state().region(|region| region.origin().map(|own| own.incarnation))
+    }
+
+    /// Returns the mark for a reader that resumes at `position`. Read models ignore events below their checkpoint. So long
+    /// positions follow a long one, and no lower ones follow one of this region.
     pub(super) fn mark_after(&self, position: u64) -> Result<Mark, Status> {
-        let long = self.state().region(|region| {
-            let is_long = origins(region)
-                .into_iter()
-                .any(|origin| Mark::long(origin).number_in(region, position).is_some());
-            region.origin().filter(|_| is_long).map(Mark::long)
-        });
-        long.map_or_else(|| self.mark(), Ok)
+        let usual = self.mark()?;
+        self.state().region(|region| {
+            let Some((fit, own)) = fit_of(region, position)?.zip(region.origin()) else {
+                return Ok(usual);
+            };
+            let mark = if fit.is_long { Mark::usual(region, own, true) } else { usual };
+            if fit.origin.region != own.region || fit.mark <= mark {
+                return Ok(mark);
+            }
+            match Mark::raised(region, own, fit.is_long) {
+                Some(raised) if fit.mark <= raised => Ok(raised),
+                _ if fit.origin == own => Ok(fit.mark),
+                Some(_) => {
+                    Err(invalid(position, "is above those of this region's new incarnation"))
+                }
+                None => Err(not_admitted()),
+            }
+        })
     }
 
     /// Returns the place on one side of the event at `position`.
     pub(super) async fn place(&self, position: u64, side: Side) -> Result<Place, Status> {
-        let (log, number) = self.state().region(|region| log_of(region, position))?;
-        let events = number.saturating_sub(u64::from(side == Side::Before));
+        let Place { log, events } =
+            self.state().region(|region| place_of(region, position, side))?;
         let until = Instant::now() + PLACE_WITHIN;
         match &log {
             Log::Own if !self.await_state(until, |region| region.position() >= events).await => {
@@ -205,7 +294,7 @@ impl KurrentDb {
 
 #[cfg(test)]
 mod tests {
-    use anabranch_core::{Incarnation, RegionName, ShardId};
+    use anabranch_core::{RegionName, ShardId};
     use anabranch_views::read::testing::{Site, origin};
 
     use super::*;

@@ -10,7 +10,7 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
-use anabranch_core::{Context, Cursor, ReadOrder};
+use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::read::is_deleted_by_now;
 use anabranch_proto::kurrentdb::read_request::Options;
@@ -114,6 +114,8 @@ enum Due {
 /// A read in progress.
 struct Reading {
     show: Show,
+    /// Incarnation of the region when the read began. Its start and its marks hold only for that one.
+    life: Option<Incarnation>,
     frames: Frames,
     /// Messages of the last frame that are not sent yet.
     due: std::vec::IntoIter<Due>,
@@ -148,7 +150,12 @@ impl KurrentDb {
         };
         let left = options.count.unwrap_or(u64::MAX);
         let not_found = Content::StreamNotFound(wire::AboutStream { stream: named(&*source) });
+        let life = self.life();
+        // Taken before the start is checked: a restore that this node learns of in between must not pass unseen.
+        let global = self.global_marks();
         let mut request = self.request(&pass, Source::of(&source), begin, way).await?;
+        let global =
+            if request.order() == v1::Order::Global { global? } else { Default::default() };
         let mut overdue = Overdue::default();
         let mut settings = None;
         let mut ending = (Source::of(&source).has_links() && !matches!(begin, Begin::At(_)))
@@ -205,9 +212,11 @@ impl KurrentDb {
             resolves_links: options.resolve_links,
             uuids,
             mark,
+            global,
         };
         let reading = Reading {
             show,
+            life,
             frames: frames.fuse().boxed(),
             due: Vec::new().into_iter(),
             is_short: false,
@@ -399,6 +408,9 @@ impl Reading {
 
     /// Returns the messages for one frame.
     async fn step(&mut self, frame: Option<Frame>) -> Result<Vec<Due>, Status> {
+        if self.show.door.life() != self.life {
+            return Err(Status::unavailable("the region has begun a new incarnation; read again"));
+        }
         let events = match frame {
             Some(Frame::Batch(batch)) => batch.events,
             Some(Frame::CaughtUp(_)) => {

@@ -18,6 +18,7 @@ use super::event::{BINARY, LINK, Uuids, dot_in, id_in, named, recorded, system};
 use super::filter::Source;
 use super::link::{GONE, PIN, pin_of, search, target_in};
 use super::position::Mark;
+use super::position::lives::GlobalMarks;
 
 /// The way in which one reader gets its events.
 pub(super) struct Show {
@@ -29,6 +30,7 @@ pub(super) struct Show {
     pub(super) uuids: Uuids,
     /// Mark of this region's log.
     pub(super) mark: Mark,
+    pub(super) global: GlobalMarks,
 }
 
 /// Returns the id of the link to an event, in `$ce-` or `$et-`. It is the same in every region.
@@ -41,7 +43,7 @@ impl Show {
     pub(super) fn position_of(&self, event: &v1::RecordedEvent) -> u64 {
         event
             .global_position
-            .map_or(self.mark.position(event.position), |before| Mark::GLOBAL.position(before))
+            .map_or(self.mark.position(event.position), |before| self.global.position(before))
     }
 
     pub(super) async fn event(

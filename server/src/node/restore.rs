@@ -36,10 +36,11 @@ pub enum Scope {
 impl Scope {
     /// Returns the start of a new incarnation, unless the region still runs. The old one may have given out more numbers.
     pub(super) fn take_over(self, config: &ValidConfig, seeds: &dyn Seeds) -> Option<TakeOver> {
+        let random = || anabranch_kurrentdb::with_rising_positions(seeds.next_u64());
         let incarnation = match self {
             Self::Node => return None,
-            Self::Region => Incarnation::of_guest(seeds.next_u64()),
-            Self::Installation => Incarnation::of_restorer(seeds.next_u64()),
+            Self::Region => Incarnation::of_guest(random()),
+            Self::Installation => Incarnation::of_restorer(random()),
         };
         let command = Command::Renew { incarnation }.encode();
         Some(TakeOver { id: config.node.0, node: config.addresses.clone(), command })

@@ -3,6 +3,7 @@
 mod consumers;
 mod imports;
 mod places;
+mod restores;
 
 use std::process::Stdio;
 

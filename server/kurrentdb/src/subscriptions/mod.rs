@@ -212,6 +212,7 @@ impl PersistentSubscriptions for KurrentDb {
             resolves_links: settings.resolves_links,
             uuids,
             mark: self.mark()?,
+            global: Default::default(),
         });
         let sent = self.hubs.join(
             self,

@@ -27,7 +27,7 @@ async fn positions_are_exact_as_doubles_and_long_ones_stay_valid_and_rise() {
     let Dot { origin, seq } = events[2].dot.clone();
     let hash = u128::from_be_bytes(EventId::of_dot(&Dot { origin, seq: Seq(0) }).0) as u64;
     let long = ((2 + hash % ((1 << 19) - 2)) << 44) + seq.0;
-    assert_eq!(third, (2 << 44) + hash % (509 << 44) + seq.0, "clients store positions");
+    assert_eq!(third, (131 << 44) + hash % (124 << 44) + seq.0, "clients store positions");
     for (source, from) in [("$all", third), ("$all", long), ("$ce-order", long)] {
         let rest = kurrent.read_from(source, Some(from)).await.unwrap().into_iter();
         let rest = rest.map(|one| (one.event.unwrap().revision, one.position.unwrap()));

@@ -1,0 +1,110 @@
+//! Positions after a restore: they rise, and none is used again.
+
+use std::time::Duration;
+
+use anabranch_core::{Dot, EventId, Seq};
+
+use super::Kurrent;
+use crate::anabranch;
+use crate::backup::{destroy, edit_config, renumber};
+use crate::groups::client;
+use crate::lifecycle::{agree, at, try_at};
+use crate::region::{Region, eventually, one_region, two_regions};
+
+/// Start of the global order. A read from there has that order at any address.
+const GLOBAL: u64 = 1 << 44;
+
+/// Returns the positions of the orders from a position on, once there are `count`.
+async fn positions(region: &Region, from: u64, count: usize) -> Vec<u64> {
+    for _ in 0..600 {
+        let events = Kurrent::of(region).read_from("$ce-order", Some(from)).await.unwrap();
+        if events.len() >= count {
+            assert_eq!(events.len(), count);
+            return events.iter().map(|one| one.position.unwrap()).collect();
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("fewer than {count} events follow {from}");
+}
+
+fn back_up(region: &Region, dir: &tempfile::TempDir) -> String {
+    let place = dir.path().join("backup").display().to_string();
+    at(region, &format!("backup create {place}"));
+    place
+}
+
+fn restore(region: &mut Region, place: &str) {
+    destroy(region);
+    renumber(region, 2);
+    at(region, &format!("restore {place} --as installation"));
+    region.start();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_global_positions_are_refused_also_if_one_backup_is_restored_twice() {
+    let (dir, mut eu) = one_region();
+    Kurrent::of(&eu).fill("order-1", 0..2).await;
+    let place = back_up(&eu, &dir);
+    Kurrent::of(&eu).fill("order-1", 2..5).await;
+    let mut old = positions(&eu, GLOBAL, 5).await;
+    for _ in 0..2 {
+        restore(&mut eu, &place);
+        Kurrent::of(&eu).fill("order-1", 10..20).await;
+        let new = positions(&eu, GLOBAL, 12).await;
+        let lost = Kurrent::of(&eu).read_from("$all", Some(old[2] + 1)).await;
+        assert!(lost.map(|events| events.len()).unwrap_err().message().contains("was lost"));
+        assert_eq!(new[..2], old[..2]);
+        assert!(new[2] > *old.last().unwrap() && new[11] < 1 << 53);
+        assert_eq!(positions(&eu, old[1] + 1, 10).await, new[2..]);
+        assert_eq!(positions(&eu, new[5], 7).await, new[5..]);
+        old = new;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_and_long_positions_rise_with_each_incarnation() {
+    let (_dir, mut eu) = one_region();
+    Kurrent::of(&eu).fill("order-1", 0..1).await;
+    let events = client("eu", &eu).read_stream("order-1").collect().await.unwrap();
+    let Dot { origin, seq } = events[0].dot.clone();
+    let hash = u128::from_be_bytes(EventId::of_dot(&Dot { origin, seq: Seq(0) }).0) as u64;
+    let long = ((2 + hash % ((1 << 19) - 2)) << 44) + seq.0;
+    let mut stored = positions(&eu, 0, 1).await;
+    // The highest long marks have no room above them.
+    stored.extend((long < (1 << 63) - (1 << 52)).then_some(long));
+    for id in 1..5 {
+        eu.kill();
+        at(&eu, "recover --as installation");
+        eu.start();
+        let answer = Kurrent::of(&eu).append("order-1", id, "Added", "{}").await.unwrap();
+        for checkpoint in &mut stored {
+            let next = positions(&eu, *checkpoint + 1, 1).await[0];
+            assert!(next > *checkpoint, "{next} follows {checkpoint}");
+            *checkpoint = next;
+        }
+        assert_eq!(answer.appended.unwrap().position.unwrap().commit, stored[0]);
+        assert!(stored[0] < 1 << 53);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_that_is_renewed_after_a_restore_has_equal_global_and_higher_own_positions() {
+    let (dir, [mut eu, mut us]) = two_regions();
+    Kurrent::of(&us).fill("order-1", 0..2).await;
+    agree(&us);
+    let stored = positions(&us, 0, 2).await[1];
+    let place = back_up(&eu, &dir);
+    destroy(&mut us);
+    restore(&mut eu, &place);
+    edit_config(&us, |config| format!("guest = true\n{config}"));
+    us.spawn(anabranch::<&str>([]));
+    at(&eu, "regions renew us --take-rights --within 600");
+    eventually("us accepts appends", || try_at(&us, "append probe Probed").is_ok());
+    Kurrent::of(&us).fill("order-1", 2..3).await;
+    let global = positions(&eu, GLOBAL, 3).await;
+    assert!(global[2] > 2 * GLOBAL);
+    assert_eq!(positions(&us, GLOBAL, 3).await, global);
+    let next = positions(&us, stored + 1, 1).await[0];
+    assert!(next > stored);
+    positions(&eu, next, 1).await;
+}
