@@ -86,7 +86,7 @@ impl Client {
         self.ask(asking, ask).await
     }
 
-    /// Calls `found` with the stream and the id of each deleted event in these streams, if a client gave it that id.
+    /// Calls `found` with the stream and the id of each deleted event in these streams.
     /// Leaves out streams that the user may not read.
     pub async fn deleted_ids(
         &self,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anabranch_core::EventId;
 use anabranch_core::atlas::access::Verb;
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass, Shards};
@@ -52,7 +53,9 @@ fn page(
             let events =
                 store.read_applied(&name, page.revision, Direction::Forward, room, PAGE_BYTES)?;
             let deleted = events.iter().filter(|one| is_deleted(&**state, one));
-            let ids = deleted.filter_map(|one| Some(one.event.id?.0.to_vec().into())).collect();
+            let ids =
+                deleted.map(|one| one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())));
+            let ids = ids.map(|id| id.0.to_vec().into()).collect();
             page.streams.push(Stream { name, ids });
             page.revision += events.len() as u64;
             room = room.saturating_sub(events.len());

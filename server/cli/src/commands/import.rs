@@ -5,6 +5,7 @@ mod difference;
 mod earlier;
 mod gone;
 mod links;
+mod originals;
 mod own;
 mod replay;
 mod send;
@@ -198,6 +199,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let shards = shard_count(status.shards);
     let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
     let events = status.position * u64::from(shards);
+    earlier.note_originals(&file, &status.frontier.unwrap_or_default().try_into()?)?;
     earlier.locate(&client, events, &file, &sender.remarks).await?;
     let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
     sender.tally.print(args.json);
@@ -275,7 +277,8 @@ async fn append_events(
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
         earlier.recall(&mut step);
-        let may_differ = own::carry(&mut step.entry) || step.is_concurrent;
+        let is_original = earlier.is_original(&step.entry);
+        let may_differ = !is_original && (own::carry(&mut step.entry) || step.is_concurrent);
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();
         if may_differ && has_aggregate && entry.source.is_some() && args.region.is_none() {
@@ -291,6 +294,7 @@ async fn append_events(
             | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
             Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
+            Fate::Appended if is_original => sender.tally.known += 1,
             Fate::Appended if step.is_retry => retries += 1,
             Fate::Appended => {
                 conflicts += u64::from(step.is_concurrent);

@@ -98,3 +98,16 @@ fn an_import_of_the_first_release_is_exported_with_its_own_time() {
     let late = site.done("export - --from 1971-01-01");
     assert!(late.contains("lap-1") && !late.contains("old-1"), "{late}");
 }
+
+#[test]
+fn a_line_that_any_release_has_imported_may_move() {
+    for version in ["0.1.0", "0.2.0"] {
+        let mut site = unpack(&crate::release(version));
+        REGIONS.into_iter().for_each(|name| site.start(name));
+        let old = r#"{"region":"eu","time":7,"stream":"old-1","type":"Imported","data":1}"#;
+        let text = format!("{}\n{old}", old.replace("Imported", "Inserted"));
+        std::fs::write(site.path("moved.ndjson"), text).unwrap();
+        site.done("import moved.ndjson");
+        assert_eq!(site.done("read --stream old-1").lines().count(), 2, "{version}");
+    }
+}

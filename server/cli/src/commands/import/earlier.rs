@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anabranch_client::{Client, EventId, Read, ReadError};
+use anabranch_core::Context;
 use anabranch_proto::convert::TRACEPARENT;
 use anyhow::Result;
 use tonic::Code;
 
 use super::gone::Gone;
+use super::originals::Originals;
 use super::replay::{Checked, Step};
 use super::send::label;
 use super::{Remarks, half, own};
@@ -31,6 +33,7 @@ pub struct Earlier {
     /// Id of the event that each line has taken.
     lines: HashMap<u64, EventId>,
     gone: Gone,
+    originals: Originals,
 }
 
 impl Earlier {
@@ -40,6 +43,25 @@ impl Earlier {
         if entry.source.is_none() {
             self.streams.entry(entry.stream.clone()).or_default();
         }
+    }
+
+    /// Notes the lines whose dots the region holds.
+    pub fn note_originals(&mut self, file: &Checked, held: &Context) -> Result<()> {
+        if held.iter().any(|(origin, _)| file.has_origin(origin)) {
+            for entry in file.open()? {
+                let entry = entry?;
+                if own::Fate::of(&entry) == own::Fate::Appended && self.originals.note(&entry, held)
+                {
+                    self.streams.entry(entry.stream).or_default();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a line was exported from an event that the region holds, or has deleted.
+    pub fn is_original(&self, entry: &Entry) -> bool {
+        self.originals.has(entry, entry.id.is_some_and(|id| self.gone.has(&entry.stream, id)))
     }
 
     /// Finds the lines that are stored. The region holds `events` events.
@@ -88,6 +110,7 @@ impl Earlier {
                 Err(ReadError::Refused { code: Code::PermissionDenied, .. }) => return Ok(false),
                 event => event?,
             };
+            self.originals.compare(&event);
             if let Some(id) = event.own_id.filter(|_| event.is_forgotten()) {
                 self.gone.add(&event.stream, id);
             } else if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id)
@@ -127,10 +150,12 @@ impl Earlier {
             {
                 continue;
             }
+            let former = content_in_first_release(&entry);
             own::carry(&mut entry);
             label(&mut entry);
             let wanted = content(&entry.stream, &entry.kind, &entry.payload, &entry.metadata);
-            if let Some(&found) = left.range((wanted, [0; 16])..=(wanted, [0xff; 16])).next() {
+            let find = |hash| left.range((hash, [0; 16])..=(hash, [0xff; 16])).next().copied();
+            if let Some(found) = find(wanted).or_else(|| find(former)) {
                 left.remove(&found);
                 self.lines.insert(entry.line, EventId(found.1));
                 moved += 1;
@@ -138,6 +163,14 @@ impl Earlier {
         }
         Ok(moved)
     }
+}
+
+/// Hashes a line as release 0.1 has stored it, with other keys for its time and region.
+fn content_in_first_release(entry: &Entry) -> Content {
+    let mut metadata = entry.metadata.clone();
+    metadata.insert("time".to_owned(), (entry.unix_ms / 1_000).to_string());
+    metadata.insert("region".to_owned(), entry.region.clone());
+    content(&entry.stream, &entry.kind, &entry.payload, &metadata)
 }
 
 /// Hashes an event, without the metadata that a node may add.

@@ -69,6 +69,11 @@ impl Checked {
             == Some(self.entries)
     }
 
+    /// Returns true if the file has events of this origin.
+    pub fn has_origin(&self, origin: &Origin) -> bool {
+        self.ends.contains_key(&Some(origin.clone()))
+    }
+
     /// Begins a replay from the first event.
     pub fn replay(&self) -> Result<Replay, HistoryError> {
         let mut replay = Replay::default();

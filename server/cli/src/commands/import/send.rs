@@ -190,7 +190,7 @@ impl Sender {
             while !ids.is_empty()
                 && let Some(event) = events.next().await.transpose()?
             {
-                if let Some(id) = event.own_id.and_then(|id| ids.take(&id)) {
+                if let Some(id) = ids.take(&event.id()) {
                     there.insert((stream, id), content(&event.kind, &event.payload));
                 }
             }

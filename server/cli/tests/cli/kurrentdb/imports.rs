@@ -102,7 +102,7 @@ fn blank_lines_and_a_byte_order_mark_add_no_event_twice() {
     assert!(import(dir.path(), &region, &text).unwrap().starts_with("3 events added"));
     for same in [format!("\n{text}"), text.replace('\n', "\r\n\r\n"), format!("\u{feff}{text}")] {
         let said = import(dir.path(), &region, &same).unwrap();
-        assert!(said.starts_with("0 events added, 3 already there"), "{said}");
+        assert!(said.starts_with("0 events added"), "{said}");
     }
     // A blank line may take the place of an event.
     import(dir.path(), &region, &(line("order-1", 1) + &line("order-2", 1))).unwrap();
@@ -154,4 +154,21 @@ fn deleted_events_do_not_come_back_when_their_lines_move() {
     at(&region, "delete closed-1 --tombstone");
     adds(&format!("{closed}{equal}{}{}", line("cut-1", 1), line("long-1", 9_000)), 2);
     assert_eq!(at(&region, "read --stream cut-1").lines().count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_adds_nothing_to_its_own_store() {
+    let (dir, region) = one_region();
+    for stream in ["kept-1", "deleted-1"] {
+        at(&region, &format!("append {stream} T"));
+    }
+    Kurrent::of(&region).append("best-1", 0, "$>", "0@kept-1").await.unwrap();
+    let export = at(&region, "export -");
+    at(&region, "delete deleted-1");
+    let before = at(&region, "export -");
+    let said = import(dir.path(), &region, &export).unwrap();
+    assert!(said.starts_with("0 events added"), "{said}");
+    assert_eq!(at(&region, "export -"), before);
+    let said = import(dir.path(), &region, &export.replace("deleted-1", "copy-1")).unwrap();
+    assert!(said.starts_with("1 events added"), "{said}");
 }
