@@ -12,8 +12,8 @@ use tonic::Status;
 /// Status of one shard of a region.
 pub(super) type Answer = (RegionName, Result<StatusResponse, Status>);
 
-/// Returns the state of an upgrade, for a node that `reads` a format. Only nodes that were heard `within` that time count.
-pub(super) fn sum_up(answers: &[Answer], reads: Format, within: Duration) -> UpgradeResponse {
+/// Returns the state of an upgrade, as the node `own` sees it. Only nodes that were heard `within` that time count.
+pub(super) fn sum_up(answers: &[Answer], own: &Node, within: Duration) -> UpgradeResponse {
     let mut obstacles = BTreeSet::new();
     let mut nodes = BTreeMap::new();
     for (region, answer) in answers {
@@ -36,7 +36,9 @@ pub(super) fn sum_up(answers: &[Answer], reads: Format, within: Duration) -> Upg
             }
         }
         for node in &status.nodes {
-            let node = release_of(node, status, within);
+            // An older leader does not hear the releases of its followers.
+            let is_own = status.region == own.region && node.node == own.node;
+            let node = if is_own { own.clone() } else { release_of(node, status, within) };
             let known = nodes.entry((region, node.node)).or_insert_with(|| node.clone());
             if node.reads > known.reads {
                 *known = node;
@@ -44,7 +46,7 @@ pub(super) fn sum_up(answers: &[Answer], reads: Format, within: Duration) -> Upg
         }
     }
     let nodes: Vec<Node> = nodes.into_values().collect();
-    let newest = nodes.iter().map(|node| node.reads).fold(reads.0.into(), u32::max);
+    let newest = nodes.iter().map(|node| node.reads).fold(own.reads, u32::max);
     for Node { region, node, version, reads } in nodes.iter().filter(|node| node.reads < newest) {
         if *reads > 0 {
             obstacles.insert(format!("node {node} of {region} is too old ({version})"));

@@ -10,6 +10,7 @@ use anabranch_engine::gateway::forward::{passed_on, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_proto::Message;
 use anabranch_proto::convert::refusal_status;
+use anabranch_proto::v1::upgrade_response::Node;
 use anabranch_proto::v1::{StatusRequest, StatusResponse, UpgradeRequest, UpgradeResponse};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -72,7 +73,13 @@ impl Api {
             let status = self.call_in(&region, STATUS, request, ANSWER_WITHIN).await;
             (region, status.and_then(decoded::<StatusResponse>))
         }));
-        sum_up(&answers.await, identity.reads(), heard_within)
+        let own = Node {
+            region: identity.region().to_string(),
+            node: identity.node().0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            reads: identity.reads().0.into(),
+        };
+        sum_up(&answers.await, &own, heard_within)
     }
 
     /// Finalizes the first shard at its leader, and waits until all shards and regions have followed.

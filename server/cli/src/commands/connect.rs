@@ -304,7 +304,13 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// Returns a node's refusal as an error, with the address of the node.
 pub fn answered(endpoint: &str, status: tonic::Status) -> anyhow::Error {
-    anyhow::anyhow!("{endpoint}: {} ({:?})", status.message(), status.code())
+    let message = match (status.code(), status.message()) {
+        (tonic::Code::Unimplemented, "") => {
+            "this port does not know the call; the node may be too old"
+        }
+        (_, message) => message,
+    };
+    anyhow::anyhow!("{endpoint}: {message} ({:?})", status.code())
 }
 
 /// Returns a reader's error, with a hint if no node could be reached.
