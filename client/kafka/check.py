@@ -21,13 +21,14 @@ import offsets
 import producers
 import quotas
 import records
+import restores
 import tools
 import tours
 from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [epochs, lost, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [epochs, lost, restores, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)

@@ -1,8 +1,8 @@
 //! Leader epochs, by which a consumer learns that its last records were lost with their home (KIP-320).
 //!
 //! Only a seal or a restore can cut a log topic. So each of them begins an epoch, and a record has the epoch that its writer
-//! knew. That follows from the record's context: it is the same in every region, and is not stored. Category topics serve
-//! only final events, so their records have no epoch.
+//! knew. That follows from the record's context: it is the same in every region, and is not stored. Category topics count
+//! only [`restores`](super::restores).
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use anabranch_views::read::revisions;
 use super::Kafka;
 use super::connection::Session;
 use super::partition::unreadable;
+use super::restores::Restores;
 use super::topics::Partition;
 use super::wire::{self, In, Out, Read};
 
@@ -77,10 +78,12 @@ pub(super) async fn ends(session: &mut Session, mut from: In, out: &mut Out) -> 
 }
 
 impl Kafka {
-    /// Returns the present epoch of a log topic's partition.
-    pub(super) fn epoch(&self, partition: &Partition) -> Option<i32> {
-        let Partition::Log(stream) = partition else { return None };
-        Some(self.state().region(|region| current(region, stream)))
+    /// Returns the present epoch of a partition.
+    pub(super) fn epoch(&self, partition: &Partition) -> i32 {
+        self.state().region(|region| match partition {
+            Partition::Log(stream) => current(region, stream),
+            Partition::Category(..) => Restores::of(region).epoch(),
+        })
     }
 
     /// Returns the epoch in which an event was written.
@@ -98,12 +101,14 @@ impl Kafka {
         partition: &Partition,
         known: Option<i32>,
     ) -> Result<(), Code> {
-        let is_old = known.is_some() && known < self.epoch(partition);
+        let is_old = known.is_some_and(|known| known < self.epoch(partition));
         if is_old { Err(Code::FencedLeaderEpoch) } else { Ok(()) }
     }
 
     fn end_of(&self, partition: &Partition, epoch: i32) -> Result<i64, Code> {
-        let Partition::Log(stream) = partition else { return Ok(OPEN) };
+        let Partition::Log(stream) = partition else {
+            return Ok(self.restored_end(partition, epoch)?.map_or(OPEN, u64::cast_signed));
+        };
         let own = self.gateway().identity().region();
         let at_home = self.state().region(|region| {
             region.homes().of(stream).filter(|home| home.region == *own)?;

@@ -24,6 +24,7 @@ mod partition;
 mod produce;
 mod progress;
 mod record;
+mod restores;
 mod stranded;
 #[cfg(test)]
 mod tests;

@@ -87,11 +87,8 @@ pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut 
     };
     let found = session.pass.account.long_work(search).await;
     out.throttle(2).by_topic(found, |out, found| {
-        let ((time, offset), epoch) = found.unwrap_or(((-1, -1), None));
-        out.code(found.err())
-            .i64(time)
-            .i64(offset)
-            .since(4, |out| out.i32(epoch.unwrap_or(NO_EPOCH)))
+        let ((time, offset), epoch) = found.unwrap_or(((-1, -1), NO_EPOCH));
+        out.code(found.err()).i64(time).i64(offset).since(4, |out| out.i32(epoch))
     });
     Ok(true)
 }

@@ -15,6 +15,7 @@ use super::Kafka;
 use super::batch::Record;
 use super::epochs::NO_EPOCH;
 use super::record::record_of;
+use super::restores::Restores;
 use super::topics::Partition;
 
 /// Number of pages of a partition that one step reads at most.
@@ -150,6 +151,7 @@ impl Kafka {
         let next = self.holes.of(&place).unwrap_or(open.start);
         let mut found = Found { next, records: Vec::new(), bytes: 0, epoch: NO_EPOCH };
         let mut bundle = None;
+        let restores = self.state().region(Restores::of);
         for _ in 0..PAGES {
             if found.next >= open.end || found.bytes >= room {
                 break;
@@ -161,10 +163,11 @@ impl Kafka {
                     && let Some(plain) = payload(self.state(), &one).map_err(unreadable)?
                 {
                     // A bundle has one stamp and one epoch.
-                    if matches!(partition, Partition::Log(_))
-                        && bundle.replace(one.stamp()) != Some(one.stamp())
-                    {
-                        let epoch = self.epoch_of(&one);
+                    if bundle.replace(one.stamp()) != Some(one.stamp()) {
+                        let epoch = match partition {
+                            Partition::Log(_) => self.epoch_of(&one),
+                            Partition::Category(..) => restores.epoch_at(one.stamp()),
+                        };
                         if epoch != found.epoch && !found.records.is_empty() {
                             return Ok(found);
                         }

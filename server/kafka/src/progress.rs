@@ -48,7 +48,7 @@ impl Session {
                 offset.asked_epoch = self.kafka.epoch_of_commit(&place, offset.next);
             }
             // An epoch that is not known here may be of another cluster. Java's consumers would wait for it.
-            offset.epoch = offset.epoch.filter(|epoch| Some(*epoch) <= self.kafka.epoch(&place));
+            offset.epoch = offset.epoch.filter(|epoch| *epoch <= self.kafka.epoch(&place));
             if offset.metadata.len() > METADATA_BYTES {
                 return Err(Code::OffsetMetadataTooLarge);
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
+use anabranch_core::atlas::members::Change;
 use anabranch_core::kafka::category_of;
 use anabranch_core::kafka::group::{Group, Request};
 use anabranch_core::kafka::kind::log_partitions;
@@ -17,7 +18,7 @@ use super::{Open, Trouble, ledger};
 use crate::epochs::{FIRST, after};
 
 impl Open<Group> {
-    /// Removes all members if a log topic of the group may have been cut since its last request. Returns true if the group
+    /// Removes all members if a topic of the group may have been cut since its last request. Returns true if the group
     /// must be stored.
     pub(super) async fn fence(
         &mut self,
@@ -40,8 +41,10 @@ impl Open<Group> {
         let group = &mut self.ledger.state;
         let may_be_cut = log.region(|region| {
             let mut categories = group.topics().flat_map(category_of);
-            after(&region.membership().decided()[known..]) > FIRST
-                && categories.any(|category| log_partitions(region, &category).is_some())
+            let changes = &region.membership().decided()[known..];
+            changes.iter().any(|one| matches!(one.what, Change::Restore { .. }))
+                || (after(changes) > FIRST
+                    && categories.any(|category| log_partitions(region, &category).is_some()))
         });
         if may_be_cut {
             let time = self.began.map_or(Duration::ZERO, |began| began.elapsed());
