@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs KurrentDB's clients for Python, Node and Rust into a temporary folder, and runs them against three regions
-# (docs/kurrentdb.md). The nodes use the ports 21200 to 21219.
+# (docs/kurrentdb.md). The nodes use the ports 21200 to 21219. `--without-rust` saves the five CPU minutes that its client takes to build.
 #
 # Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH.
 set -euo pipefail
@@ -21,6 +21,12 @@ PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version
 echo '{}' >package.json
 npm install --silent --no-fund --no-audit @kurrent/kurrentdb-client@1.3.1 kurrentdb-1.1@npm:@kurrent/kurrentdb-client@1.1.0
 
+export PYTHONDONTWRITEBYTECODE=1 GRPC_VERBOSITY=NONE
+if [ "${1:-}" = --without-rust ]; then
+    venv/bin/python -u "$checks/check.py"
+    exit
+fi
+
 # The published crate has its tests. They take a client, so our own main function can run them.
 unset RUSTC_WORKSPACE_WRAPPER CARGO_TARGET_DIR
 crate=$(cargo metadata --quiet --locked --format-version 1 --filter-platform host-tuple --manifest-path rust/Cargo.toml |
@@ -28,4 +34,4 @@ crate=$(cargo metadata --quiet --locked --format-version 1 --filter-platform hos
 cp "${crate%/*}"/tests/{common.rs,api/streams.rs,api/persistent_subscriptions.rs} rust/src/
 cargo build --quiet --locked --manifest-path rust/Cargo.toml
 
-PYTHONDONTWRITEBYTECODE=1 GRPC_VERBOSITY=NONE venv/bin/python -u "$checks/check.py" rust/target/debug/kurrentdb-suite
+venv/bin/python -u "$checks/check.py" rust/target/debug/kurrentdb-suite

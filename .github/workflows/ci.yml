@@ -11,7 +11,7 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    # .ci/run needs root on Debian 12. Its last steps make network namespaces and start Docker.
+    # .ci/run needs root on Debian 12. Some steps make network namespaces and start Docker.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init

@@ -156,7 +156,7 @@ def write_ledger(clients):
     settle(clients)
 
 
-def main(rust_suite):
+def main(rust_suite=None):
     with Cluster() as cluster, ExitStack() as stack:
         cluster.start(*cluster.ports)
         clients = eu, us, asia = [stack.enter_context(KurrentDBClient(cluster.address(region))) for region in cluster.ports]
@@ -175,7 +175,8 @@ def main(rust_suite):
 
         step(order_service, cluster)
         step(a_position_means_one_place, read_in_asia, us, exact=True, name="positions of the dead region")
-        step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
+        if rust_suite:
+            step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
         step(run, "node", "doubles.mjs", cluster.address("us"), name="positions as doubles")
 
         cluster.start("asia")
