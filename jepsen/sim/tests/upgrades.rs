@@ -29,8 +29,8 @@ use tonic::transport::{Channel, Endpoint};
 
 const OLD: Format = Format::BASE;
 const NEW: Format = Format::NEWEST;
-/// Seeds of the run with faults. Only `just soak`, which plants bugs, runs all.
-const SEEDS: Range<u64> = if cfg!(feature = "planted-bugs") { 1..9 } else { 3..4 };
+/// Seeds of the run with faults.
+const SEEDS: Range<u64> = 1..9;
 const SETTLE: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(60);
 const FIRST: NodeAt = NodeAt(0, 0);
@@ -158,6 +158,8 @@ impl Trial {
         let call = async move {
             let net: Arc<dyn Net> = Arc::new(SimNet::default());
             let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+            // A simulated host whose node has exited does not refuse connections.
+            let endpoint = endpoint.connect_timeout(SETTLE);
             let _ = answer.send(call.make(dial(&endpoint, &net, &address)).await);
         };
         self.calls.send(call.boxed_local()).unwrap();
