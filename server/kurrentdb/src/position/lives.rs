@@ -29,7 +29,7 @@ fn jump_at(stamp: Stamp) -> u64 {
     (stamp.unix_ms() - Stamp::ZERO.unix_ms()).saturating_mul(POSITIONS_PER_MS).min(JUMP_MAX)
 }
 
-/// Returns the jump of a life that is no founder, once it is admitted.
+/// Returns the jump of a life that is not a founder, once it is admitted.
 pub(super) fn jump_of(region: &Region, origin: &Origin) -> Option<u64> {
     let admits = |decided: &&Decided| match &decided.what {
         Change::Admit { life, .. } => life == origin && life.incarnation.is_of_guest(),
