@@ -1,4 +1,4 @@
-# Image of Anabranch: the binary and its libraries, nothing else.
+# Image of Anabranch: the binary, its libraries and their licences, nothing else.
 #
 #   docker build -f deploy/Dockerfile -t anabranch:dev .
 #

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Gathers the files of an image: deploy/gather.sh BINARY FOLDER
 #
-# Writes the stripped binary and its libraries to FOLDER/root, and makes the empty folder FOLDER/empty.
+# Writes the stripped binary, its libraries and their licences to FOLDER/root, and makes the empty folder FOLDER/empty.
 set -eu
 binary=$1
 folder=$2
@@ -13,3 +13,9 @@ strip -o "$folder/root/usr/bin/$(basename "$binary")" "$binary"
 ldd "$binary" | grep -o '/[^ )]*' | while read -r library; do
     cp -L --parents "$library" "$folder/root"
 done
+for licence in /usr/share/doc/libc6/copyright /usr/share/doc/libgcc-s1/copyright /usr/share/common-licenses; do
+    [ ! -e "$licence" ] || cp -RL --parents "$licence" "$folder/root"
+done
+if [ "$(basename "$binary")" = anabranch ]; then
+    "$(dirname "$0")/../scripts/notices.sh" "$folder/root/usr/share/doc/anabranch"
+fi

@@ -98,6 +98,7 @@ inside dockerd --host "$DOCKER_HOST" --data-root "$run/data" --exec-root "$run/e
 quietly timeout 60 sh -c 'until docker version; do sleep 0.2; done'
 
 deploy/gather.sh "$binary" target/image
+quietly grep '^openraft ' target/image/root/usr/share/doc/anabranch/THIRD-PARTY-NOTICES.txt
 quietly docker build -f deploy/Dockerfile --build-arg SOURCE=local -t "$ANABRANCH_IMAGE" .
 # Stands in for the public image of Prometheus.
 deploy/gather.sh /usr/bin/prometheus target/image

@@ -18,9 +18,8 @@ pack_server() {
     name=anabranch-$version-$(rustc --print host-tuple)
     mkdir -p "$work/$name/completions"
     cp "$binary" "$work/$name/anabranch"
-    cp -R LICENSE README.md CHANGELOG.md SECURITY.md docs "$work/$name"
-    scripts/notices.py "$(rustc --print host-tuple)" >"$work/$name/THIRD-PARTY-NOTICES.txt"
-    cp "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$work/$name/THIRD-PARTY-NOTICES-rust.html"
+    cp -R README.md CHANGELOG.md SECURITY.md docs "$work/$name"
+    scripts/notices.sh "$work/$name"
     "$binary" completions bash >"$work/$name/completions/anabranch.bash"
     "$binary" completions zsh >"$work/$name/completions/_anabranch"
     "$binary" completions fish >"$work/$name/completions/anabranch.fish"
