@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -43,6 +44,8 @@ class Regions:
         ports = iter(range(first, 65536, 4))
         self.ports = {region: [next(ports) for _ in range(size)] for region, size in sizes.items()}
         self.running = {}
+        # Number of ids that the lost nodes of each region have used up.
+        self.used_ids: dict[str, int] = {}
         self.folder = Path(folder or name)
         certify = [binary, "certs", "init", self.folder / self.certs, "--regions", ",".join(sizes)]
         subprocess.run(certify, check=True, capture_output=True)
@@ -91,7 +94,8 @@ class Regions:
 
     def config(self, region: str, node: int) -> str:
         member = '{{id = {}, api = "{}", raft = "{}", gossip = "{}"}}'
-        nodes = ",".join(member.format(id, *self.listens_at(region, id)) for id in self.nodes(region))
+        used = self.used_ids.get(region, 0)
+        nodes = ",".join(member.format(used + id, *self.listens_at(region, id)) for id in self.nodes(region))
         others = ",".join(
             f'{{name = "{other}", gossip = {[self.listens_at(other, id)[2] for id in self.nodes(other)]}}}'
             for other in self.ports
@@ -101,7 +105,7 @@ class Regions:
         return f"""
             cluster = "{self.name}"
             region = "{region}"
-            node = {node}
+            node = {used + node}
             data-dir = "{region}-{node}"
             nodes = [{nodes}]
             regions = [{others}]
@@ -122,9 +126,25 @@ class Regions:
         self.running[region, node] = subprocess.Popen(serve, stdout=stdout, **options)
         return self.running[region, node]
 
+    def operate(self, region: str, command: str, binary: str | None = None) -> subprocess.CompletedProcess[str]:
+        """Runs a command with the file of a region's first node."""
+        words = [binary or self.binary, *command.split(), "--config", str(self.folder / f"{region}-1.toml")]
+        return subprocess.run(words, capture_output=True, text=True, timeout=2 * SOON, check=False)
+
+    def must_operate(self, region: str, command: str) -> None:
+        done = self.operate(region, command)
+        assert done.returncode == 0, done
+
     def seal(self, region: str, by: str) -> None:
-        command = [self.binary, "regions", "seal", region, "--config", self.folder / f"{by}-1.toml"]
-        eventually(f"{region} is sealed", lambda: subprocess.run(command, capture_output=True).returncode == 0)
+        eventually(f"{region} is sealed", lambda: self.operate(by, f"regions seal {region}").returncode == 0)
+
+    def destroy(self, region: str) -> None:
+        """Kills a region and deletes its data. Its nodes get new ids, as a restore requires."""
+        self.kill(region)
+        self.used_ids[region] = self.used_ids.get(region, 0) + len(self.nodes(region))
+        for node in self.nodes(region):
+            shutil.rmtree(self.folder / f"{region}-{node}")
+            (self.folder / f"{region}-{node}.toml").write_text(self.config(region, node))
 
     def kill(self, *regions):
         for region in regions:
@@ -141,7 +161,7 @@ class Regions:
 
         def leads(node):
             status = self.anabranch(region, "status", "--json", node=node)
-            return status.returncode == 0 and json.loads(status.stdout)[0]["leader"] == node
+            return status.returncode == 0 and json.loads(status.stdout)[0]["leader"] == self.used_ids.get(region, 0) + node
 
         running = lambda: (node for node in self.nodes(region) if (region, node) in self.running)
         return eventually(f"{region} has a leader", lambda: next(filter(leads, running()), None))

@@ -8,7 +8,6 @@ UPGRADE_PORT is the first of 16 ports on loopback.
 
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -26,12 +25,6 @@ class Site(Regions):
         super().__init__("old", PORT, sizes=sizes, settings=settings, folder=".", binary=old)
         self.new = new
         self.old = old
-        self.is_restored = False
-
-    def config(self, region: str, node: int) -> str:
-        text = super().config(region, node)
-        # A restored node needs an id that was never used.
-        return text.replace("node = 1", "node = 9").replace("id = 1", "id = 9") if self.is_restored else text
 
     def begin(self) -> None:
         for region in self.ports:
@@ -59,9 +52,6 @@ class Site(Regions):
         print(f"{region}-{node}, {command}: {answer.stderr.strip()}")
         assert answer.returncode != 0 and words in answer.stderr, answer
 
-    def operate(self, binary: str, command: str) -> bool:
-        return subprocess.run([binary, *command.split(), "--config", "eu-1.toml"], timeout=SOON, check=False).returncode == 0
-
 
 def refuses_later_features(site: Site) -> None:
     delete = "delete note-1 --tombstone"
@@ -81,7 +71,7 @@ def refuses_later_features(site: Site) -> None:
         site.refuses(region, delete, "node 3 of eu", node)
     for command in ["retention set --category note --max-events 1", "groups create all --category note", "access assign ann clerks"]:
         site.refuses("eu", command, "node 3 of eu")
-    assert not site.operate(site.new, "regions sign")
+    assert site.operate("eu", "regions sign").returncode != 0
     site.restart("eu", 3, site.new)
     site.must("eu", *delete.split())
     eventually("us deletes too", lambda: site.anabranch("us", "delete", "probe-1").returncode == 0)
@@ -106,21 +96,18 @@ def shuts_out_after_finalizing(site: Site) -> None:
     site.restart("us", 1, site.new)
     site.says("us", "read --all", "After")
 
-    assert site.operate(site.new, "backup create backup")
+    site.must_operate("eu", "backup create backup")
     site.kill("eu", "us")
     restore = "restore backup --as installation"
     for command in ["recover --as installation", restore]:
-        assert site.operate(site.new, command)
-        assert not site.operate(site.old, "serve")
+        site.must_operate("eu", command)
+        assert site.operate("eu", "serve", site.old).returncode != 0
         site.restart("eu", 1, site.new)
         site.says("eu", "read --all", "After")
         site.says("eu", "append note-1 Later", "in 1 region")
         site.says("eu", "upgrade status", "finalized at format")
-        site.kill("eu")
-        shutil.rmtree("eu-1")
-        site.is_restored = True
-        Path("eu-1.toml").write_text(site.config("eu", 1))
-    assert not site.operate(site.old, restore)
+        site.destroy("eu")
+    assert site.operate("eu", restore, site.old).returncode != 0
 
 
 def main() -> None:
