@@ -40,6 +40,8 @@ bugs! {
     UnheardNodeIgnored = "unheard-node-ignored",
     /// A finalized log gives its events to a log of an older format (law of upgrades).
     OlderFormatServed = "older-format-served",
+    /// A segment is compressed while the last release may still have to read it (law of upgrades).
+    CompressedBeforeFinalize = "compressed-before-finalize",
     /// The global order delivers an event while another shard can still bring an earlier one (law 6).
     ShardsNotAwaited = "shards-not-awaited",
     /// A shard stamps its events without regard to the other shards (law 10).
@@ -116,6 +118,10 @@ bugs! {
     CursorByPosition = "cursor-by-position",
     /// A resumed subscription starts one event too late (law 9).
     ResumesOneLate = "resumes-one-late",
+    /// A filtered read in global order does not count the events that it skips in other origins (law 6).
+    SkippedNotCounted = "skipped-not-counted",
+    /// A subscriber in global order sleeps on while its next event becomes final, and its cursor passes it (law 9).
+    SleeperMissesFinal = "sleeper-misses-final",
     /// A read does not wait for the events that its session has seen (law 8).
     SessionIgnored = "session-ignored",
     /// An append does not wait for the events that its session has seen, so it comes before its
@@ -140,6 +146,16 @@ bugs! {
     ExistsUnchecked = "exists-unchecked",
     /// The filter of a sealed segment hides some streams that the segment holds (law 3).
     FilterDenies = "filter-denies",
+    /// A summary of index files lacks the rows of its last segment (law 11).
+    SummaryDropsSegment = "summary-drops-segment",
+    /// The sealed runs of a category or a type lack their last event (law 11).
+    TermRunEndsEarly = "term-run-ends-early",
+    /// A damaged block of stream heads is taken for one without the stream (laws 5, 7).
+    DamagedHeadIsNoStream = "damaged-head-is-no-stream",
+    /// A merge of files keeps the older head of a stream (laws 5, 7).
+    MergeKeepsOlderHead = "merge-keeps-older-head",
+    /// A rewritten segment takes the old one's name before it is synced (law 1).
+    RewriteNotSynced = "rewrite-not-synced",
     /// A name may be one byte longer than the limit (law 11).
     LimitOneMore = "limit-one-more",
     /// A region counts itself twice among those that hold an append (law 1).
@@ -222,6 +238,8 @@ bugs! {
     AnyRegionDecides = "any-region-decides",
     /// A name is used again while its transaction is in doubt (law of transactions).
     PreparedOverDoubt = "prepared-over-doubt",
+    /// The payload of a transaction in doubt is hidden and compacted (law of transactions).
+    OpenCopyIsSpent = "open-copy-is-spent",
     /// A deletion also takes events that its region did not hold (law of deletion).
     DeletesConcurrentEvents = "deletes-concurrent-events",
     /// A deletion replaces the earlier ones of its stream, so events come back (law of deletion).
@@ -334,7 +352,8 @@ impl Bug {
     ];
 
     /// Bugs about upgrades. The simulation's test `upgrades` finds them.
-    pub const OF_UPGRADES: &[Self] = &[Self::UnheardNodeIgnored, Self::OlderFormatServed];
+    pub const OF_UPGRADES: &[Self] =
+        &[Self::UnheardNodeIgnored, Self::OlderFormatServed, Self::CompressedBeforeFinalize];
 
     /// Bugs about the members. The random model of this crate finds them: it makes thousands of
     /// changes in the time in which the simulation makes one.
