@@ -26,5 +26,7 @@ COPY --from=chosen /image/root/ /
 # A new volume takes its owner from the folder that it covers.
 COPY --from=chosen --chown=65532:65532 /image/empty/ /data/
 COPY --from=chosen --chown=65532:65532 /image/empty/ /certs/
+# Large buffers are used again, instead of going back to the system each second.
+ENV MIMALLOC_PURGE_DELAY=30000
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/anabranch"]
