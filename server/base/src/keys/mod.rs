@@ -44,7 +44,7 @@ use table::Table;
 
 /// Name of the file in the data folder.
 pub const FILE: &str = "keys";
-/// Number of keys and graves at which a node makes no more keys. All of them are in memory.
+/// Number of keys at which a node makes no more. All of them are in memory. Graves do not count.
 const KEYS_MAX: usize = 4_000_000;
 /// Pause before keys are destroyed again, after a try that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -173,7 +173,7 @@ impl Keys {
         let keys = Self::open(to.0, to.1, master, seeds)?;
         keys.store(&mut keys.file.lock(), records)?;
         keys.destroy()?;
-        Ok(keys.table.read().records().filter(|record| record.secret.is_some()).count())
+        Ok(keys.table.read().live())
     }
 
     /// Returns true if this node knows that the subject is forgotten.

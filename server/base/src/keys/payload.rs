@@ -132,7 +132,7 @@ impl Keys {
         let mut file = self.file.lock();
         // Another append may have made them while this one waited for the file.
         wanted.retain(needs_key);
-        if self.table.read().records().len() + wanted.len() > KEYS_MAX {
+        if self.table.read().live() + wanted.len() > KEYS_MAX {
             return Err(KeyError::TooMany);
         }
         let key = |(subject, stream): (&str, &str)| Record {

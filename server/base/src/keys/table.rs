@@ -10,6 +10,8 @@ use super::record::{KeyId, Name, Record, Secret};
 pub(super) struct Table {
     /// Records in the order in which they came, each with its end in the file.
     records: Vec<(Record, u64)>,
+    /// Number of records that have their secret.
+    live: usize,
     by_id: BTreeMap<KeyId, usize>,
     names: BTreeSet<Name>,
     forgotten: BTreeSet<Arc<str>>,
@@ -20,8 +22,11 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn records(&self) -> impl ExactSizeIterator<Item = Record> {
+    pub(super) fn records(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(|(record, _)| record.clone())
+    }
+    pub(super) fn live(&self) -> usize {
+        self.live
     }
     pub(super) fn has(&self, id: KeyId) -> bool {
         self.by_id.contains_key(&id)
@@ -86,9 +91,14 @@ impl Table {
 
     /// Adds a record that ends at `end` in the file.
     pub(super) fn insert(&mut self, mut record: Record, end: u64) {
+        // Each subject and each stream is in memory once.
+        record.name.subject = self.shared(&record.name.subject);
+        if let Some((stream, _)) = self.graves.get_key_value(&record.name.stream) {
+            record.name.stream = Arc::clone(stream);
+        }
         let name = record.name.clone();
         if record.secret.is_none() {
-            self.forget(&name.subject);
+            self.bury(Arc::clone(&name.subject));
         } else if self.is_forgotten(&name.subject) {
             record.secret = None;
             self.doom(name.clone(), end);
@@ -96,19 +106,29 @@ impl Table {
         if !self.has(name.id) {
             *self.graves.entry(Arc::clone(&name.stream)).or_default() +=
                 u64::from(record.secret.is_none());
+            self.live += usize::from(record.secret.is_some());
             self.by_id.insert(name.id, self.records.len());
             self.names.insert(name);
             self.records.push((record, end));
         }
     }
 
+    fn shared(&self, subject: &str) -> Arc<str> {
+        let known = self.names_from(subject, "").next();
+        known.map_or_else(|| subject.into(), |name| Arc::clone(&name.subject))
+    }
+
     pub(super) fn forget(&mut self, subject: &str) {
-        if !self.forgotten.insert(subject.into()) {
+        self.bury(self.shared(subject));
+    }
+
+    fn bury(&mut self, subject: Arc<str>) {
+        if !self.forgotten.insert(Arc::clone(&subject)) {
             return;
         }
-        for name in self.names_from(subject, "").cloned().collect::<Vec<_>>() {
+        for name in self.names_from(&subject, "").cloned().collect::<Vec<_>>() {
             let (record, end) = &mut self.records[self.by_id[&name.id]];
-            record.secret = None;
+            self.live -= usize::from(record.secret.take().is_some());
             *self.graves.entry(Arc::clone(&name.stream)).or_default() += 1;
             self.doomed.push((name, *end));
         }
@@ -125,5 +145,30 @@ impl Table {
     /// Notes that the oldest `count` of them are overwritten.
     pub(super) fn destroyed(&mut self, count: usize) {
         self.doomed.drain(..count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_with_a_secret_are_live() {
+        let mut table = Table::default();
+        let key = Some([1; 32]);
+        for (subject, id, secret, live) in [
+            ("ada", 1, key, 1),
+            ("ada", 1, key, 1),
+            ("ada", 2, key, 2),
+            ("bob", 3, key, 3),
+            ("ada", 1, None, 1),
+            ("ada", 4, key, 1),
+        ] {
+            let name = Name { subject: subject.into(), stream: "user-1".into(), id: [id; 16] };
+            table.insert(Record { name, secret }, 0);
+            assert_eq!(table.live(), live);
+        }
+        table.forget("bob");
+        assert_eq!((table.live(), table.graves_of("user-1")), (0, Some(4)));
     }
 }

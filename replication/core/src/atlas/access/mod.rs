@@ -18,6 +18,7 @@ pub use rule::{Permissions, Rule, Streams, Verb};
 pub use setting::{Change, Holder, Limit, Setting, check_name};
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq};
@@ -31,14 +32,18 @@ pub const STREAM: &str = "$access";
 pub const AUDIT: &str = "$audit";
 /// Category of the events by which an idle region learns that it is not cut off.
 pub const HEARTBEAT: &str = "$heartbeat";
-/// Largest number of settings, with those that were removed.
+/// Largest number of settings. Those that were removed do not count.
 pub const SETTINGS_MAX: usize = 100_000;
+
+type Changes = LwwMap<(Holder, String), (Stamp, Dot, Change)>;
 
 /// All settings that follow from the events of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
     /// The last change of each setting. A removal stays, because an earlier change may still come.
-    last: LwwMap<(Holder, String), (Stamp, Dot, Change)>,
+    last: Arc<Changes>,
+    /// Number of settings that are not removed.
+    live: usize,
     /// Lowest stamp of any change.
     began: Option<Stamp>,
     /// Number of changes.
@@ -108,7 +113,11 @@ impl Access {
 
     /// Returns false if the change would add a setting beyond [`SETTINGS_MAX`].
     pub fn has_room_for(&self, change: &Change) -> bool {
-        self.last.len() < SETTINGS_MAX || self.last.contains_key(&change.key())
+        self.live < SETTINGS_MAX || change.removed || self.has(&change.key())
+    }
+
+    fn has(&self, key: &(Holder, String)) -> bool {
+        self.last.get(key).is_some_and(|(.., change)| !change.removed)
     }
 
     pub(crate) fn began(&self) -> Option<Stamp> {
@@ -119,10 +128,13 @@ impl Access {
         self.version += 1;
         self.began = Some(self.began.map_or(stamp, |began| began.min(stamp)));
         let key = change.key();
+        self.live -= usize::from(self.has(&key));
+        let last = Arc::make_mut(&mut self.last);
         if planted::is(Bug::AccessByArrival) {
-            self.last.forget(&key);
+            last.forget(&key);
         }
-        self.last.merge(key, (stamp, dot, change));
+        last.merge(key.clone(), (stamp, dot, change));
+        self.live += usize::from(self.has(&key));
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -151,6 +163,7 @@ impl Access {
                 .map_err(|_| DecodeError::Text { what: "setting" })?;
             last.merge(change.key(), (stamp, dot, change));
         }
-        Ok(Self { last, began, version })
+        let live = last.values().filter(|(.., change)| !change.removed).count();
+        Ok(Self { last: last.into(), live, began, version })
     }
 }

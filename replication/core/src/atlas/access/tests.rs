@@ -164,3 +164,17 @@ fn a_record_of_a_group_must_be_small_and_in_its_own_stream() {
     assert_eq!(rules(started(FILTER_BYTES)), None);
     assert_eq!(rules(crate::Event { stream: "$group-billing/more".into(), ..started(1) }), None);
 }
+
+#[test]
+fn a_removed_setting_makes_room_for_another() {
+    let mut access = Access { live: SETTINGS_MAX - 1, ..Access::default() };
+    // The last change is older than the removal, and has no effect.
+    for (stamp, removed, has_room) in
+        [(1, false, false), (2, false, false), (4, true, true), (3, false, true)]
+    {
+        let dot = Dot { origin: origin("eu"), seq: Seq(stamp) };
+        access.take(Stamp(stamp), dot, of_role("read a", removed));
+        assert_eq!(access.has_room_for(&of_role("read b", false)), has_room);
+        assert!(access.has_room_for(&of_role("read a", false)));
+    }
+}
