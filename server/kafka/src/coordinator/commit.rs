@@ -212,7 +212,9 @@ impl Coordinator {
             if std::mem::replace(&mut looked, era) != era {
                 let listing = shard.state().region(|region| region.listing());
                 let odd = blocking(move || {
-                    let odd = listing.iter().filter(|(_, head)| head.next_revision % 2 == 1);
+                    let odd = listing
+                        .within(COMMIT_PREFIX)
+                        .filter(|(_, head)| head.next_revision % 2 == 1);
                     odd.filter_map(|(stream, _)| {
                         Some(stream.strip_prefix(COMMIT_PREFIX)?.rsplit_once('/')?.0.to_owned())
                     })
