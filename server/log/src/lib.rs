@@ -8,6 +8,7 @@
 
 pub mod archive;
 mod cache;
+pub mod compressed;
 pub mod derived;
 pub mod disk;
 pub mod error;
@@ -35,7 +36,7 @@ pub mod writer;
 pub use error::{LogError, OpenError, ReadError};
 pub use failure::Lack;
 pub use hard_state::{HARD_STATE_PART_MAX, HardState};
-pub use log::{Done, Log, Opened, Room, SegmentInfo, TornTail};
+pub use log::{Done, Log, Opened, Room, SegmentInfo, Sizes, TornTail};
 pub use options::LogOptions;
 pub use record::{Record, RecordId, RecordKind};
 pub use writer::Writer;

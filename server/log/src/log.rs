@@ -8,11 +8,12 @@
 //!
 //! - `<first index>.seg`: a segment, made of a header and frames, see [`record`](crate::record). Only the
 //!   last segment is written to. A new one is begun only after the one before it was synced.
-//! - `<first index>.off`: the place of each record in a sealed segment. Derived.
+//! - `<first index>.off`: the place of each record in a sealed segment, unless that is
+//!   [compressed](crate::compressed). Derived.
 //! - `hard-state`: the vote and the commit mark.
 //! - `reserve`: bytes reserved for a full disk. Derived.
 //! - `archive-cache/`: copies of objects of the [archive](crate::archive). Derived.
-//! - `rewrite.new`: a segment that compaction is writing.
+//! - `rewrite.new`: a segment that compaction or compression is writing.
 //! - `quarantine/`: files that Raft cut away, or that a crash left without content. Never read.
 
 use std::ops::Range;
@@ -32,7 +33,7 @@ use crate::options::LogOptions;
 use crate::record::{Record, RecordId};
 use crate::recovery;
 use crate::rewrite::Rewrite;
-use crate::state::{Op, Shared, State, Wake};
+use crate::state::{Op, SegmentView, Shared, State, Wake};
 use crate::writer::Writer;
 
 /// Callback that reports the outcome of a change; `Ok` means durable. It is called once: by the writer, or by
@@ -71,10 +72,23 @@ pub struct SegmentInfo {
     pub end_index: u64,
     /// Size of its file in bytes.
     pub bytes: u64,
+    /// Size without compression.
+    pub plain_bytes: u64,
+    /// True if its file is compressed.
+    pub is_compressed: bool,
     /// True if no record will be added to the segment. Raft may still cut it.
     pub sealed: bool,
-    /// True if its records have moved to the archive. `bytes` is then the size that they had.
+    /// True if its records have moved to the archive. `bytes` is then their size there.
     pub is_archived: bool,
+}
+
+/// Bytes of all segments.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sizes {
+    /// Bytes on this disk.
+    pub local: u64,
+    /// Bytes that have moved to the archive.
+    pub archived: u64,
 }
 
 /// Findings when a log was opened.
@@ -349,6 +363,10 @@ impl Log {
         self.shared.state.lock().segment_of(index)?.pointer().cloned()
     }
 
+    pub(crate) fn options(&self) -> &LogOptions {
+        &self.shared.options
+    }
+
     pub(crate) fn archive(&self) -> Option<&Cached> {
         self.shared.archive.as_ref()
     }
@@ -382,17 +400,25 @@ impl Log {
         (state.range.start < end).then(|| end - 1)
     }
 
-    /// Returns the segments, oldest first, as far as they are durable.
+    /// Returns the segments, oldest first, as far as they are durable. Appends wait meanwhile.
     pub fn segments(&self) -> Vec<SegmentInfo> {
+        self.shared.state.lock().segments.iter().map(SegmentView::info).collect()
+    }
+
+    /// Yields the segments that end after record `index`, oldest first. Each costs one binary search.
+    pub fn segments_from(&self, mut index: u64) -> impl Iterator<Item = SegmentInfo> {
+        std::iter::from_fn(move || {
+            let state = self.shared.state.lock();
+            let view = state.segments.get(state.place_of(index))?;
+            index = view.end;
+            Some(view.info())
+        })
+    }
+
+    /// Returns the bytes of all segments, without listing them.
+    pub fn sizes(&self) -> Sizes {
         let state = self.shared.state.lock();
-        let info = state.segments.iter().map(|view| SegmentInfo {
-            first_index: view.id.first,
-            end_index: view.end,
-            bytes: view.bytes,
-            sealed: view.sealed,
-            is_archived: view.pointer().is_some(),
-        });
-        info.collect()
+        state.segments.last().into_iter().fold(state.before_last, Sizes::with)
     }
 
     /// Returns the number of times that the writer has waited for the disk since the log was opened: for

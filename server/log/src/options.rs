@@ -26,6 +26,8 @@ pub struct LogOptions {
     /// If false, no place in a segment ever gets a second content, as a stream cipher requires. A new segment then begins
     /// after each cut, and after each start, because the folder may have been set back.
     pub zeroes_ahead: bool,
+    /// True if the log's [`Compressor`](crate::compressed::Compressor) works. Compressed segments are read either way.
+    pub compress: bool,
     /// Largest payload of a record, in bytes.
     pub max_record_bytes: usize,
     /// Place for old segments. A log that has moved some there cannot be opened without it.
@@ -42,6 +44,7 @@ impl LogOptions {
             queue_bytes: 64 * 1024 * 1024,
             reserve_bytes: 8 * 1024 * 1024,
             zeroes_ahead: true,
+            compress: true,
             archive: None,
             max_record_bytes: 32 * 1024 * 1024,
         }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::archive::pointer::Pointer;
+use crate::compressed::Blocks;
 use crate::disk::{DiskFile, OpenMode, is_out_of_files};
 use crate::error::ReadError;
 use crate::offsets::Table;
@@ -13,9 +14,9 @@ use crate::segment::{self, Frames, SegmentId};
 use crate::state::{Offsets, SegmentView, Shared, State};
 
 /// A sealed segment that is open for reading.
-pub(crate) struct OpenSegment {
-    file: Arc<dyn DiskFile>,
-    table: Option<Table>,
+pub(crate) enum OpenSegment {
+    Plain(Arc<dyn DiskFile>, Option<Table>),
+    Compressed(Blocks),
 }
 
 /// Part of one segment, found under the lock and read without it.
@@ -51,8 +52,13 @@ impl Part {
         let (file, table) = match &self.view.file {
             Some(file) => (file, None),
             None => {
-                open = shared.open_segment(self.view.id).map_err(|e| self.io(e))?;
-                (&open.file, open.table.as_ref())
+                open = shared.open_segment(&self.view).map_err(|e| self.io(e))?;
+                match &*open {
+                    OpenSegment::Plain(file, table) => (file, table.as_ref()),
+                    OpenSegment::Compressed(blocks) => {
+                        return blocks.read(self.records.clone(), max_bytes);
+                    }
+                }
             }
         };
         if let Some(bytes) = self.span(table) {
@@ -94,7 +100,7 @@ impl Part {
             Offsets::Memory(offsets) => {
                 offsets.get((index - first) as usize).copied().map(u64::from)
             }
-            Offsets::Archived(_) => None,
+            Offsets::Archived(_) | Offsets::Compressed(_) => None,
             Offsets::Table => table?.offset(index - first).ok(),
         };
         let start = offset_of(self.records.start)?;
@@ -218,14 +224,30 @@ impl Shared {
         }
     }
 
-    fn open_segment(&self, id: SegmentId) -> io::Result<Arc<OpenSegment>> {
+    /// Reads records of one committed segment from its file, never from memory.
+    pub(crate) fn read_file(
+        &self,
+        range: Range<u64>,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, ReadError> {
+        let _files = self.files.read();
+        let part = Part::find(&self.state.lock(), &range).expect("Raft cuts no committed segment");
+        part.read(self, max_bytes).inspect_err(|error| self.note_damage(error))
+    }
+
+    fn open_segment(&self, view: &SegmentView) -> io::Result<Arc<OpenSegment>> {
+        let id = view.id;
         self.open_segments.get(id, || {
             let file = self.disk.open(&segment::path(&self.dir, id.first), OpenMode::Read)?;
+            if let Some(trailer) = view.trailer() {
+                let blocks = Blocks::open(file, id, trailer, view.bytes)?;
+                return Ok(Arc::new(OpenSegment::Compressed(blocks)));
+            }
             let table = match Table::open(&*self.disk, &self.dir, id.first) {
                 Err(error) if is_out_of_files(&error) => return Err(error),
                 opened => opened.ok(),
             };
-            Ok(Arc::new(OpenSegment { file, table }))
+            Ok(Arc::new(OpenSegment::Plain(file, table)))
         })
     }
 
@@ -237,7 +259,10 @@ impl Shared {
 
     fn keep_offsets(&self, id: SegmentId, offsets: Vec<u32>) {
         let mut state = self.state.lock();
-        if let Some(view) = state.segments.iter_mut().find(|view| view.sealed && view.id == id) {
+        let place = state.place_of(id.first);
+        if let Some(view) =
+            state.segments.get_mut(place).filter(|view| view.sealed && view.id == id)
+        {
             view.offsets = Offsets::Memory(Arc::new(offsets));
         }
         drop(state);

@@ -17,11 +17,12 @@ use anabranch_core::planted::{self, Bug};
 
 use crate::archive::cache::Cached;
 use crate::archive::pointer::Pointer;
+use crate::compressed::Trailer;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::OpenError;
 use crate::failure::{Lack, is_full};
 use crate::hard_state::{self, Acknowledged, FoundHardState, HardStateFile, Slot};
-use crate::log::{Opened, Room, TornTail};
+use crate::log::{Opened, Room, Sizes, TornTail};
 use crate::offsets::{self, Sealed};
 use crate::options::LogOptions;
 use crate::record::RecordId;
@@ -67,6 +68,7 @@ pub(crate) fn open(
         tail: Default::default(),
         tail_bytes: 0,
         floor: found.last,
+        before_last: found.views.iter().rev().skip(1).fold(Sizes::default(), Sizes::with),
         segments: found.views,
         cuts: 0,
         pending_cuts: Default::default(),
@@ -189,8 +191,8 @@ impl Folder<'_> {
         Ok(found)
     }
 
-    /// Checks a segment that is followed by another one. Its table says what it holds; without a table the
-    /// segment is scanned.
+    /// Checks a segment that is followed by another one. Its table or trailer says what it holds; without one
+    /// the segment is scanned.
     fn sealed(&self, first: u64, end: u64, opened: &mut Opened) -> Result<SegmentView, OpenError> {
         let path = segment::path(self.dir, first);
         let io = |e| io_error("read", path.clone())(e);
@@ -201,6 +203,12 @@ impl Folder<'_> {
         let bytes = file.len().map_err(io)?;
         let view =
             SegmentView { id, end, bytes, sealed: true, file: None, offsets: Offsets::Table };
+        if let Some(trailer) = Trailer::read(&*file, id, bytes).map_err(io)? {
+            if first + trailer.records != end {
+                return Err(OpenError::Hole { records: first + trailer.records..end });
+            }
+            return Ok(SegmentView { offsets: Offsets::Compressed(trailer), ..view });
+        }
         if let Some(pointer) = Pointer::read(&*file, id).map_err(io)? {
             if pointer.end != end {
                 return Err(OpenError::Hole { records: pointer.end..end });
@@ -268,6 +276,12 @@ impl Folder<'_> {
             }
             return self.set_aside(first, opened);
         };
+        // A committed record once followed such a file. A scan would take it for an unfinished write.
+        let compressed = Trailer::read(&*file, id, len).map_err(io)?.map(|it| first + it.records);
+        let archived = Pointer::read(&*file, id).map_err(io)?.map(|pointer| pointer.end);
+        if let Some(end) = compressed.or(archived) {
+            return Err(OpenError::Short { end, acknowledged_end: acknowledged.end.max(end + 1) });
+        }
         let scan = segment::scan(&*file, id).map_err(io)?;
         let end = first + scan.offsets.len() as u64;
         let mark = segment::last_mark(&*file, id.seed(), scan.end..scan.len).map_err(io)?;

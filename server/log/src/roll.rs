@@ -140,7 +140,7 @@ impl Writer {
             let disk = &*self.shared.disk;
             let dir = &*self.shared.dir;
             quarantine(disk, dir, first).map_err(failed_open("set a segment aside"))?;
-            self.shared.state.lock().segments.pop();
+            self.shared.state.lock().pop_segment();
         }
     }
 
@@ -186,7 +186,7 @@ impl State {
     pub(crate) fn publish(&mut self, active: &Active, offsets: Vec<u32>, end: u64) {
         let known = self.segments.last().is_some_and(|view| view.id == active.id);
         if !known {
-            self.segments.push(SegmentView {
+            self.push_segment(SegmentView {
                 id: active.id,
                 end: active.id.first,
                 bytes: HEADER_BYTES,

@@ -20,11 +20,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use crate::archive::cache::Cached;
 use crate::archive::pointer::Pointer;
+use crate::compressed::Trailer;
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
 use crate::failure::{Lack, Stopped};
 use crate::hard_state::HardState;
-use crate::log::{Done, Room};
+use crate::log::{Done, Room, SegmentInfo, Sizes};
 use crate::options::LogOptions;
 use crate::reader::OpenSegment;
 use crate::recent::Recent;
@@ -112,6 +113,8 @@ pub(crate) struct State {
     pub floor: Option<RecordId>,
     /// Segments as the writer published them, oldest first.
     pub segments: Vec<SegmentView>,
+    /// Bytes of all segments but the last.
+    pub before_last: Sizes,
     /// Number of cuts and rewrites so far. A reader that sees it change reads again.
     pub cuts: u64,
     /// Ends of pending cuts, which the writer has not carried out yet.
@@ -164,11 +167,40 @@ pub(crate) struct SegmentView {
 pub(crate) enum Offsets {
     Memory(Arc<Vec<u32>>),
     Table,
+    /// The file has a table of its blocks.
+    Compressed(Trailer),
     /// The records are not on the disk.
     Archived(Arc<Pointer>),
 }
 
+impl Sizes {
+    pub(crate) fn with(mut self, view: &SegmentView) -> Self {
+        *self.of(view) += view.bytes;
+        self
+    }
+
+    fn of(&mut self, view: &SegmentView) -> &mut u64 {
+        if view.pointer().is_some() { &mut self.archived } else { &mut self.local }
+    }
+}
+
 impl SegmentView {
+    pub(crate) fn info(&self) -> SegmentInfo {
+        SegmentInfo {
+            first_index: self.id.first,
+            end_index: self.end,
+            bytes: self.bytes,
+            plain_bytes: self.trailer().map_or(self.bytes, |trailer| trailer.plain_bytes),
+            is_compressed: self.trailer().is_some(),
+            sealed: self.sealed,
+            is_archived: self.pointer().is_some(),
+        }
+    }
+
+    pub(crate) fn trailer(&self) -> Option<Trailer> {
+        if let Offsets::Compressed(trailer) = self.offsets { Some(trailer) } else { None }
+    }
+
     pub(crate) fn pointer(&self) -> Option<&Arc<Pointer>> {
         if let Offsets::Archived(pointer) = &self.offsets { Some(pointer) } else { None }
     }
@@ -233,8 +265,41 @@ impl State {
 
     /// Returns the segment that holds a record which left the tail.
     pub(crate) fn segment_of(&self, index: u64) -> Option<&SegmentView> {
-        let after = self.segments.partition_point(|segment| segment.id.first <= index);
-        self.segments[..after].last().filter(|segment| index < segment.end)
+        self.segments.get(self.place_of(index)).filter(|segment| segment.id.first <= index)
+    }
+
+    /// Returns the place of the first segment that ends after record `index`.
+    pub(crate) fn place_of(&self, index: u64) -> usize {
+        self.segments.partition_point(|segment| segment.end <= index)
+    }
+
+    pub(crate) fn push_segment(&mut self, view: SegmentView) {
+        if let Some(last) = self.segments.last() {
+            *self.before_last.of(last) += last.bytes;
+        }
+        self.segments.push(view);
+    }
+
+    pub(crate) fn pop_segment(&mut self) {
+        self.segments.pop();
+        if let Some(last) = self.segments.last() {
+            *self.before_last.of(last) -= last.bytes;
+        }
+    }
+
+    /// Notes that a committed segment has a new file.
+    pub(crate) fn replace_segment(&mut self, id: SegmentId, bytes: u64, offsets: Offsets) {
+        let place = self.place_of(id.first);
+        let is_last = place + 1 == self.segments.len();
+        let view = self.segments.get_mut(place).filter(|view| view.id == id);
+        let view = view.expect("Raft cuts no committed segment");
+        let old = view.clone();
+        (view.bytes, view.offsets) = (bytes, offsets);
+        if !is_last {
+            *self.before_last.of(&old) -= old.bytes;
+            *self.before_last.of(view) += bytes;
+        }
+        self.cuts += 1;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Deleting with real processes, and the commands of docs/deleting.md.
 
 use anabranch_client::{Expect, Outcome, Refusal, event};
+use anabranch_log::compressed::expand;
 
 use crate::groups::client;
 use crate::lifecycle::{agree, at, try_at};
@@ -13,7 +14,8 @@ pub fn is_in_log(region: &Region, text: &str) -> bool {
         .unwrap()
         .map(|file| file.unwrap().path());
     let mut segments = files.filter(|file| file.extension().is_some_and(|end| end == "seg"));
-    segments.any(|file| String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains(text))
+    segments
+        .any(|file| String::from_utf8_lossy(&expand(std::fs::read(file).unwrap())).contains(text))
 }
 
 #[tokio::test]

@@ -29,7 +29,9 @@ fn restart_with_master_key(node: &mut Region) {
 pub fn holds(path: &Path, bytes: &[u8]) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.any(|entry| holds(&entry.unwrap().path(), bytes)),
-        Err(_) => std::fs::read(path).unwrap().windows(bytes.len()).any(|found| found == bytes),
+        Err(_) => anabranch_log::compressed::expand(std::fs::read(path).unwrap())
+            .windows(bytes.len())
+            .any(|found| found == bytes),
     }
 }
 

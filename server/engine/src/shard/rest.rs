@@ -37,6 +37,12 @@ impl Rest {
         Self { window: (now, applied_bytes), step_every: PAUSE_MAX }
     }
 
+    /// Returns the time in which the log grows by `bytes`, unless it is idle.
+    pub(super) fn time_to_grow(&self, bytes: u32) -> Option<Duration> {
+        let time = self.step_every.saturating_mul(bytes) / GROWTH_FOR_A_STEP;
+        (!time.is_zero()).then_some(time)
+    }
+
     /// Returns the pause after a step that took `work`.
     pub(super) fn after(&mut self, work: Duration, now: Instant, applied_bytes: u64) -> Duration {
         let (began, before) = self.window;

@@ -1,5 +1,6 @@
-//! Upkeep of this node's log, in rounds: first compaction, then old segments move to the archive.
+//! Upkeep of this node's log, in rounds: the index, compaction, the archive, and compression.
 
+mod compression;
 mod fellows;
 
 use std::cell::Cell;
@@ -8,6 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anabranch_base::env::{Clock, blocking};
+use anabranch_core::format::Feature;
+use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::Deleted;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::Checkpoints;
@@ -18,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use super::ShardState;
 use super::machine::Checkpointer;
 use super::rest::Rest;
+use compression::Compression;
 pub(super) use fellows::Fellows;
 use fellows::IfEmpty;
 
@@ -26,6 +30,8 @@ use fellows::IfEmpty;
 const GIVE_WAY_EVERY: Duration = Duration::from_micros(20);
 /// Time after which a step stops giving way, so that a busy node still compacts.
 const GIVE_WAY_FOR: Duration = Duration::from_millis(2);
+/// Most steps of the index in one round, so that the other phases get their turn.
+const INDEX_STEPS_MAX: u32 = 2_000;
 
 /// Returns a function that lets waiting threads run. One step calls it between events.
 fn giving_way() -> impl Fn() {
@@ -64,15 +70,26 @@ pub(super) struct Upkeep {
     pub(super) fellows: Fellows,
 }
 
+/// Part of a round that takes the next step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Index { steps: u32 },
+    Search,
+    Compact,
+    Archive,
+    Compress,
+}
+
 struct Rounds {
     of: Upkeep,
     compactor: Compactor,
     mover: Mover,
+    compression: Compression,
     if_empty: IfEmpty,
     /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
     /// after it has sent stubs to the others.
     waiting: Option<(Deleted, Context)>,
-    is_running: bool,
+    phase: Phase,
     /// Hash of the compactor's state on the disk.
     saved: Option<blake3::Hash>,
 }
@@ -81,12 +98,11 @@ impl Upkeep {
     /// Runs until `stop`. It never ends in the middle of a step.
     pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut pause = self.every;
-        let mut rest = Rest::new(Instant::now(), self.state.tally().applied_bytes());
-        let mut rounds = blocking(move || self.resume()).await;
+        let now = Instant::now();
+        let mut rest = Rest::new(now, self.state.tally().applied_bytes());
+        let mut rounds = blocking(move || self.resume(now)).await;
         while timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
-            let moves_next = rounds.is_running
-                && rounds.compactor.is_done()
-                && rounds.of.archive_after.is_some();
+            let moves_next = rounds.phase == Phase::Archive && rounds.of.archive_after.is_some();
             if moves_next && !rounds.of.state.store().has_archive() {
                 rounds.if_empty = rounds.of.fellows.decide().await;
             }
@@ -97,11 +113,17 @@ impl Upkeep {
                 let error = format!("{:#}", anyhow::Error::from(error));
                 tracing::warn!(
                     error,
-                    "a segment could not be compacted or archived; it stays as it is until the next round"
+                    "a segment could not be indexed, compacted, archived or compressed; it stays as it is until the next round"
                 );
             }
-            if !rounds.is_running {
-                pause = rounds.of.every;
+            if rounds.phase == Phase::Compress {
+                pause = pause.min(rounds.compression.pause_max(&rest, work));
+                if rounds.compression.try_end(Instant::now()) {
+                    rounds.phase = Phase::Index { steps: 0 };
+                    if !rounds.compression.is_behind() {
+                        pause = rounds.of.every;
+                    }
+                }
             }
         }
     }
@@ -110,7 +132,7 @@ impl Upkeep {
         format!("compaction-{}", self.shard)
     }
 
-    fn resume(self) -> Rounds {
+    fn resume(self, now: Instant) -> Rounds {
         let store = || self.state.store().clone();
         let saved = self
             .checkpoints
@@ -120,9 +142,10 @@ impl Upkeep {
         Rounds {
             compactor,
             mover: Mover::new(store()),
+            compression: Compression::new(store().compressor(), now),
             if_empty: IfEmpty::Wait,
             waiting: None,
-            is_running: false,
+            phase: Phase::Index { steps: 0 },
             saved: None,
             of: self,
         }
@@ -132,12 +155,36 @@ impl Upkeep {
 impl Rounds {
     fn step(&mut self) -> Result<(), RewriteError> {
         self.of.state.tally().deleted_bytes.store(self.compactor.waste(), Ordering::Relaxed);
-        if !std::mem::replace(&mut self.is_running, true) {
-            return self.begin();
+        let outcome = match self.phase {
+            Phase::Index { steps } => return self.tend_index(steps + 1),
+            Phase::Search => self.begin(),
+            Phase::Compact => self.compactor.step(&giving_way()),
+            Phase::Archive => return self.move_on(),
+            Phase::Compress => return self.compression.step(&giving_way()),
+        };
+        self.phase = if self.compactor.is_done() { Phase::Archive } else { Phase::Compact };
+        outcome
+    }
+
+    fn tend_index(&mut self, steps: u32) -> Result<(), RewriteError> {
+        self.phase = Phase::Search;
+        if self.of.state.store().tend_index()? && steps < INDEX_STEPS_MAX {
+            self.phase = Phase::Index { steps };
         }
-        if !self.compactor.is_done() {
-            return self.compactor.step(&giving_way());
-        }
+        Ok(())
+    }
+
+    fn begin_compression(&mut self) {
+        let state = &self.of.state;
+        let is_allowed = state
+            .region(|region| region.format().allows(Feature::COMPRESSED_SEGMENTS))
+            || planted::is(Bug::CompressedBeforeFinalize);
+        let committed_end = if is_allowed { state.store().index().end_entry() } else { 0 };
+        self.compression.begin(committed_end, self.of.every, Instant::now());
+        self.phase = Phase::Compress;
+    }
+
+    fn move_on(&mut self) -> Result<(), RewriteError> {
         let moved = self.archive();
         let causes = |error: &RewriteError| {
             anyhow::Chain::new(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
@@ -151,8 +198,8 @@ impl Rounds {
                 self.of.checkpointer.cover(entries.end);
             }
             ended => {
-                self.is_running = false;
                 self.save();
+                self.begin_compression();
                 ended?;
             }
         }
@@ -172,7 +219,7 @@ impl Rounds {
             earlier
         };
         newest
-            .filter(|(deleted, _)| !deleted.is_empty())
+            .filter(|(deleted, _)| !deleted.frees_nothing())
             .map_or(Ok(()), |(deleted, _)| self.compactor.begin(deleted))
     }
 

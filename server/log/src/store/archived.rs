@@ -3,13 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use anabranch_core::codec::{Put, Reader};
+use anabranch_core::region::bucket_of;
 use anabranch_core::retention::Deleted;
 
 use super::tests::{LOG_ID, apply, record};
-use super::{Moved, Mover, RewriteError, Store, StoreOptions};
+use super::{Compactor, Moved, Mover, RewriteError, Store, StoreOptions};
 use crate::archive::{ArchiveOptions, MemoryArchive};
 use crate::disk::MemoryDisk;
-use crate::testing::{History, origin};
+use crate::testing::{History, REGIONS, origin};
 use crate::{Log, LogOptions, OpenError, ReadError, Record};
 
 const CACHE_BYTES: u64 = 10_000;
@@ -19,6 +21,7 @@ pub(super) struct Node {
     options: LogOptions,
     records: Vec<Record>,
     log: Log,
+    store: Store,
     mover: Mover,
 }
 
@@ -51,7 +54,7 @@ impl Node {
         .unwrap();
         apply(&store, history, 1);
         store.seal_applied().unwrap();
-        Self { disk, options, records, log, mover: Mover::new(store) }
+        Self { disk, options, records, log, mover: Mover::new(store.clone()), store }
     }
 
     fn step(&mut self, before_ms: u64) -> Result<Moved, RewriteError> {
@@ -61,6 +64,10 @@ impl Node {
     pub(super) fn move_all(&mut self) {
         while self.step(u64::MAX).unwrap() != Moved::Nothing {}
         assert!(self.log.is_archived(1));
+    }
+
+    fn compress_all(&mut self) {
+        self.store.compressor().compress_all().unwrap();
     }
 
     fn after_power_loss(&self, options: LogOptions) -> Result<Log, OpenError> {
@@ -110,6 +117,20 @@ fn nodes_with_different_segments_share_one_copy() {
     assert!(
         archive.objects().unwrap().values().map(|object| object.len() as u64).sum::<u64>() < whole
     );
+}
+
+#[test]
+fn compressed_and_plain_segments_share_one_copy() {
+    let archive = Arc::default();
+    let mut nodes = [5_000; 2].map(|bytes| node(&archive, 1, bytes));
+    nodes[0].compress_all();
+    assert!(nodes[0].log.sizes().local < nodes[1].log.sizes().local);
+    let [compressed, plain] = nodes.each_mut().map(|node| {
+        node.move_all();
+        node.check();
+        (archive.objects().unwrap().len(), node.log.sizes().archived)
+    });
+    assert!(compressed == plain && plain.1 > 0);
 }
 
 #[test]
@@ -184,4 +205,40 @@ fn an_object_that_vanishes_while_its_segment_moves_is_written_again() {
     }
     node.move_all();
     node.check();
+}
+
+/// Returns a table in which all events of one stream are deleted.
+fn deleted(stream: &str) -> Deleted {
+    let mut out = vec![3];
+    REGIONS.iter().for_each(|region| origin(region).encode(&mut out));
+    out.put_varint(1);
+    out.put_u16(bucket_of(stream) as u16);
+    out.put_varint(1);
+    out.put_slice_with_len(stream.as_bytes());
+    [0, 3, 9_999, 9_999, 9_999].into_iter().for_each(|number| out.put_varint(number));
+    Deleted::decode(&mut Reader::new(out.into())).unwrap()
+}
+
+#[test]
+fn compaction_counts_and_frees_the_same_in_plain_compressed_and_archived_segments() {
+    let forms: [fn(&mut Node); 3] = [|_| (), Node::compress_all, Node::move_all];
+    let [plain, compressed, archived] = forms.map(|change| {
+        let mut node = node(&Arc::default(), 1, 8_000);
+        change(&mut node);
+        let mut compactor = Compactor::new(node.store.clone());
+        let waste: [u64; 102] = std::array::from_fn(|round| {
+            compactor.begin(deleted(if round == 0 { "other-1" } else { "cart-1" })).unwrap();
+            while !compactor.is_done() {
+                compactor.step(&|| ()).unwrap();
+            }
+            compactor = Compactor::decode(node.store.clone(), compactor.encode().unwrap())
+                .filter(|resumed| resumed.waste() == compactor.waste())
+                .unwrap();
+            compactor.waste()
+        });
+        let read = |index| node.log.read(index..index + 1, 0).unwrap();
+        (waste, (1..=300).map(read).collect::<Vec<_>>())
+    });
+    assert!(plain.0[1] > 0 && plain.0[101] == 0);
+    assert!(plain == compressed && plain == archived);
 }

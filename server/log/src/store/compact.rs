@@ -12,6 +12,7 @@ use anabranch_core::retention::{Deleted, Growth};
 use bytes::Bytes;
 
 use super::{Store, StoreError};
+use crate::compressed::Compressor;
 use crate::record::{Record, RecordKind};
 use crate::rewrite::Rewrite;
 
@@ -24,7 +25,7 @@ const WORTHWHILE: u64 = 8;
 /// Number of rounds after which a segment with fewer deleted events is written again, too.
 const PATIENCE: u64 = 100;
 
-/// Reason why a segment was not compacted or moved. It is unchanged, and the next round tries again.
+/// Reason why a segment was not compacted, compressed or moved. It is unchanged, and the next round tries again.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
     /// The segment or its index cannot be read.
@@ -58,6 +59,8 @@ pub struct Compactor {
     deleted: Deleted,
     /// Segments that were looked at, by their first entry.
     segments: BTreeMap<u64, Segment>,
+    /// Sum of their waste.
+    waste: u64,
     /// Segments that this round still has to read, the next one last.
     passes: Vec<Pass>,
 }
@@ -75,6 +78,7 @@ struct Segment {
 /// One reading of a segment. It counts the waste, and writes a new file if it has a `rewrite`.
 struct Pass {
     entries: Range<u64>,
+    /// Size without compression, as the waste is counted.
     bytes: u64,
     next: u64,
     waste: u64,
@@ -83,15 +87,28 @@ struct Pass {
     replaces: bool,
 }
 
+impl Store {
+    /// Returns a compressor of the store's log. A store must have only one.
+    pub fn compressor(&self) -> Compressor {
+        Compressor::new(self.shared.log.clone())
+    }
+}
+
 impl Compactor {
     /// Returns a compactor that has seen no segment yet.
     pub fn new(store: Store) -> Self {
-        Self { store, deleted: Deleted::default(), segments: BTreeMap::new(), passes: Vec::new() }
+        Self {
+            store,
+            deleted: Deleted::default(),
+            segments: BTreeMap::new(),
+            waste: 0,
+            passes: Vec::new(),
+        }
     }
 
     /// Returns the bytes of the deleted events that were found in sealed segments, and are still there.
     pub fn waste(&self) -> u64 {
-        self.segments.values().map(|segment| segment.waste).sum()
+        self.waste
     }
 
     /// Begins a round. `deleted` must be a newer copy of the table of the round before, and none of its deletions may be
@@ -102,23 +119,27 @@ impl Compactor {
     pub fn begin(&mut self, deleted: Deleted) -> Result<(), RewriteError> {
         self.passes.clear();
         self.store.seal_applied()?;
-        let mut segments = self.store.shared.log.segments();
-        segments.retain(|info| info.end_index <= self.store.index().sealed_end());
-        let none = Deleted::default();
-        let all = std::cell::LazyCell::new(|| deleted.since(&none).collect::<Vec<_>>());
-        let grown: Vec<Growth<'_>> = deleted.since(&self.deleted).collect();
-        let mut passes = Vec::new();
+        let sealed_end = self.store.index().sealed_end();
+        let segments = self.store.shared.log.segments_from(0);
+        let segments: Vec<_> = segments.take_while(|info| info.end_index <= sealed_end).collect();
+        let holding =
+            |news: Vec<Growth<'_>>| self.store.look_up(|index| index.segments_holding(&news));
+        let with_new = holding(deleted.since(&self.deleted).collect())?;
+        // Older deletions matter only to segments that were not looked at yet.
+        let unseen = segments.iter().find(|info| !self.segments.contains_key(&info.first_index));
+        let held =
+            unseen.map(|info| self.store.index().held_before(info.first_index).unwrap_or_default());
+        let with_any = holding(held.iter().flat_map(|held| deleted.beyond(held)).collect())?;
         for info in segments.iter().rev() {
             let first = info.first_index;
-            let news = if self.segments.contains_key(&first) { &grown } else { &*all };
-            let has_news = self.store.look_up(|index| index.may_hold(first, news))?;
+            let stale = if self.segments.contains_key(&first) { &with_new } else { &with_any };
             let segment = self.segments.entry(first).or_default();
-            segment.is_stale |= has_news;
+            segment.is_stale |= stale.contains(&first);
             segment.waited += u64::from(segment.waste > 0);
-            if segment.is_stale || segment.is_due(info.bytes) {
-                passes.push(Pass {
+            if segment.is_stale || segment.is_due(info.plain_bytes) {
+                self.passes.push(Pass {
                     entries: first..info.end_index,
-                    bytes: info.bytes,
+                    bytes: info.plain_bytes,
                     next: first,
                     waste: 0,
                     rewrite: None,
@@ -126,8 +147,6 @@ impl Compactor {
                 });
             }
         }
-        drop(all);
-        self.passes = passes;
         self.deleted = deleted;
         Ok(())
     }
@@ -157,14 +176,15 @@ impl Compactor {
         let is_read = pass.next == pass.entries.end;
         let first = pass.entries.start;
         let segment = self.segments.entry(first).or_default();
+        self.waste += pass.waste.saturating_sub(segment.waste);
         segment.waste = segment.waste.max(pass.waste);
         match pass.rewrite.take() {
             Some(rewrite) if is_read => {
-                rewrite.push(&records)?.finish()?;
-                *segment = Segment::default();
+                rewrite.push(&records, give_way)?.finish()?;
+                self.waste -= std::mem::take(segment).waste;
             }
             Some(rewrite) => {
-                self.passes.push(Pass { rewrite: Some(rewrite.push(&records)?), ..pass })
+                self.passes.push(Pass { rewrite: Some(rewrite.push(&records, give_way)?), ..pass })
             }
             None if segment.is_due(pass.bytes) => {
                 let replaces = log.is_archived(first);
@@ -194,14 +214,15 @@ impl Compactor {
         if object.entries.end < pass.entries.end {
             self.passes.push(Pass { next: object.entries.end, ..pass });
         } else {
-            self.segments.insert(pass.entries.start, Segment::default());
+            self.waste -=
+                std::mem::take(self.segments.entry(pass.entries.start).or_default()).waste;
         }
         Ok(())
     }
 
     /// Forgets a segment that has moved to the archive. Another node may have put it there before compacting it.
     pub fn moved(&mut self, first_entry: u64) {
-        self.segments.remove(&first_entry);
+        self.waste -= self.segments.remove(&first_entry).map_or(0, |segment| segment.waste);
     }
 
     /// Returns what was found so far, unless nothing was ever deleted. With it, a start need not read all segments again.
@@ -213,7 +234,7 @@ impl Compactor {
                 .into_iter()
                 .for_each(|number| out.put_varint(number));
         }
-        (!self.deleted.is_empty()).then(|| out.into())
+        (!self.deleted.frees_nothing()).then(|| out.into())
     }
 
     /// Continues from what [`encode`](Self::encode) returned for the same store.
@@ -225,6 +246,7 @@ impl Compactor {
         while !reader.is_empty() {
             let [first, waste, is_stale, waited] =
                 std::array::from_fn(|_| reader.varint("segment").ok());
+            compactor.waste = compactor.waste.checked_add(waste?)?;
             compactor.segments.insert(
                 first?,
                 Segment { waste: waste?, is_stale: is_stale? > 0, waited: waited? },

@@ -41,6 +41,8 @@ pub struct Mover {
     store: Store,
     /// Objects of the next segment that were compared already.
     pointer: Pointer,
+    /// Entry before which all segments are known to be archived.
+    moved_end: u64,
 }
 
 impl Store {
@@ -54,7 +56,7 @@ impl Store {
 impl Mover {
     /// Returns a mover that begins with the oldest segment on the disk.
     pub fn new(store: Store) -> Self {
-        Self { store, pointer: Pointer::default() }
+        Self { store, pointer: Pointer::default(), moved_end: 0 }
     }
 
     /// Returns true if the next [`step`](Self::step) would take the place for a new archive of this region.
@@ -80,6 +82,9 @@ impl Mover {
     ) -> Result<Moved, RewriteError> {
         let log = &self.store.shared.log;
         let Some(archive) = log.archive() else { return Ok(Moved::Nothing) };
+        for info in log.segments_from(self.moved_end).take_while(|info| info.is_archived) {
+            self.moved_end = info.end_index;
+        }
         let known = self.known_object(archive, life).map_err(RewriteError::Unreachable)?;
         require(archive, &known)?;
         // An archive of an earlier release has no marker, and new nodes look for it.
@@ -115,8 +120,7 @@ impl Mover {
     /// Returns the name of the newest object that this log relies on, or else that of its marker.
     fn known_object(&self, archive: &Cached, life: &Origin) -> io::Result<String> {
         let log = &self.store.shared.log;
-        let newest = log.segments().into_iter().rfind(|info| info.is_archived);
-        match newest.and_then(|info| log.pointer(info.first_index)) {
+        match self.moved_end.checked_sub(1).and_then(|index| log.pointer(index)) {
             Some(pointer) => Ok(pointer.object_of(pointer.end - 1).name.clone()),
             None => archive.marker.write_once(&*archive.store, &life.region),
         }
@@ -128,7 +132,7 @@ impl Mover {
         self.store.seal_applied()?;
         let young =
             self.store.look_up(|index| index.entry_of(index.position_at_time(before_ms)?))?;
-        let oldest = self.store.shared.log.segments().into_iter().find(|info| !info.is_archived);
+        let oldest = self.store.shared.log.segments_from(self.moved_end).next();
         let entries = oldest.map(|info| info.first_index..info.end_index);
         Ok(entries.filter(|entries| {
             entries.end < self.store.index().sealed_end()
