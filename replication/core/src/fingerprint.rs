@@ -6,6 +6,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::codec::{DecodeError, Put, Reader};
 use crate::id::Origin;
 
 /// Number of buckets that streams are hashed to.
@@ -46,6 +47,16 @@ impl Buckets {
     pub(crate) fn add(&mut self, stream: &str, print: Fingerprint) {
         let sum = &mut self.0[bucket_of(stream)];
         *sum = sum.plus(print);
+    }
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.0.iter().for_each(|sum| out.put_u128(sum.0));
+    }
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut buckets = Self::default();
+        for sum in buckets.0.iter_mut() {
+            *sum = Fingerprint(reader.u128("bucket")?);
+        }
+        Ok(buckets)
     }
     pub(crate) fn sums(&self) -> &[Fingerprint; BUCKETS] {
         &self.0

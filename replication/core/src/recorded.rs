@@ -37,6 +37,16 @@ pub(crate) fn recorded(name: &str, written: &[u8]) -> Bytes {
     bytes_of_hex(&held)
 }
 
+/// Checks the recorded checkpoints of a region, before and after its log is finalized.
+pub(crate) fn check_checkpoints(suffix: &str, region: &crate::Region) {
+    let mut region = region.clone();
+    for version in [9, 11] {
+        let bytes = recorded(&format!("checkpoint-{version}{suffix}"), &region.encode_checkpoint());
+        assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
+        accept(&mut region, &Command::Finalize { format: crate::format::Format(3) });
+    }
+}
+
 fn lines_of_hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     for line in bytes.chunks(32) {
@@ -125,8 +135,7 @@ fn secrets_and_signatures_keep_their_bytes() {
     let mut region = signing("eu");
     accept(&mut region, &import);
     accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
-    let bytes = recorded("checkpoint-9-signatures", &region.encode_checkpoint());
-    assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
+    check_checkpoints("-signatures", &region);
 }
 
 /// Events keep their payload as it was written, so votes of every version must stay readable.
@@ -176,8 +185,7 @@ fn checkpoints_keep_their_bytes() {
     let vote = Request { producer: None, events: vec![vote.unwrap().event()] };
     accept(&mut region, &local(4, author.write(at(10), cut(&[("us", 1)]), &[vote]), &[0]));
     accept(&mut region, &Command::Renew { incarnation: crate::Incarnation::of_guest(7) });
-    let bytes = recorded("checkpoint-9", &region.encode_checkpoint());
-    assert!(crate::Region::decode_checkpoint(bytes).unwrap() == region);
+    check_checkpoints("", &region);
     let older = bytes_of_hex(include_str!("../recorded/checkpoint-8.hex"));
     assert!(crate::Region::decode_checkpoint(older).is_err(), "refused, not misread");
 }

@@ -42,7 +42,9 @@ pub use crate::fingerprint::{BUCKETS, Fingerprint, bucket_of};
 pub use checkpoint::Snapshot;
 pub(crate) use finality::Final;
 pub use requests::{Known, REMEMBERED_BYTES, Receipt, Remembered, RequestKey};
-pub use streams::{Head, Listed, ListedPage, Listing};
+pub use streams::{
+    Head, Listed, ListedPage, Listing, Select, SortedHeads, StoredHead, StoredHeads, merge_heads,
+};
 pub(crate) use versions::Versions;
 
 use std::collections::BTreeMap;
@@ -248,6 +250,7 @@ impl Region {
             Ok(()) => {
                 self.settle();
                 self.raise_watermark();
+                self.streams.set_aside_if_full(self.position);
                 Outcome::Accepted
             }
             Err(refused) => Outcome::Refused(refused),
@@ -426,7 +429,7 @@ impl Region {
                 let (revision, stream) =
                     claimed.next().expect("every event has a claimed revision");
                 let print = event.fingerprint(seed);
-                let before = self.streams.record(stream, self.position, print);
+                let before = self.streams.record((revision, stream), self.position, print);
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
                     self.take_in_of_the_store(bundle, event);
@@ -435,7 +438,7 @@ impl Region {
                 if let Some(id) = event.id
                     && !planted::is(Bug::EventIdsForgotten)
                 {
-                    ids.add(event.stream, stream, id);
+                    ids.add(event.stream, id);
                 }
                 self.position += 1;
             }
@@ -497,10 +500,14 @@ impl Region {
                 }
             }
             Some(Retention) => self.retention.take(bundle, event),
+            Some(Prepared | ProtocolState) => {
+                self.retention.take_of_transaction(bundle, event, self.format);
+                self.take_in_by_type(bundle, event);
+            }
             None
             | Some(
                 Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_) | Metadata
-                | Forgotten | Savepoint | Prepared | ProtocolState | Partitions | Unknown,
+                | Forgotten | Savepoint | Partitions | Unknown,
             ) => self.take_in_by_type(bundle, event),
         }
     }
@@ -651,7 +658,7 @@ impl Region {
     pub fn watermark(&self) -> Stamp {
         self.watermark
     }
-    /// Returns the head of a stream, if the stream has events.
+    /// Returns the head of a stream, if the stream has events. May wait for the disk, if the stream is not in use.
     pub fn stream(&self, stream: &str) -> Option<Head> {
         self.streams.head(stream)
     }
@@ -661,7 +668,7 @@ impl Region {
     }
     /// Returns the number of streams.
     pub fn stream_count(&self) -> u64 {
-        self.streams.len() as u64
+        self.streams.len()
     }
     /// Returns the homes of streams and categories.
     pub fn homes(&self) -> &Homes {
@@ -717,7 +724,7 @@ impl Region {
     }
     /// Looks up a request: it is new, done before, or forgotten.
     pub fn known(&self, key: &RequestKey<'_>) -> Known {
-        self.requests.known(key, &self.streams)
+        self.requests.known(key)
     }
     /// Returns true if the log holds a request with this sequence, or a later epoch of its producer. Returns `None` if the
     /// producer may be forgotten.
@@ -752,18 +759,10 @@ impl Region {
     pub fn buckets(&self) -> &[Fingerprint; BUCKETS] {
         self.buckets.sums()
     }
-    /// Returns the streams of the `wanted` buckets with their heads, in the order in which the
-    /// streams began. Takes one pass over all streams.
-    pub fn streams_of_buckets(
-        &self,
-        wanted: impl Fn(usize) -> bool,
-    ) -> impl Iterator<Item = (&str, Head)> {
-        self.streams.of_buckets(wanted)
-    }
     /// Returns a copy of the list of all streams. It costs almost nothing, and does not change with the
     /// region.
     pub fn listing(&self) -> Listing {
-        self.streams.listing()
+        self.streams.listing(self.position)
     }
 }
 

@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::finality::Final;
-use super::requests::Requests;
+use super::requests::{Requests, StreamKey};
 use super::signatures::Signatures;
-use super::streams::{Head, Rows};
+use super::streams::{Listing, Streams};
 use super::versions::Versions;
 use super::{Identity, OriginHead, Region};
 use crate::atlas::access::{self, Access};
@@ -19,18 +19,22 @@ use crate::class::Homes;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::digest::Digest;
-use crate::fingerprint::Fingerprint;
+use crate::fingerprint::Buckets;
 use crate::format::Format;
 use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
+use crate::prepared::holds_copies;
 use crate::retention::Retention;
 use crate::rights::Rights;
 use crate::stamp::Stamp;
 
-/// Version of the format. Earlier ones lack groups, retention or the rights of other regions, so they are not read.
-const VERSION: u8 = 9;
-/// Version for a log that is finalized. Its format follows, and then all of [`VERSION`].
+/// Version for a log that is finalized, or whose heads are apart.
+const VERSION: u8 = 11;
+/// Version for other logs, which release 0.2.0 reads after a roll-back.
+/// Earlier ones lack groups, retention or the rights of other regions, so they are not read.
+const NUMBERED: u8 = 9;
+/// Version with the format of the log, and then all of [`NUMBERED`]. It is only read.
 const FINALIZED: u8 = 10;
 
 /// Bytes of streams after which a new part begins.
@@ -41,8 +45,10 @@ const PART_BYTES: usize = 1024 * 1024;
 #[derive(Debug)]
 pub struct Snapshot {
     before_streams: Vec<u8>,
-    streams: Rows,
+    streams: Listing,
     after_streams: Vec<u8>,
+    /// Offsets of the keys of streams in `after_streams`, if the version is [`NUMBERED`].
+    numbered: Option<Vec<usize>>,
     retention: Retention,
     /// Part that is there if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
     access: Option<Access>,
@@ -50,23 +56,35 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Encodes the whole state in parts, which are to be put one after the other. States that
-    /// result from the same log give equal bytes.
+    /// Returns the heads, if they do not fit in one table. The caller must store them: the encoded state lacks them.
+    pub fn heads_apart(&self) -> Option<&Listing> {
+        self.streams.whole_table().is_none().then_some(&self.streams)
+    }
+
+    /// Encodes the state in parts, which are to be put one after the other.
     pub fn encode(mut self) -> Vec<Bytes> {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut part = self.before_streams;
-        part.put_varint(self.streams.len() as u64);
-        for (stream, head) in self.streams.iter() {
+        let rows = || self.streams.whole_table().into_iter().flat_map(|rows| rows.iter());
+        for (stream, head) in rows() {
             if part.len() >= PART_BYTES {
                 let next = Vec::with_capacity(PART_BYTES + PART_BYTES / 16);
                 parts.push(std::mem::replace(&mut part, next).into());
             }
             part.put_slice_with_len(stream.as_bytes());
-            part.put_varint(head.next_revision);
-            part.put_varint(head.last_position);
-            part.put_u128(head.fingerprint.0);
+            match self.numbered {
+                Some(_) => head.encode_without_first(&mut part),
+                None => head.encode(&mut part),
+            }
+        }
+        if let Some(keys) = self.numbered.as_ref().filter(|keys| !keys.is_empty()) {
+            self.after_streams =
+                Requests::number_streams(&self.after_streams, keys, rows().map(|(name, _)| name));
         }
         self.retention.encode(&mut self.after_streams);
+        if self.numbered.is_none() {
+            self.after_streams.put_byte(self.access.is_some().into());
+        }
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
         self.signatures.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
@@ -78,17 +96,27 @@ impl Region {
     /// Takes a copy of the present state.
     pub fn snapshot(&self) -> Snapshot {
         let mut before_streams = Vec::with_capacity(4096);
-        if self.format == Format::BASE {
-            before_streams.put_byte(VERSION);
+        let streams = self.listing();
+        let are_apart = streams.whole_table().is_none();
+        let is_numbered = self.format == Format::BASE && !are_apart;
+        if is_numbered {
+            before_streams.put_byte(NUMBERED);
         } else {
-            before_streams.put(&[FINALIZED, self.format.0]);
+            before_streams.put(&[VERSION, self.format.0]);
         }
         self.encode_identity(&mut before_streams);
         before_streams.put_u64(self.position);
         before_streams.put_u64(self.last_stamp.0);
         self.encode_origins(&mut before_streams);
+        if !is_numbered {
+            before_streams.put_byte(are_apart.into());
+        }
+        before_streams.put_varint(self.streams.len());
+        if are_apart {
+            self.buckets.encode(&mut before_streams);
+        }
         let mut after_streams = Vec::with_capacity(4096);
-        self.requests.encode(&mut after_streams);
+        let keys = self.requests.encode(&mut after_streams);
         self.homes.encode(&mut after_streams);
         self.rights.encode(&mut after_streams);
         self.versions.encode(&mut after_streams);
@@ -105,8 +133,9 @@ impl Region {
         }
         Snapshot {
             before_streams,
-            streams: self.streams.rows(),
+            streams,
             after_streams,
+            numbered: is_numbered.then_some(keys),
             retention: self.retention.clone(),
             access: self.stream(access::STREAM).map(|_| self.access.clone()),
             signatures: self.signatures.clone(),
@@ -118,26 +147,27 @@ impl Region {
         self.snapshot().encode().concat().into()
     }
 
-    /// Reads what [`encode_checkpoint`](Self::encode_checkpoint) wrote.
+    /// Reads what [`encode_checkpoint`](Self::encode_checkpoint) wrote. If the heads are apart, call
+    /// [`use_stored_heads`](Self::use_stored_heads) next.
     ///
     /// # Errors
     /// Any [`DecodeError`]. Delete the checkpoint then, and apply the log from its beginning.
     pub fn decode_checkpoint(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let version = reader.byte("checkpoint version")?;
-        if version != VERSION && version != FINALIZED {
+        if !(NUMBERED..=VERSION).contains(&version) {
             return Err(DecodeError::Invalid { what: "checkpoint version", value: version.into() });
         }
         let mut region = Self::new();
-        if version == FINALIZED {
+        if version >= FINALIZED {
             region.format = Format(reader.byte("format")?);
         }
         region.decode_identity(&mut reader)?;
         region.position = reader.u64("position")?;
         region.last_stamp = Stamp(reader.u64("last stamp")?);
         region.decode_origins(&mut reader)?;
-        region.decode_streams(&mut reader)?;
-        region.requests = Requests::decode(&mut reader)?;
+        let numbered = region.decode_streams(&mut reader, version)?;
+        region.requests = Requests::decode(&mut reader, numbered.as_deref())?;
         region.homes = Homes::decode(&mut reader)?;
         region.rights = Rights::decode(&mut reader)?;
         region.versions = Versions::decode(&mut reader)?;
@@ -158,7 +188,24 @@ impl Region {
         });
         region.final_earlier = earlier.collect::<Result<Vec<_>, DecodeError>>()?.into();
         region.retention = Retention::decode(&mut reader)?;
-        if region.stream(access::STREAM).is_some() {
+        if version < VERSION
+            && region.retention.deleted().copies().is_empty()
+            && region
+                .listing()
+                .whole_table()
+                .is_some_and(|rows| rows.iter().any(|(name, _)| holds_copies(name)))
+        {
+            // Only the log tells which transactions are open.
+            return Err(DecodeError::Invalid {
+                what: "version of a checkpoint with transactions",
+                value: version.into(),
+            });
+        }
+        let has_access = match version {
+            VERSION => reader.byte("access")? > 0,
+            _ => region.stream(access::STREAM).is_some(),
+        };
+        if has_access {
             region.access = Access::decode(&mut reader)?;
         }
         region.signatures = Signatures::decode(&mut reader)?;
@@ -221,19 +268,23 @@ impl Region {
         Ok(())
     }
 
-    fn decode_streams(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
-        for _ in 0..reader.count("streams", 19)? {
-            let stream = reader.text("stream")?;
-            let next_revision = reader.varint("revision")?;
-            if next_revision == 0 {
-                // A stream exists only if it has events.
-                return Err(DecodeError::Invalid { what: "next revision", value: 0 });
-            }
-            let last_position = reader.varint("position")?;
-            let fingerprint = Fingerprint(reader.u128("fingerprint")?);
-            self.buckets.add(&stream, fingerprint);
-            self.streams.restore(&stream, Head { next_revision, last_position, fingerprint });
+    /// Reads the streams. Returns their keys if this version refers to streams by number.
+    fn decode_streams(
+        &mut self,
+        reader: &mut Reader,
+        version: u8,
+    ) -> Result<Option<Vec<StreamKey>>, DecodeError> {
+        let is_current = version == VERSION;
+        if is_current && reader.byte("place of the heads")? > 0 {
+            self.streams = Streams::spilled(reader.varint("streams")?, self.position);
+            self.buckets = Buckets::decode(reader)?;
+            return Ok(None);
         }
-        Ok(())
+        let mut numbered = (!is_current).then(Vec::new);
+        self.streams = Streams::decode(reader, is_current, |stream, stored| {
+            self.buckets.add(stream, stored.head.fingerprint);
+            numbered.iter_mut().for_each(|keys| keys.push(StreamKey::of(stream)));
+        })?;
+        Ok(numbered)
     }
 }

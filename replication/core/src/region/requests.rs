@@ -17,13 +17,13 @@
 mod stored;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::RandomState;
+use std::hash::{Hasher, RandomState};
 use std::sync::Arc;
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::streams::{Place, Streams, hash_of, spread};
+use super::streams::{hash_of, spread};
 use crate::event::{ContentHash, EventId, ProducerTag, category};
 use crate::id::{Origin, ProducerId, Seq};
 use crate::planted::{self, Bug};
@@ -123,17 +123,30 @@ struct Producer {
     floor: u64,
 }
 
+/// Hash of a stream's name. It is the same on every node, and no client can find a name with the hash of another's stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct StreamKey(u64);
+
+impl StreamKey {
+    #[expect(deprecated, reason = "the algorithm of its successor may change")]
+    pub(super) fn of(stream: &str) -> Self {
+        let mut hasher = std::hash::SipHasher::new();
+        hasher.write(stream.as_bytes());
+        Self(hasher.finish())
+    }
+}
+
 /// Key by which a request is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Name {
     Sequence(ProducerTag),
-    Event(Place, EventId),
+    Event(StreamKey, EventId),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Names {
     Sequence(ProducerTag),
-    Events(Box<[(Place, EventId)]>),
+    Events(Box<[(StreamKey, EventId)]>),
 }
 
 /// Remembered request, with all its keys of one kind.
@@ -229,12 +242,12 @@ impl Slot {
 /// Ids of a request's events, by the share that remembers them.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
-    by_share: BTreeMap<usize, Vec<(Place, EventId)>>,
+    by_share: BTreeMap<usize, Vec<(StreamKey, EventId)>>,
 }
 
 impl Ids {
-    pub(super) fn add(&mut self, stream: &str, place: Place, id: EventId) {
-        self.by_share.entry(share_of_ids(stream)).or_default().push((place, id));
+    pub(super) fn add(&mut self, stream: &str, id: EventId) {
+        self.by_share.entry(share_of_ids(stream)).or_default().push((StreamKey::of(stream), id));
     }
 }
 
@@ -304,14 +317,14 @@ impl Requests {
         self.duplicates
     }
 
-    pub(super) fn known(&self, key: &RequestKey<'_>, streams: &Streams) -> Known {
+    pub(super) fn known(&self, key: &RequestKey<'_>) -> Known {
         if let Some(tag) = key.producer {
             match self.known_by_sequence(tag, key) {
                 Known::New => {}
                 known => return known,
             }
         }
-        self.known_by_ids(key, streams)
+        self.known_by_ids(key)
     }
 
     pub(super) fn has_written(&self, tag: ProducerTag) -> Option<bool> {
@@ -347,9 +360,9 @@ impl Requests {
         }
     }
 
-    fn known_by_ids(&self, key: &RequestKey<'_>, streams: &Streams) -> Known {
+    fn known_by_ids(&self, key: &RequestKey<'_>) -> Known {
         let remembered = |(stream, id): &(&str, EventId)| {
-            Some((*id, self.find(&Name::Event(streams.place(stream)?, *id))?))
+            Some((*id, self.find(&Name::Event(StreamKey::of(stream), *id))?))
         };
         let mut remembered = key.ids.iter().filter_map(remembered).peekable();
         if let Some((id, _)) = remembered.peek() {
@@ -397,7 +410,7 @@ impl Requests {
         for (share, mut ids) in ids.by_share {
             // The first event with an id keeps it, even if the second one arrived in another
             // region.
-            ids.retain(|(place, id)| self.find(&Name::Event(*place, *id)).is_none());
+            ids.retain(|(stream, id)| self.find(&Name::Event(*stream, *id)).is_none());
             if !ids.is_empty() {
                 let names = Names::Events(ids.into());
                 self.push(share, Record { names, receipt: Arc::clone(&receipt) });

@@ -2,18 +2,22 @@
 
 mod listing;
 mod rows;
+mod spill;
+mod stored;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::Arc;
 
 use hashbrown::HashTable;
 
 use super::Refused;
-use crate::codec::{DecodeError, Put, Reader};
-use crate::fingerprint::{Fingerprint, bucket_of};
+use crate::fingerprint::Fingerprint;
 pub use listing::{Listed, ListedPage, Listing};
-pub(super) use rows::Rows;
+use rows::Rows;
+pub use stored::{Select, SortedHeads, StoredHead, StoredHeads, merge_heads};
 
 /// Number of streams that are looked up together.
 const FETCHED_TOGETHER: usize = 32;
@@ -29,46 +33,74 @@ pub struct Head {
     pub fingerprint: Fingerprint,
 }
 
-/// Place of a stream in the table. It is valid until the stream is removed again because a claim
-/// failed.
+/// Place of a stream in the table. It is valid while one command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Place(u32);
 
-impl Place {
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
-        out.put_varint(self.0.into());
-    }
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let value = reader.varint("number of a stream")?;
-        let too_high = DecodeError::Invalid { what: "number of a stream", value };
-        Ok(Self(u32::try_from(value).map_err(|_| too_high)?))
-    }
-}
-
-/// Table of stream heads. Streams are found by name, and listed in the order in which they began,
-/// which is the same on every node.
+/// Heads in memory.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Streams {
+struct Table {
     rows: Rows,
     /// Numbers of rows, found by the hash of the name.
     numbers: HashTable<u32>,
+}
+
+impl Table {
+    fn find(&self, stream: &str, hash: u32) -> Option<u32> {
+        self.numbers.find(spread(hash), |nth| self.rows.is_of(*nth, stream, hash)).copied()
+    }
+
+    fn push(&mut self, stream: &str, hash: u32, stored: StoredHead) -> u32 {
+        let nth = self.rows.push(stream, hash, stored);
+        self.numbers.insert_unique(spread(hash), nth, |nth| spread(self.rows.hash(*nth)));
+        nth
+    }
+
+    fn truncate(&mut self, len: usize) {
+        for nth in (len as u32..self.rows.len() as u32).rev() {
+            let entry = self.numbers.find_entry(spread(self.rows.hash(nth)), |other| *other == nth);
+            entry.expect("every row has an entry").remove();
+            self.rows.pop();
+        }
+    }
+}
+
+/// Heads of all streams. The first of `table`, `full` and `stored` that has a stream is right.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Streams {
+    count: u64,
+    /// The present table. No other one changes.
+    table: Table,
+    table_bytes_max: Option<usize>,
+    /// Tables that were set aside, the newest first, each with the position at that time.
+    full: VecDeque<(Table, u64)>,
+    stored: Option<Arc<dyn StoredHeads>>,
+    /// Position from which on the stream of every event is in a table.
+    dropped_until: u64,
     /// Random hash seed. Clients choose the names, and must not be able to find names with equal
     /// hashes.
     hasher: RandomState,
 }
 
 impl Streams {
-    pub(super) fn len(&self) -> usize {
-        self.rows.len()
+    pub(super) fn len(&self) -> u64 {
+        self.count
     }
 
     pub(super) fn head(&self, stream: &str) -> Option<Head> {
-        self.find(stream, hash_of(&self.hasher, stream)).map(|nth| *self.rows.head(nth))
+        self.find(stream, hash_of(&self.hasher, stream))
+    }
+
+    fn find(&self, stream: &str, hash: u32) -> Option<Head> {
+        match self.table.find(stream, hash) {
+            Some(nth) => Some(*self.table.rows.head(nth)),
+            None => self.cold(stream, hash).map(|stored| stored.head),
+        }
     }
 
     /// Returns the revision that the next event of each stream gets.
     pub(super) fn next_revisions(&self, streams: &[&str]) -> Vec<u64> {
-        let next = |nth| self.rows.head(nth).next_revision;
+        let next = |head: Head| head.next_revision;
         let mut revisions = Vec::with_capacity(streams.len());
         for streams in streams.chunks(FETCHED_TOGETHER) {
             let hashed = streams.iter().zip(self.fetch(streams));
@@ -89,16 +121,11 @@ impl Streams {
             .for_each(|(hash, stream)| *hash = hash_of(&self.hasher, stream));
         let mut likely = [None; FETCHED_TOGETHER];
         for (nth, hash) in likely.iter_mut().zip(&hashes[..streams.len()]) {
-            *nth = self.numbers.find(spread(*hash), |_| true).copied();
+            *nth = self.table.numbers.find(spread(*hash), |_| true).copied();
         }
-        let read = likely.iter().flatten().fold(0, |read, nth| read ^ self.rows.touch(*nth));
+        let read = likely.iter().flatten().fold(0, |read, nth| read ^ self.table.rows.touch(*nth));
         std::hint::black_box(read);
         hashes
-    }
-
-    /// Returns the place of a stream, if it has events.
-    pub(super) fn place(&self, stream: &str) -> Option<Place> {
-        self.find(stream, hash_of(&self.hasher, stream)).map(Place)
     }
 
     /// Claims the given revisions if each is the next one of its stream, and returns the places of
@@ -110,13 +137,19 @@ impl Streams {
         let events: Vec<_> = events.collect();
         let runs: Vec<_> = events.chunk_by(|a, b| a.0 == b.0).collect();
         let streams: Vec<_> = runs.iter().map(|run| run[0].0).collect();
+        let mut cold = self.cold_ones(&streams).into_iter();
+        let (rows, count) = (self.table.rows.len(), self.count);
         let mut claimed: Vec<Place> = Vec::with_capacity(events.len());
         for (runs, streams) in runs.chunks(FETCHED_TOGETHER).zip(streams.chunks(FETCHED_TOGETHER)) {
             for (run, hash) in runs.iter().zip(self.fetch(streams)) {
-                match self.claim_run(run, hash) {
+                match self.claim_run(run, hash, cold.next().flatten()) {
                     Ok(place) => claimed.extend(std::iter::repeat_n(place, run.len())),
                     Err(refused) => {
-                        claimed.into_iter().rev().for_each(|place| self.give_back(place));
+                        for Place(nth) in claimed {
+                            self.table.rows.head_mut(nth).next_revision -= 1;
+                        }
+                        self.table.truncate(rows);
+                        self.count = count;
                         return Err(refused);
                     }
                 }
@@ -125,80 +158,63 @@ impl Streams {
         Ok(claimed)
     }
 
+    /// Returns the head of each stream that is outside the present table. A claim asks before it changes anything,
+    /// because a look-up may not return.
+    fn cold_ones(&self, streams: &[&str]) -> Vec<Option<StoredHead>> {
+        if !self.has_spilled() {
+            return Vec::new();
+        }
+        let chunks = streams.chunks(FETCHED_TOGETHER);
+        let hashed = chunks.flat_map(|streams| streams.iter().zip(self.fetch(streams)));
+        let cold = hashed.map(|(stream, hash)| match self.table.find(stream, hash) {
+            Some(_) => None,
+            None => self.cold(stream, hash),
+        });
+        cold.collect()
+    }
+
     /// Claims all revisions of some events of one stream, or none.
-    fn claim_run(&mut self, run: &[(&str, u64)], hash: u32) -> Result<Place, Refused> {
-        let place = self.find_or_begin(run[0].0, hash);
-        let mut revisions =
-            run.iter().map(|(_, found)| *found).zip(self.rows.head(place.0).next_revision..);
+    fn claim_run(
+        &mut self,
+        run: &[(&str, u64)],
+        hash: u32,
+        cold: Option<StoredHead>,
+    ) -> Result<Place, Refused> {
+        let stream = run[0].0;
+        let nth = self.table.find(stream, hash).unwrap_or_else(|| {
+            self.count += u64::from(cold.is_none());
+            self.table.push(stream, hash, cold.unwrap_or_default())
+        });
+        let head = self.table.rows.head_mut(nth);
+        let mut revisions = run.iter().map(|(_, found)| *found).zip(head.next_revision..);
         if let Some((found, expected)) = revisions.find(|(found, expected)| found != expected) {
-            self.end_if_empty(place);
             return Err(Refused::Numbers { what: "revision", found, expected });
         }
-        self.rows.head_mut(place.0).next_revision += run.len() as u64;
-        Ok(place)
-    }
-
-    /// Undoes one claim. The last claim must be undone first.
-    fn give_back(&mut self, place: Place) {
-        self.rows.head_mut(place.0).next_revision -= 1;
-        self.end_if_empty(place);
-    }
-
-    /// Removes a stream without events. Only the last stream of the table can be without events.
-    fn end_if_empty(&mut self, Place(nth): Place) {
-        if self.rows.head(nth).next_revision > 0 {
-            return;
-        }
-        assert_eq!(nth as usize + 1, self.rows.len(), "only the last stream can be removed");
-        let hash = spread(self.rows.hash(nth));
-        let entry = self.numbers.find_entry(hash, |other| *other == nth);
-        entry.expect("every row has an entry").remove();
-        self.rows.pop();
+        head.next_revision += run.len() as u64;
+        Ok(Place(nth))
     }
 
     /// Records one event whose revision was claimed. Returns the stream's last position before it.
-    pub(super) fn record(&mut self, place: Place, position: u64, print: Fingerprint) -> u64 {
-        let head = self.rows.head_mut(place.0);
+    pub(super) fn record(
+        &mut self,
+        (revision, place): (u64, Place),
+        position: u64,
+        print: Fingerprint,
+    ) -> u64 {
+        let head = self.table.rows.grow(place.0, position, revision);
         head.fingerprint = head.fingerprint.plus(print);
         std::mem::replace(&mut head.last_position, position)
     }
 
-    pub(super) fn of_buckets(
-        &self,
-        wanted: impl Fn(usize) -> bool,
-    ) -> impl Iterator<Item = (&str, Head)> {
-        let of_buckets = self.rows.iter().filter(move |(stream, _)| wanted(bucket_of(stream)));
-        of_buckets.map(|(stream, head)| (stream, *head))
-    }
-
-    /// Returns a copy of all streams, in the order in which they began. It stays the same while
-    /// this table changes.
-    pub(super) fn rows(&self) -> Rows {
-        self.rows.clone()
-    }
-
-    /// Returns a copy of all streams that can be listed by name.
-    pub(super) fn listing(&self) -> Listing {
-        Listing(self.rows())
-    }
-
-    pub(super) fn restore(&mut self, stream: &str, head: Head) {
-        let place = self.find_or_begin(stream, hash_of(&self.hasher, stream));
-        *self.rows.head_mut(place.0) = head;
-    }
-
-    fn find_or_begin(&mut self, stream: &str, hash: u32) -> Place {
-        if let Some(nth) = self.find(stream, hash) {
-            return Place(nth);
+    /// Returns a copy of all streams, which are those of a region at `position`.
+    pub(super) fn listing(&self, position: u64) -> Listing {
+        let tables = [&self.table].into_iter().chain(self.full.iter().map(|(table, _)| table));
+        Listing {
+            tables: tables.map(|table| table.rows.clone()).collect(),
+            stored: self.stored().cloned(),
+            dropped_until: self.dropped_until,
+            position,
         }
-        let nth = self.rows.push(stream, hash, Head::default());
-        let rows = &self.rows;
-        self.numbers.insert_unique(spread(hash), nth, |nth| spread(rows.hash(*nth)));
-        Place(nth)
-    }
-
-    fn find(&self, stream: &str, hash: u32) -> Option<u32> {
-        self.numbers.find(spread(hash), |nth| self.rows.is_of(*nth, stream, hash)).copied()
     }
 }
 
@@ -214,8 +230,7 @@ pub(super) fn spread(hash: u32) -> u64 {
 
 impl PartialEq for Streams {
     fn eq(&self, other: &Self) -> bool {
-        let has = |(stream, head): (&str, &Head)| other.head(stream) == Some(*head);
-        self.len() == other.len() && self.rows.iter().all(has)
+        self.count == other.count && self.listing(0).within("").eq(other.listing(0).within(""))
     }
 }
 

@@ -309,8 +309,8 @@ fn streams_with_the_same_events_are_equal_in_any_order() {
     accept(&mut there, &import(1, vec![(one, &[1])], vec![]));
     assert_eq!(here.buckets(), there.buckets());
     assert_eq!(here.stream("s-1").unwrap().fingerprint, there.stream("s-1").unwrap().fingerprint);
-    let listed: Vec<_> = here.streams_of_buckets(|of| of == bucket_of("s-1")).collect();
-    assert_eq!(listed, vec![("s-1", here.stream("s-1").unwrap())]);
+    let listed: Vec<_> = here.listing().within("").collect();
+    assert_eq!(listed, vec![("s-1".to_owned(), here.stream("s-1").unwrap())]);
 }
 
 #[test]

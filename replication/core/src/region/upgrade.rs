@@ -13,6 +13,7 @@ impl Region {
     pub(super) fn finalize(&mut self, format: Format) -> Result<(), Refused> {
         self.identity()?;
         self.format = self.format.max(format);
+        self.retention.finalize(self.format);
         Ok(())
     }
 

@@ -1,11 +1,9 @@
 //! The laws (DESIGN.md section 3), checked against the plain record of each site.
 
-use std::collections::BTreeMap;
-
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::event::Request;
 use anabranch_core::order::{Finality, Mergeable};
-use anabranch_core::region::{BUCKETS, Receipt};
+use anabranch_core::region::Receipt;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Bundle, Chain, Command, Dot, Origin, Seq, Stamp};
 use bytes::Bytes;
@@ -229,13 +227,14 @@ impl World {
 
 fn assert_alike(one: &Site, other: &Site) {
     assert_eq!(one.region.buckets(), other.region.buckets(), "law 5: buckets");
-    for bucket in (0..BUCKETS).filter(|b| one.region.buckets()[*b] != Default::default()) {
-        let heads = |site: &Site| -> BTreeMap<_, _> {
-            let streams = site.region.streams_of_buckets(|of| of == bucket);
-            streams.map(|(s, h)| (s.to_owned(), (h.next_revision, h.fingerprint))).collect()
-        };
-        assert_eq!(heads(one), heads(other), "law 5: streams");
-    }
+    let heads = |site: &Site| -> Vec<_> {
+        let listing = site.region.listing();
+        listing
+            .within("")
+            .map(|(name, head)| (name, head.next_revision, head.fingerprint))
+            .collect()
+    };
+    assert_eq!(heads(one), heads(other), "law 5: streams");
 }
 
 /// Origin of the append that a receipt is about.

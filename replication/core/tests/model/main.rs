@@ -9,6 +9,7 @@
 //! `ANABRANCH_SEED=17` runs one.
 
 mod classes;
+mod heads;
 mod laws;
 mod lives;
 mod members;

@@ -8,10 +8,12 @@ use anabranch_core::aggregate::State;
 use anabranch_core::class::Change;
 use anabranch_core::import::Importer;
 use anabranch_core::order::{Merge, OrderHash};
-use anabranch_core::region::{REMEMBERED_BYTES, Receipt, Region};
+use anabranch_core::region::{Listing, REMEMBERED_BYTES, Receipt, Region};
 use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed};
 use anabranch_core::{Bundle, Chain, Command, Context, Dot, Origin, RegionName, Stamp};
 use bytes::Bytes;
+
+use crate::heads::{Heads, assert_listed_alike};
 
 pub const DRIFT_MAX: Duration = Duration::from_millis(500);
 
@@ -19,6 +21,11 @@ pub struct Site {
     pub origin: Origin,
     pub region: Region,
     pub log: Vec<Bytes>,
+    /// Position at the last restart.
+    restarted: u64,
+    heads: Heads,
+    /// Heads that are being stored.
+    storing: Option<Listing>,
     /// Bytes that it may use to remember requests.
     remembered: usize,
     /// Difference between its wall clock and the true time.
@@ -136,6 +143,9 @@ impl Site {
             origin,
             region,
             log: vec![genesis],
+            heads: Heads::default(),
+            storing: None,
+            restarted: 0,
             remembered: REMEMBERED_BYTES,
             skew_ms: 0,
             latest_wall_ms: 0,
@@ -149,6 +159,16 @@ impl Site {
     pub fn remember_at_most(&mut self, bytes: usize) {
         self.remembered = bytes;
         self.region.remember_at_most(bytes);
+    }
+
+    /// Keeps tables of two heads, and stores them some commands late. One region keeps all in memory.
+    pub fn store_heads(&mut self) {
+        if self.origin.region.as_str() != "us" && self.log.len().is_multiple_of(3) {
+            self.region.limit_head_table(100);
+            if let Some(earlier) = self.storing.replace(self.region.listing()) {
+                self.heads.store(&earlier, &mut self.region);
+            }
+        }
     }
 
     pub fn wall_ms(&mut self, true_ms: u64) -> u64 {
@@ -169,12 +189,14 @@ impl Site {
         let mut restored =
             Region::decode_checkpoint(bytes.clone()).expect("a checkpoint of our own");
         restored.remember_at_most(self.remembered);
+        self.storing = None;
+        self.heads.store(&self.region.listing(), &mut restored);
         assert!(restored == self.region, "a checkpoint gives the state back");
         assert_eq!(restored.encode_checkpoint(), bytes, "equal states, equal bytes");
-        assert!(
-            replay(&self.log, self.remembered) == self.region,
-            "the state is a function of the log"
-        );
+        let replayed = replay(&self.log, self.remembered);
+        assert!(replayed == self.region, "the state is a function of the log");
+        assert_listed_alike(&replayed, &self.region, self.restarted);
+        self.restarted = restored.position();
         self.region = restored;
     }
 }

@@ -277,6 +277,7 @@ impl World {
         let outcome = site.region.apply(&command);
         assert_eq!(outcome, Outcome::Accepted, "{} has no other leader", site.origin);
         site.log.push(way.bytes.clone());
+        site.store_heads();
         site.leader.untold.push_back(way.ticket);
         self.check_command(at, &command, &way);
     }

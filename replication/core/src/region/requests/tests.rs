@@ -1,11 +1,10 @@
 use super::*;
 use crate::sample::{at, origin};
 
-/// Memory of requests, with the streams that they name.
+/// Memory of requests.
 #[derive(Default)]
 struct Memory {
     requests: Requests,
-    streams: Streams,
 }
 
 /// Request with the keys by which it is recognised. A number stands for its content.
@@ -42,9 +41,7 @@ impl Memory {
     fn record(&mut self, asked: &Asked, stamp: Stamp) {
         let mut ids = Ids::default();
         for (stream, id) in &asked.ids {
-            let next = self.streams.head(stream).map_or(0, |head| head.next_revision);
-            let place = self.streams.claim([(stream.as_str(), next)].into_iter()).unwrap()[0];
-            ids.add(stream, place, *id);
+            ids.add(stream, *id);
         }
         let receipt = Receipt {
             origin: origin("eu"),
@@ -62,7 +59,7 @@ impl Memory {
         let ids: Vec<_> = asked.ids.iter().map(|(stream, id)| (stream.as_str(), *id)).collect();
         let content = ContentHash(asked.content);
         let key = RequestKey { producer: asked.tag, ids: &ids, content, first_sent };
-        self.requests.known(&key, &self.streams)
+        self.requests.known(&key)
     }
 
     fn remembers(&self, asked: &Asked) -> bool {
@@ -220,11 +217,11 @@ fn the_memory_is_bounded_in_bytes_and_comes_back_from_a_checkpoint() {
     let mut bytes = Vec::new();
     memory.requests.encode(&mut bytes);
     let mut reader = crate::codec::Reader::new(bytes.into());
-    let mut back = Requests::decode(&mut reader).unwrap();
+    let mut back = Requests::decode(&mut reader, None).unwrap();
     back.remember_at_most(20_000);
     assert!(back == memory.requests && reader.is_empty());
     // From here on, both forget the same requests.
-    let mut other = Memory { requests: back, streams: memory.streams.clone() };
+    let mut other = Memory { requests: back };
     for nth in 500..600 {
         let asked = tagged(producer(nth % 11, nth + 1));
         memory.record(&asked, at(nth));

@@ -7,11 +7,14 @@
 //! A row fills exactly one cache line, and contains its name if that is short. With very many
 //! streams, the cost of an append is mostly the number of times that it waits for memory.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
 
-use super::{Fingerprint, Head};
+use super::{Fingerprint, Head, Select, SortedHeads, StoredHead};
 
 const CHUNK_ROWS: usize = 512;
+/// Memory of a row, with its [`Extras`] and its entry in a hash table.
+const ROW_BYTES: usize = 84;
 /// Length of the longest name that fits into its row.
 const SHORT: usize = 26;
 /// Bytes of longer names that are stored together. A name longer than this is stored alone.
@@ -20,9 +23,28 @@ const LONG_NAMES_BYTES: usize = 64 * 1024;
 /// Rows by number, in the order in which they were added. There are at most `u32::MAX`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::region) struct Rows {
-    chunks: Vec<Arc<[Row]>>,
+    chunks: Vec<Chunk>,
     long_names: Vec<Arc<Vec<u8>>>,
+    long_bytes: usize,
     len: usize,
+}
+
+#[derive(Debug, Clone)]
+struct Chunk {
+    rows: Arc<[Row]>,
+    extras: Arc<Extras>,
+    /// Greatest last position. With it, a search for changes passes over the chunk.
+    grown: u64,
+    /// Greatest first position.
+    begun: u64,
+}
+
+/// Part of a chunk that stays the same when its streams grow.
+#[derive(Debug, Clone, Default)]
+struct Extras {
+    first_positions: Vec<u64>,
+    /// Rows of a full chunk in name order, once they were listed.
+    order: OnceLock<Vec<u16>>,
 }
 
 /// The name comes first: a comparison loads 32 bytes even of a short one, and would else wait for the next row.
@@ -57,6 +79,10 @@ impl Rows {
         self.len
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.len * ROW_BYTES + self.long_bytes
+    }
+
     /// Returns true if row `nth` has this name.
     pub(super) fn is_of(&self, nth: u32, name: &str, hash: u32) -> bool {
         let row = self.row(nth);
@@ -69,7 +95,7 @@ impl Rows {
 
     /// Reads the memory that a change of row `nth` needs: the row, and the count of its chunk's owners. The result means nothing.
     pub(super) fn touch(&self, nth: u32) -> usize {
-        self.hash(nth) as usize ^ Arc::strong_count(&self.chunks[nth as usize / CHUNK_ROWS])
+        self.hash(nth) as usize ^ Arc::strong_count(&self.chunks[nth as usize / CHUNK_ROWS].rows)
     }
 
     pub(super) fn head(&self, nth: u32) -> &Head {
@@ -80,28 +106,75 @@ impl Rows {
         &mut self.row_mut(nth as usize).head
     }
 
-    /// Returns all names and heads, ordered by row number.
-    pub(in crate::region) fn iter(&self) -> impl Iterator<Item = (&str, &Head)> {
-        self.iter_after(0)
+    pub(super) fn stored(&self, nth: u32) -> StoredHead {
+        let firsts = &self.chunks[nth as usize / CHUNK_ROWS].extras.first_positions;
+        StoredHead { head: *self.head(nth), first_position: firsts[nth as usize % CHUNK_ROWS] }
     }
 
-    /// Does the same, but jumps over the first `skipped` rows.
-    pub(super) fn iter_after(&self, skipped: usize) -> impl Iterator<Item = (&str, &Head)> {
-        let rows = self.chunks.iter().flat_map(|chunk| chunk.iter()).take(self.len).skip(skipped);
-        rows.map(|row| {
-            let name = str::from_utf8(self.name_of(row))
-                .expect("names were valid UTF-8 when they were added");
-            (name, &row.head)
+    /// Notes that the newest event of the log belongs to row `nth`, and returns the row's head.
+    pub(super) fn grow(&mut self, nth: u32, position: u64, revision: u64) -> &mut Head {
+        let chunk = &mut self.chunks[nth as usize / CHUNK_ROWS];
+        chunk.grown = position;
+        if revision == 0 {
+            chunk.begun = position;
+            Arc::make_mut(&mut chunk.extras).first_positions[nth as usize % CHUNK_ROWS] = position;
+        }
+        self.head_mut(nth)
+    }
+
+    /// Returns all names and heads, ordered by row number.
+    pub(in crate::region) fn iter(&self) -> impl Iterator<Item = (&str, StoredHead)> {
+        (0..self.len as u32).map(|nth| (self.text(nth), self.stored(nth)))
+    }
+
+    /// Returns the selected rows of each chunk that may have some.
+    pub(super) fn sorted(&self, select: &Select) -> impl Iterator<Item = SortedHeads<'_>> {
+        let select = Arc::new(select.clone());
+        self.chunks.iter().zip((0..).step_by(CHUNK_ROWS)).filter_map(move |(chunk, first)| {
+            (chunk.grown >= select.grown_since && chunk.begun >= select.begun_since)
+                .then(|| self.sorted_chunk(chunk, first, Arc::clone(&select)))
         })
     }
 
+    fn sorted_chunk<'a>(
+        &'a self,
+        chunk: &'a Chunk,
+        first: u32,
+        select: Arc<Select>,
+    ) -> SortedHeads<'a> {
+        let name = |at: &u16| self.name_of(&chunk.rows[usize::from(*at)]);
+        let sort = |mut order: Vec<u16>| {
+            order.sort_unstable_by_key(name);
+            order
+        };
+        let all = 0..chunk.extras.first_positions.len() as u16;
+        let order = if all.len() == CHUNK_ROWS {
+            Cow::Borrowed(&chunk.extras.order.get_or_init(|| sort(all.collect()))[..])
+        } else {
+            let recent = all.filter(|at| select.has_head(&self.stored(first + u32::from(*at))));
+            Cow::Owned(sort(recent.collect()))
+        };
+        let before = |bound: &[u8]| order.partition_point(|at| name(at) < bound);
+        Box::new((before(&select.from)..before(&select.end)).filter_map(move |at| {
+            let nth = first + u32::from(order[at]);
+            let stored = self.stored(nth);
+            select.has_head(&stored).then(|| (self.text(nth).to_owned(), stored))
+        }))
+    }
+
     /// Adds a row and returns its number.
-    pub(super) fn push(&mut self, name: &str, hash: u32, head: Head) -> u32 {
+    pub(super) fn push(&mut self, name: &str, hash: u32, stored: StoredHead) -> u32 {
+        let StoredHead { head, first_position } = stored;
         let nth = u32::try_from(self.len).expect("memory runs out before 2^32 streams");
         let name = self.keep(name.as_bytes());
         if self.len == self.chunks.len() * CHUNK_ROWS {
-            self.chunks.push(std::iter::repeat_n(Row::EMPTY, CHUNK_ROWS).collect());
+            let rows = std::iter::repeat_n(Row::EMPTY, CHUNK_ROWS).collect();
+            self.chunks.push(Chunk { rows, extras: Arc::default(), grown: 0, begun: 0 });
         }
+        let chunk = &mut self.chunks[self.len / CHUNK_ROWS];
+        chunk.grown = chunk.grown.max(head.last_position);
+        chunk.begun = chunk.begun.max(first_position);
+        Arc::make_mut(&mut chunk.extras).first_positions.push(first_position);
         *self.row_mut(self.len) = Row { head, hash, name };
         self.len += 1;
         nth
@@ -110,19 +183,28 @@ impl Rows {
     /// Removes the last row.
     pub(super) fn pop(&mut self) {
         let Some(last) = self.len.checked_sub(1) else { return };
-        if let Name::Long { nth, start, .. } = self.row(last as u32).name {
+        if let Name::Long { nth, start, bytes } = self.row(last as u32).name {
             Arc::make_mut(&mut self.long_names[nth as usize]).truncate(start as usize);
+            self.long_bytes -= bytes as usize;
         }
+        let extras = Arc::make_mut(&mut self.chunks[last / CHUNK_ROWS].extras);
+        extras.first_positions.pop();
+        extras.order.take();
         self.len = last;
     }
 
     fn row(&self, nth: u32) -> &Row {
         let nth = nth as usize;
-        &self.chunks[nth / CHUNK_ROWS][nth % CHUNK_ROWS]
+        &self.chunks[nth / CHUNK_ROWS].rows[nth % CHUNK_ROWS]
     }
 
     fn row_mut(&mut self, nth: usize) -> &mut Row {
-        &mut Arc::make_mut(&mut self.chunks[nth / CHUNK_ROWS])[nth % CHUNK_ROWS]
+        &mut Arc::make_mut(&mut self.chunks[nth / CHUNK_ROWS].rows)[nth % CHUNK_ROWS]
+    }
+
+    fn text(&self, nth: u32) -> &str {
+        str::from_utf8(self.name_of(self.row(nth)))
+            .expect("names were valid UTF-8 when they were added")
     }
 
     fn name_of<'a>(&'a self, row: &'a Row) -> &'a [u8] {
@@ -147,7 +229,9 @@ impl Rows {
         let nth = self.long_names.len() - 1;
         let names = Arc::make_mut(&mut self.long_names[nth]);
         let start = names.len();
+        names.reserve_exact(LONG_NAMES_BYTES.saturating_sub(start));
         names.extend_from_slice(name);
+        self.long_bytes += name.len();
         Name::Long { nth: nth as u32, start: start as u32, bytes: name.len() as u32 }
     }
 }
@@ -156,12 +240,12 @@ impl Rows {
 mod tests {
     use super::*;
 
-    fn head(next_revision: u64) -> Head {
-        Head { next_revision, ..Head::default() }
+    fn head(next_revision: u64) -> StoredHead {
+        StoredHead { head: Head { next_revision, ..Head::default() }, first_position: 0 }
     }
 
     fn held(rows: &Rows) -> Vec<(String, u64)> {
-        rows.iter().map(|(name, head)| (name.to_owned(), head.next_revision)).collect()
+        rows.iter().map(|(name, row)| (name.to_owned(), row.head.next_revision)).collect()
     }
 
     #[test]

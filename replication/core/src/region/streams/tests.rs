@@ -5,7 +5,7 @@ fn claimed(streams: &mut Streams, events: &[(&str, u64)]) -> Result<Vec<u32>, Re
 }
 
 fn state(streams: &Streams) -> Vec<(String, Head)> {
-    streams.rows().iter().map(|(name, head)| (name.to_owned(), *head)).collect()
+    streams.listing(0).within("").collect()
 }
 
 #[test]
@@ -25,9 +25,25 @@ fn a_claim_that_fails_part_way_is_undone() {
         assert!(matches!(error, Refused::Numbers { what: "revision", .. }), "{error}");
         assert_eq!(state(&streams), before, "after {refused:?}");
         assert_eq!((streams.len(), streams.head("c")), (2, None));
-        assert_eq!(streams.numbers.len(), 2, "no entries are left of streams that did not begin");
+        assert_eq!(
+            streams.table.numbers.len(),
+            2,
+            "no entries are left of streams that did not begin"
+        );
     }
     assert_eq!(claimed(&mut streams, &[("c", 0), ("d", 0), ("a", 2)]).unwrap(), [2, 3, 0]);
+}
+
+#[test]
+fn a_failed_claim_leaves_no_copy_of_a_cold_head() {
+    let mut streams = Streams { table_bytes_max: Some(0), ..Streams::default() };
+    claimed(&mut streams, &[("a", 0), ("b", 0)]).unwrap();
+    streams.set_aside_if_full(2);
+    let before = streams.clone();
+    claimed(&mut streams, &[("c", 0), ("a", 1), ("b", 0)]).unwrap_err();
+    assert_eq!((&streams, streams.table.rows.len()), (&before, 0));
+    claimed(&mut streams, &[("a", 1), ("c", 0), ("a", 2)]).unwrap();
+    assert_eq!((streams.len(), streams.next_revisions(&["a", "b", "c"])), (3, vec![3, 1, 1]));
 }
 
 #[test]
@@ -49,9 +65,10 @@ fn streams_are_found_among_very_many() {
     let mut streams = Streams::default();
     for nth in 0..50_000 {
         let head = Head { next_revision: u64::from(nth) + 1, ..Head::default() };
-        streams.restore(&name(nth), head);
+        streams.restore(&name(nth), StoredHead { head, first_position: 0 });
     }
-    streams.restore(&name(7), Head { next_revision: 70, ..Head::default() });
+    let head = Head { next_revision: 70, ..Head::default() };
+    streams.restore(&name(7), StoredHead { head, first_position: 0 });
     assert_eq!(streams.len(), 50_000, "a stream is restored once");
     let found = |nth| streams.head(&name(nth)).map(|head| head.next_revision);
     assert_eq!((found(7), found(49_999), found(50_000)), (Some(70), Some(50_000), None));
