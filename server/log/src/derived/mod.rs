@@ -1,4 +1,4 @@
-//! Data that can always be rebuilt from the log: checkpoints, and many small [`states`] beside them.
+//! Data that can always be rebuilt from the log: checkpoints, stream [`heads`], and many small [`states`] beside them.
 //!
 //! Checkpoints are large states that are written from time to time. A checkpoint belongs to an index of the
 //! log: it is the result of applying the log up to that entry. Because it is derived, losing one only costs
@@ -8,6 +8,7 @@
 pub mod conformance;
 mod files;
 mod format;
+pub mod heads;
 pub mod states;
 
 use std::sync::Arc;
