@@ -6,7 +6,7 @@ use std::time::Duration;
 use anabranch_base::utc::utc;
 use anabranch_core::atlas::members::Status as Part;
 use anabranch_core::order::Mark;
-use anabranch_core::region::{BUCKETS, Region};
+use anabranch_core::region::{BUCKETS, Listing, Region, Select, bucket_of};
 use anabranch_core::{Digest, Dot, Origin, ReadOrder, RegionName, Seq};
 use anabranch_engine::shard::{Shard, ShardState};
 use anabranch_gossip::LinkState;
@@ -213,16 +213,17 @@ impl Api {
             marks: marks(state),
             ..Default::default()
         };
-        state.region(|region| {
+        let listing = state.region(|region| {
             made.frontier = Some(region.frontier().into());
             made.streams = region.stream_count();
             made.events = region.position();
             made.buckets =
                 region.buckets().iter().map(|sum| chain_bytes(sum.0.to_be_bytes())).collect();
-            made.named = named(region, &asked);
             made.chains = chains(region);
+            region.listing()
         });
         // Not while the region is looked at, and cannot change.
+        made.named = named(&listing, &asked);
         made.named.sort_unstable_by(|one, other| one.stream.cmp(&other.stream));
         Ok(made)
     }
@@ -276,16 +277,21 @@ fn chain_bytes(bytes: [u8; 16]) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-fn named(region: &Region, buckets: &BTreeSet<usize>) -> Vec<v1::StreamFingerprint> {
+fn named(listing: &Listing, buckets: &BTreeSet<usize>) -> Vec<v1::StreamFingerprint> {
     if buckets.is_empty() {
         return Vec::new();
     }
-    let of_stream = |(stream, head): (&str, anabranch_core::region::Head)| v1::StreamFingerprint {
-        stream: stream.to_owned(),
-        events: head.next_revision,
-        hash: chain_bytes(head.fingerprint.0.to_be_bytes()),
-    };
-    region.streams_of_buckets(|bucket| buckets.contains(&bucket)).map(of_stream).collect()
+    let mut named = Vec::new();
+    listing.visit(&Select::within(""), &mut |stream, head| {
+        if buckets.contains(&bucket_of(stream)) {
+            named.push(v1::StreamFingerprint {
+                stream: stream.to_owned(),
+                events: head.next_revision,
+                hash: chain_bytes(head.fingerprint.0.to_be_bytes()),
+            });
+        }
+    });
+    named
 }
 
 fn chains(region: &Region) -> Vec<v1::ChainAt> {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::event::category;
 use anabranch_core::region::{Listed, ListedPage};
 use anabranch_engine::gateway::Pass;
 use anabranch_proto::v1;
@@ -28,18 +27,14 @@ impl Api {
             listings.push(shard.state().region(anabranch_core::region::Region::listing));
         }
         let account = Arc::clone(&pass.account);
-        // This looks at every stream.
         let found = account.long_work(move |_| {
             let page = |listing: &anabranch_core::region::Listing| {
-                listing.page(
-                    |stream| {
-                        pass.may_on(Verb::Read, stream)
-                            .then(|| if categories { category(stream) } else { stream })
-                    },
-                    &prefix,
-                    &after,
-                    limit,
-                )
+                let is_shown = |stream: &str| pass.may_on(Verb::Read, stream);
+                if categories {
+                    listing.categories(&is_shown, &prefix, &after, limit)
+                } else {
+                    listing.shown_streams(&is_shown, &prefix, &after, limit)
+                }
             };
             merge(listings.iter().map(page), limit)
         });

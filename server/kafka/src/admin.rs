@@ -6,7 +6,6 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::class::Change;
-use anabranch_core::event::category;
 use anabranch_core::kafka::kind::{declaring_stream, homed_for_topic, is_part, log_partitions};
 use anabranch_core::kafka::{Code, add_partitions, category_of};
 use anabranch_core::retention::Scope;
@@ -191,7 +190,7 @@ impl Session {
         Ok(())
     }
 
-    /// Returns true if a category has such a stream. Looks at all streams.
+    /// Returns true if a category has such a stream.
     async fn has_stream(
         &self,
         name: &str,
@@ -199,10 +198,9 @@ impl Session {
     ) -> bool {
         let listing = self.kafka.state().region(|region| region.listing());
         let name = name.to_owned();
-        let is_wanted = move |stream: &str| category(stream) == name && is_such(stream);
         self.pass
             .account
-            .long_work(move |_| listing.iter().any(|(stream, _)| is_wanted(stream)))
+            .long_work(move |_| listing.of_category(&name, 0).any(|(stream, _)| is_such(&stream)))
             .await
     }
 

@@ -23,8 +23,8 @@ const CONVERT_WITHIN: Duration = Duration::from_secs(5);
 struct Search {
     /// Partitions of each log topic, by category.
     topics: BTreeMap<String, u32>,
-    /// Number of streams that were compared with these topics.
-    seen: usize,
+    /// Position up to which streams were compared with these topics.
+    seen: u64,
     /// One stream outside the partitions, by category.
     found: BTreeMap<String, String>,
 }
@@ -34,13 +34,19 @@ impl Search {
         if topics != self.topics {
             self = Self { topics, ..Self::default() };
         }
-        for stream in listing.names_after(self.seen) {
-            let name = category(stream);
-            if self.topics.get(name).is_some_and(|partitions| !is_part(stream, *partitions)) {
-                self.found.insert(name.to_owned(), stream.to_owned());
+        let mut check = |stream: String| {
+            let name = category(&stream);
+            if self.topics.get(name).is_some_and(|partitions| !is_part(&stream, *partitions)) {
+                self.found.insert(name.to_owned(), stream);
             }
-            self.seen += 1;
+        };
+        if self.seen == 0 {
+            let all = self.topics.keys().flat_map(|name| listing.of_category(name, 0));
+            all.for_each(|(stream, _)| check(stream));
+        } else {
+            listing.begun_since("", self.seen).for_each(check);
         }
+        self.seen = listing.position();
         self
     }
 }

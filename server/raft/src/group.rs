@@ -297,6 +297,10 @@ impl RaftGroup {
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.inner.fatal.watch()
     }
+    /// Reports that the state machine cannot continue, as [`fatal`](Self::fatal) then tells.
+    pub fn fail(&self, reason: &str) {
+        self.inner.fatal.raise(reason);
+    }
     /// Returns the times at which an entry passed through this node, if it was applied a moment ago.
     pub fn passage(&self, index: u64) -> Option<Passage> {
         self.inner.passages.of(index)

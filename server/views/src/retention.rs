@@ -15,7 +15,7 @@ use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::region::Region;
+use anabranch_core::region::{Head, Region};
 use anabranch_core::retention::{Record, Rule, Scope};
 use anabranch_core::{Context, Dot, Seq, Stamp};
 use anabranch_log::store::StoreError;
@@ -26,6 +26,9 @@ use winners::Winners;
 
 /// Number of streams that one step looks at.
 const STEP_SCOPES: usize = 64;
+/// Largest number of `max-events` rules whose streams are sought rule by rule. With more, one pass over the streams
+/// that have grown is cheaper.
+const SOUGHT_MAX: usize = 32;
 /// Largest number of events that are sorted on each side of the oldest one that stays. With more events out of order,
 /// the stream waits for newer ones.
 const SORTED_MAX: u64 = 1 << 18;
@@ -103,17 +106,34 @@ impl Sweeper {
                 (_, None) => None,
             };
         }
-        let waiting = std::mem::take(&mut self.waiting);
-        for (stream, head) in listing.iter().filter(|(stream, head)| {
-            head.last_position >= self.counted || waiting.contains(*stream)
-        }) {
-            let most =
-                of_streams.get(stream).into_iter().chain(of_categories.get(category(stream))).min();
-            self.open.extend(
-                most.filter(|most| head.next_revision > **most)
-                    .map(|most| Limit::Events(stream.to_owned(), *most)),
+        let mut over = BTreeMap::new();
+        let mut check = |(stream, head): (String, Head)| {
+            let most = of_streams
+                .get(&*stream)
+                .into_iter()
+                .chain(of_categories.get(category(&stream)))
+                .min();
+            over.extend(
+                most.filter(|most| head.next_revision > **most).map(|most| (stream, *most)),
             );
+        };
+        let look_up =
+            |stream: &str| Some((stream.to_owned(), view.region(|region| region.stream(stream))?));
+        std::mem::take(&mut self.waiting)
+            .iter()
+            .filter_map(|stream| look_up(stream))
+            .for_each(&mut check);
+        if self.counted > 0 && of_streams.len() + of_categories.len() > SOUGHT_MAX {
+            listing.grown_since("", self.counted).for_each(check);
+        } else {
+            let named = of_streams.keys().copied().filter_map(look_up);
+            named.filter(|(_, head)| head.last_position >= self.counted).for_each(&mut check);
+            of_categories
+                .keys()
+                .flat_map(|name| listing.of_category(name, self.counted))
+                .for_each(check);
         }
+        self.open.extend(over.into_iter().map(|(stream, most)| Limit::Events(stream, most)));
         self.open.sort_by(|one, other| one.category().cmp(other.category()));
         (self.counted, self.now_ms) = (position, now_ms);
     }
@@ -204,14 +224,11 @@ impl Sweeper {
         let cut = winners.known_part(&cut);
         let first = first_kept_in(view, name);
         let listing = view.region(Region::listing);
-        let streams = || {
-            let kept = listing.iter().filter(|(_, head)| head.last_position >= first);
-            kept.map(|(stream, _)| stream).filter(|stream| category(stream) == name)
-        };
+        let streams = || listing.of_category(name, first).map(|(stream, _)| stream);
         for stream in streams() {
-            if !winners.spare(view, stream, &cut)?.covers(&cut) {
+            if !winners.spare(view, &stream, &cut)?.covers(&cut) {
                 // One conflict must not hold back the other streams.
-                self.open.extend(streams().map(|one| Limit::AgeApart(one.to_owned(), age_ms)));
+                self.open.extend(streams().map(|one| Limit::AgeApart(one, age_ms)));
                 return Ok(None);
             }
         }

@@ -45,9 +45,10 @@ fn visitors(
     own: &str,
 ) -> Result<Vec<Selection>, StoreError> {
     let listing = state.region(Region::listing);
+    let streams = Vec::from_iter(listing.within(&groups::stream_of("")));
     let mut all = BTreeMap::<_, (Selection, Retrace<'_>)>::new();
     // The stream with the starts of a group is listed before those with its settlements.
-    for stream in listing.names_after(0) {
+    for (stream, _) in &streams {
         let Some(name) = groups::name_in(stream) else { continue };
         let mut next = 0;
         let end = state.region(|region| revisions(region, stream));

@@ -166,9 +166,8 @@ impl Saved {
     pub(super) fn with_cursor(state: &ShardState, cursor: &Bytes) -> Result<Vec<Self>, StoreError> {
         let listing = state.region(Region::listing);
         let mut found = Vec::new();
-        for (stream, _) in listing.iter().filter(|(stream, _)| stream.starts_with(SAVEPOINT_PREFIX))
-        {
-            found.extend(Self::read(state, stream)?.filter(|saved| saved.cursor == *cursor));
+        for (stream, _) in listing.within(SAVEPOINT_PREFIX) {
+            found.extend(Self::read(state, &stream)?.filter(|saved| saved.cursor == *cursor));
         }
         Ok(found)
     }

@@ -1,5 +1,7 @@
 //! State machine that Raft applies committed commands to, and its checkpoints.
 
+mod heads;
+
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -7,9 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use anabranch_base::keys::Keys;
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::Mark;
-use anabranch_core::region::{Outcome, Region, Snapshot};
+use anabranch_core::region::{Outcome, Region};
 use anabranch_core::{Command, ShardId};
 use anabranch_log::derived::Checkpoints;
+use anabranch_log::derived::heads::HeadFiles;
 use anabranch_log::store::Sealing;
 use anabranch_raft::{Identity, Machine, MachineFailed, Resume};
 use bytes::Bytes;
@@ -17,6 +20,7 @@ use parking_lot::Mutex;
 
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
+use heads::Heads;
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
 /// again.
@@ -71,6 +75,7 @@ impl RegionMachine {
             });
         }
         self.state.tally().applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.checkpointer.heads.spill();
         self.unsaved_bytes += bytes;
         let written = self.checkpointer.bytes.load(Ordering::Relaxed);
         if self.unsaved_bytes >= CHECKPOINT_BYTES + CHECKPOINT_SHARE * written {
@@ -118,6 +123,7 @@ pub(super) struct Checkpointer {
     lacking_name: String,
     state: Arc<ShardState>,
     checkpoints: Arc<dyn Checkpoints>,
+    pub(super) heads: Arc<Heads>,
     /// Entry up to which the state is applied. Locked while a batch is applied, and while the state is
     /// copied.
     applying: Mutex<Option<Resume>>,
@@ -133,6 +139,7 @@ impl Checkpointer {
         shard: ShardId,
         state: Arc<ShardState>,
         checkpoints: Arc<dyn Checkpoints>,
+        head_files: Arc<HeadFiles>,
     ) -> Self {
         let lacking_name = format!("lacking-keys-{shard}");
         if let Some(saved) = checkpoints.latest(&lacking_name)
@@ -143,6 +150,7 @@ impl Checkpointer {
         Self {
             name: name_of(shard),
             lacking_name,
+            heads: Arc::new(Heads::new(Arc::clone(&state), head_files)),
             state,
             checkpoints,
             applying: Mutex::new(None),
@@ -155,6 +163,8 @@ impl Checkpointer {
     /// Applies a batch that ends at `resume`. A checkpoint then has the whole batch or nothing of it.
     fn between_checkpoints<T>(&self, resume: &Resume, apply: impl FnOnce() -> T) -> T {
         let mut at = self.applying.lock();
+        // No checkpoint may follow a batch that ends half-way, by unwinding.
+        *at = None;
         let applied = apply();
         *at = Some(resume.clone());
         applied
@@ -173,15 +183,22 @@ impl Checkpointer {
     /// Writes a checkpoint and returns when it is written. Batches can be applied while it is encoded and
     /// written.
     pub(super) fn write_now(&self) {
+        let _saving = self.heads.saving.lock();
         let at = self.applying.lock();
-        let taken = at.as_ref().map(|resume| self.take(resume));
+        let Some(resume) = at.clone() else { return };
+        let marks = self.state.marks();
+        let region = self.state.region(Region::snapshot);
         drop(at);
-        if let Some((at, head, region)) = taken {
-            let mut parts = vec![head];
-            parts.extend(region.encode());
-            self.bytes.store(parts.iter().map(Bytes::len).sum(), Ordering::Relaxed);
-            self.put(at, &parts);
+        if region.heads_apart().is_some_and(|listing| !self.heads.save(listing)) {
+            return;
         }
+        let mut head = Vec::with_capacity(1024);
+        head.put_slice_with_len(&resume.bytes);
+        head.put(&encode_marks(&marks));
+        let mut parts = vec![head.into()];
+        parts.extend(region.encode());
+        self.bytes.store(parts.iter().map(Bytes::len).sum(), Ordering::Relaxed);
+        self.put(resume.index, &parts);
     }
 
     /// Writes a checkpoint, unless the last one holds this applied entry.
@@ -189,15 +206,6 @@ impl Checkpointer {
         if self.entry.load(Ordering::Relaxed) < entry {
             self.write_now();
         }
-    }
-
-    fn take(&self, resume: &Resume) -> (u64, Bytes, Snapshot) {
-        let marks = self.state.marks();
-        let region = self.state.region(Region::snapshot);
-        let mut head = Vec::with_capacity(1024);
-        head.put_slice_with_len(&resume.bytes);
-        head.put(&encode_marks(&marks));
-        (resume.index, head.into(), region)
     }
 
     fn put(&self, at: u64, parts: &[Bytes]) {
@@ -209,6 +217,7 @@ impl Checkpointer {
         };
         match noted.and_then(|()| self.checkpoints.put(&self.name, at, parts)) {
             Ok(()) => {
+                self.heads.files.checkpointed();
                 self.entry.store(at, Ordering::Relaxed);
                 tracing::debug!(checkpoint = self.name, at, "wrote a checkpoint");
             }

@@ -12,6 +12,7 @@ use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_gossip::LiveTls;
 use anabranch_log::derived::Checkpoints;
+use anabranch_log::derived::heads::{HeadFiles, HeadOptions};
 use anabranch_log::disk::Disk;
 use anabranch_log::store::{Store, StoreError, StoreOptions};
 use anabranch_log::{Log, LogOptions};
@@ -37,6 +38,8 @@ use super::{Inner, Shard, absent, order, room};
 const JOBS_WAITING: usize = 4096;
 /// Bytes of the appends that may wait for the sequencer.
 const JOBS_BYTES: usize = 64 * 1024 * 1024;
+/// Largest table of stream heads, however much memory there is. A start loads up to one table.
+const HEAD_TABLE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Settings of a shard.
 #[derive(Debug, Clone)]
@@ -61,6 +64,8 @@ pub struct ShardConfig {
     pub compact_every: Duration,
     /// Age at which segments move to the archive, if the log has one.
     pub archive_after: Option<Duration>,
+    /// Sizes of caches and queues.
+    pub memory: super::ShardMemory,
     /// Settings of the log.
     pub log: LogOptions,
 }
@@ -179,12 +184,13 @@ impl Shard {
         drive.map_err(|source| OpenError::Writer { shard, source })?;
         let loaded = load(shard, &*parts.checkpoints);
         let loaded = loaded.filter(|loaded| loaded.index < opened.range.end);
-        let (state, resume) = open_state(&config, &parts, &log, loaded)
+        let (state, head_files, resume) = open_state(&config, &parts, &log, loaded)
             .map_err(|source| OpenError::Store { shard, source })?;
         let state =
             Arc::new(state.with_keys(parts.keys.clone()).with_siblings(parts.siblings.clone()));
         let checkpoints = Arc::clone(&parts.checkpoints);
-        let machine = Arc::new(Checkpointer::new(shard, Arc::clone(&state), checkpoints));
+        let machine =
+            Arc::new(Checkpointer::new(shard, Arc::clone(&state), checkpoints, head_files));
         let group = GroupConfig {
             identity: Arc::clone(&parts.identity),
             shard,
@@ -221,7 +227,7 @@ impl Shard {
         let (jobs, queue) = mpsc::channel(JOBS_WAITING);
         let jobs_room = Arc::new(Semaphore::new(JOBS_BYTES));
         let stop = watch::Sender::new(false);
-        let inlet = Arc::new(Inlet::new());
+        let inlet = Arc::new(Inlet::new().queueing(config.memory.imports));
         let wishes = Arc::new(Wishes::default());
         let watch = Watch::new(
             Arc::clone(&parts.clock),
@@ -250,8 +256,13 @@ impl Shard {
             stop: stop.subscribe(),
         };
         let states = parts.states;
-        let (aggregates, folding) =
-            Aggregates::open(Arc::clone(&state), config.shard, states.share(), stop.subscribe());
+        let (aggregates, folding) = Aggregates::open(
+            Arc::clone(&state),
+            config.shard,
+            states.share(),
+            states.budget(),
+            stop.subscribe(),
+        );
         let (conflicts, finding) =
             Conflicts::open(Arc::clone(&state), config.shard, &states, &stop.subscribe());
         let mut tasks = JoinSet::new();
@@ -259,6 +270,7 @@ impl Shard {
         tasks.spawn(folding);
         tasks.spawn(lead.run());
         tasks.spawn(order::follow(Arc::clone(&state), stop.subscribe()));
+        tasks.spawn(Arc::clone(&machine.heads).keep(raft.clone(), stop.subscribe()));
         tasks.spawn(room::keep(log.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
@@ -332,29 +344,48 @@ fn open_state(
     parts: &ShardParts,
     log: &Log,
     loaded: Option<Loaded>,
-) -> Result<(ShardState, Option<bytes::Bytes>), StoreError> {
+) -> Result<(ShardState, Arc<HeadFiles>, Option<bytes::Bytes>), StoreError> {
     let dir = config.dir.join("index");
     let mut options = StoreOptions::new(config.log.log_id);
     // A decoded command keeps its record in memory.
-    options.command_cache_bytes = options.command_cache_bytes.min(config.log.cache_bytes);
+    options.command_cache_bytes = config.memory.commands.min(config.log.cache_bytes);
+    options.index_cache_bytes = config.memory.index;
     let open = |applied: Option<u64>, dir: &Path| {
         Store::open(Arc::clone(&parts.disk), dir, log.clone(), &options, applied)
     };
-    if let Some(mut loaded) = loaded {
-        let (store, recovery) = open(Some(loaded.index), &dir)?;
+    // One table fills while another is written.
+    let table_bytes = (config.memory.heads / 8 * 3).min(HEAD_TABLE_BYTES_MAX);
+    let head_options = HeadOptions {
+        dir: config.dir.join("heads"),
+        log_id: config.log.log_id,
+        cache_bytes: config.memory.heads - 2 * table_bytes,
+    };
+    let state_of = |mut region: Region, index, store: Store, marks, resume| {
+        let files =
+            Arc::new(HeadFiles::new(Arc::clone(&parts.disk), store.clone(), head_options.clone()));
+        files.resume(region.heads_dropped_until())?;
+        region.remember_at_most(config.remembered);
+        region.limit_head_table(table_bytes);
+        let state = ShardState::new(region, index, store, marks).with_head_files(&files);
+        Ok::<_, std::io::Error>((state, files, resume))
+    };
+    if let Some(Loaded { region, index, resume, marks }) = loaded {
+        let (store, recovery) = open(Some(index), &dir)?;
         tracing::debug!(?recovery, "opened the events");
         // Index files may reach beyond the checkpoint, but the checkpoint must not reach beyond them.
-        if store.frontier().next_position >= loaded.region.position() {
-            loaded.region.remember_at_most(config.remembered);
-            let state = ShardState::new(loaded.region, loaded.index, store, loaded.marks);
-            return Ok((state, Some(loaded.resume)));
+        if store.frontier().next_position < region.position() {
+            tracing::warn!(
+                "the checkpoint does not match the index; applying the log from its beginning"
+            );
+        } else {
+            match state_of(region, index, store, marks, Some(resume)) {
+                Ok(opened) => return Ok(opened),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot open the files of stream heads; applying the log from its beginning");
+                }
+            }
         }
-        tracing::warn!(
-            "the checkpoint does not match the index; applying the log from its beginning"
-        );
     }
     let (store, _) = open(None, &dir)?;
-    let mut region = Region::new();
-    region.remember_at_most(config.remembered);
-    Ok((ShardState::new(region, 0, store, Vec::new()), None))
+    Ok(state_of(Region::new(), 0, store, Vec::new(), None).expect("an empty state needs no file"))
 }

@@ -7,9 +7,10 @@ use anabranch_core::order::{Finality, Mark, blocked_by};
 use anabranch_core::planted::Bug;
 use anabranch_core::region::Outcome;
 use anabranch_core::region::Region;
-use anabranch_core::{Command, Context, RegionName, Stamp, planted};
+use anabranch_core::{Command, Context, RegionName, planted, subject};
+use anabranch_log::derived::heads::{HeadCounts, HeadFiles};
 use anabranch_log::store::{Sealing, Store};
-use anabranch_views::read::View;
+use anabranch_views::read::{Listeners, View};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -31,12 +32,14 @@ pub struct Applied {
 pub struct ShardState {
     region: RwLock<Region>,
     store: Store,
+    head_files: Option<Arc<HeadFiles>>,
     applied: watch::Sender<Applied>,
     finality: RwLock<Arc<Finality>>,
     order: OrderBoard,
     follower: Mutex<Follower>,
     /// Reason why the global order cannot be followed, if it cannot.
     order_stopped: Mutex<Option<String>>,
+    listeners: Listeners,
     tally: Tally,
     keys: Option<Arc<Keys>>,
     lacking: Arc<Lacking>,
@@ -61,7 +64,9 @@ impl ShardState {
             order,
             follower,
             order_stopped: Mutex::default(),
+            listeners: Listeners::default(),
             tally: Tally::default(),
+            head_files: None,
             keys: None,
             lacking: Arc::default(),
             archive_problem: Mutex::default(),
@@ -69,10 +74,28 @@ impl ShardState {
         }
     }
 
+    /// Adds the files with the heads that are not in memory.
+    pub(super) fn with_head_files(self, files: &Arc<HeadFiles>) -> Self {
+        self.use_head_files(files);
+        Self { head_files: Some(Arc::clone(files)), ..self }
+    }
+    /// Lets the region read the present files. That changes none of its answers.
+    pub(super) fn use_head_files(&self, files: &HeadFiles) {
+        // The list is taken under the lock, so that an older one never replaces a newer one.
+        let mut region = self.region.write();
+        region.use_stored_heads(files.stored());
+    }
+    /// Returns the counts of the files of heads.
+    pub fn head_counts(&self) -> HeadCounts {
+        self.head_files.as_deref().map(HeadFiles::counts).unwrap_or_default()
+    }
+
     /// Adds the keys of subjects. They may be older than the log, so they learn whom it has forgotten.
     pub(super) fn with_keys(self, keys: Option<Arc<Keys>>) -> Self {
         if let Some(keys) = &keys {
-            keys.forget(self.region(Region::listing).iter().map(|(stream, _)| stream));
+            for (stream, _) in self.region(Region::listing).within(subject::STREAM_PREFIX) {
+                keys.forget([stream.as_str()]);
+            }
         }
         let lacking = keys.as_deref().map(Keys::lacking).unwrap_or_default();
         Self { keys, lacking, ..self }
@@ -159,12 +182,8 @@ impl ShardState {
     pub fn seek_global(&self, position: u64) -> Option<Mark> {
         self.order.mark_at(position)
     }
-    /// Returns the last mark of the global order before which every bundle is stamped below `stamp`.
-    pub fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
-        self.order.mark_before(stamp)
-    }
     /// Returns all marks, for a checkpoint.
-    pub fn marks(&self) -> Vec<Mark> {
+    pub fn marks(&self) -> Arc<Vec<Mark>> {
         self.order.marks()
     }
     /// Returns true if everything in `context` is applied here.
@@ -231,12 +250,14 @@ impl ShardState {
         };
         let outcomes = commands.iter().map(apply).collect();
         self.store.passed(index);
-        *self.finality.write() = Arc::new(Finality::of(&region));
+        let finality = Arc::new(Finality::of(&region));
+        *self.finality.write() = Arc::clone(&finality);
         let applied = Applied { index, position: region.position() };
         // Before any reader sees these events, and appends their effects to another shard.
         self.siblings.note(region.newest_stamp());
         drop(region);
         self.applied.send_replace(applied);
+        self.listeners.wake(commands.iter().map(|(_, command)| &**command), finality);
         (outcomes, sealing)
     }
 
@@ -290,7 +311,10 @@ impl View for ShardState {
     fn seek_global(&self, position: u64) -> Option<Mark> {
         Self::seek_global(self, position)
     }
-    fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
-        Self::mark_before(self, stamp)
+    fn final_cut(&self) -> Context {
+        self.order().cut
+    }
+    fn listeners(&self) -> &Listeners {
+        &self.listeners
     }
 }

@@ -112,11 +112,11 @@ fn check_heard_of(gateway: &Gateway, name: &str, head: &Head) -> Result<(), Trou
     behind.map_or(Ok(()), |link| Err(Trouble::Unheard(link.region)))
 }
 
-/// Returns the groups that this node can read in its log. Looks at every stream, and waits for the disk.
+/// Returns the groups that this node can read in its log. Waits for the disk.
 pub(crate) fn known_groups(gateway: &Gateway) -> impl Iterator<Item = (String, Group)> {
     let log = gateway.shard_of_access().state();
     let listing = log.region(|region| region.listing());
-    let names = listing.iter().filter_map(|(stream, _)| {
+    let names = listing.within(GROUP_PREFIX).filter_map(|(stream, _)| {
         Some(stream.strip_prefix(GROUP_PREFIX)?.rsplit_once('/')?.0.to_owned())
     });
     names.take(LISTED_MAX).collect::<BTreeSet<_>>().into_iter().filter_map(|name| {

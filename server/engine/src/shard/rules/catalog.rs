@@ -88,8 +88,8 @@ struct Read {
 pub(super) struct Catalog {
     pub(super) shard: ShardId,
     pub(super) state: Arc<ShardState>,
-    /// Number of streams whose names were looked at.
-    listed: usize,
+    /// Position up to which the names of streams were looked at.
+    listed: u64,
     documents: Vec<String>,
     read: BTreeMap<String, Read>,
     /// Groups that lacked nothing, with their versions then in the first shard and in this one.
@@ -112,12 +112,10 @@ impl Catalog {
     /// Returns the streams of definitions, policies and schemas. The applied state does not hold their content.
     pub(super) fn documents(&mut self) -> &[String] {
         let listing = self.state.region(|region| region.listing());
-        for stream in listing.names_after(self.listed) {
-            self.listed += 1;
-            if SystemStream::of(stream).is_some_and(is_document) {
-                self.documents.push(stream.to_owned());
-            }
-        }
+        let new = listing.begun_since("$", self.listed);
+        self.documents
+            .extend(new.filter(|stream| SystemStream::of(stream).is_some_and(is_document)));
+        self.listed = listing.position();
         &self.documents
     }
 

@@ -41,11 +41,11 @@ impl Pass {
     }
 }
 
-/// Number of streams that count, among the first `seen` streams of each shard.
+/// Number of streams that count, among those that began before the position `seen` of each shard.
 #[derive(Default)]
 pub(super) struct StreamCount {
     permissions: Permissions,
-    seen: Vec<usize>,
+    seen: Vec<u64>,
     own: u64,
     /// Transactions of the holder, each with the number of its shard.
     transactions: Vec<(usize, Reservation)>,
@@ -85,7 +85,12 @@ impl StreamCount {
         reserved: &mut BTreeSet<String>,
     ) -> Result<(), StoreError> {
         for ((shard, seen), id) in shards.iter().zip(&mut self.seen).zip(0..) {
-            for stream in shard.region(Region::listing).names_after(*seen) {
+            let listing = shard.region(Region::listing);
+            // After an error, the next call looks at the same streams again.
+            let mut own = 0;
+            let mut transactions = Vec::new();
+            for stream in listing.begun_since("", *seen) {
+                let stream = stream.as_str();
                 let counts = may_write(&self.permissions, stream)
                     || (has_author(ShardId(id), stream)
                         && has_begun(holder, shard.store(), stream)?);
@@ -99,12 +104,14 @@ impl StreamCount {
                         None => false,
                     };
                 if reserves {
-                    self.transactions.push((id.into(), Reservation::of(stream)));
+                    transactions.push((id.into(), Reservation::of(stream)));
                 }
                 reserved.remove(stream);
-                *seen += 1;
-                self.own += u64::from(counts);
+                own += u64::from(counts);
             }
+            *seen = listing.position();
+            self.own += own;
+            self.transactions.append(&mut transactions);
         }
         Ok(())
     }
