@@ -129,11 +129,13 @@ impl Rows {
 
     /// Returns the selected rows of each chunk that may have some.
     pub(super) fn sorted(&self, select: &Select) -> impl Iterator<Item = SortedHeads<'_>> {
-        let select = Arc::new(select.clone());
-        self.chunks.iter().zip((0..).step_by(CHUNK_ROWS)).filter_map(move |(chunk, first)| {
-            (chunk.grown >= select.grown_since && chunk.begun >= select.begun_since)
-                .then(|| self.sorted_chunk(chunk, first, Arc::clone(&select)))
-        })
+        let shared = Arc::new(select.clone());
+        let chunks = self.chunks.iter().zip((0..).step_by(CHUNK_ROWS));
+        chunks
+            .filter(|(chunk, _)| {
+                chunk.grown >= select.grown_since && chunk.begun >= select.begun_since
+            })
+            .map(move |(chunk, first)| self.sorted_chunk(chunk, first, Arc::clone(&shared)))
     }
 
     fn sorted_chunk<'a>(
