@@ -63,7 +63,12 @@ pub(crate) struct History {
     chains: BTreeMap<Origin, (Chain, Stamp)>,
     revisions: BTreeMap<String, u64>,
     last: Stamp,
+    /// Source of names, in place of the few usual ones.
+    pub(crate) names: Option<Names>,
 }
+
+/// Returns the stream and the type of the event at a position.
+pub(crate) type Names = fn(u64) -> (String, String);
 
 pub(crate) const REGIONS: [&str; 3] = ["asia", "eu", "us"];
 const HOME: usize = 1;
@@ -79,6 +84,7 @@ impl History {
             chains: BTreeMap::new(),
             revisions: BTreeMap::new(),
             last: Stamp::from_unix_ms(EPOCH_UNIX_MS + 1_000_000),
+            names: None,
         }
     }
 
@@ -211,7 +217,12 @@ impl History {
     fn bundle(&mut self, region: usize) -> PlacedBundle {
         let events = 1 + self.rng.below(5) as u32;
         let header = self.header(region, events);
-        let request = self.request(events);
+        let mut request = self.request(events);
+        if let Some(names) = self.names {
+            for (position, event) in (self.known.len() as u64..).zip(&mut request.events) {
+                (event.stream, event.kind) = names(position);
+            }
+        }
         let bundle = Bundle::build(header, &[request]);
         let entry = self.entries.len() as u64 + 1;
         let mut revisions = Vec::new();

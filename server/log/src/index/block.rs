@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 /// Size at which a block is closed, in bytes.
 pub(crate) const BLOCK_BYTES: usize = 4096;
-const CHECK_BYTES: usize = 4;
+pub(crate) const CHECK_BYTES: usize = 4;
 
 /// Place of a block in its file, including its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -54,7 +54,12 @@ impl FileTag {
     /// # Panics
     /// If the file grows beyond 4 GiB. Segments are far smaller.
     pub(crate) fn seal_block(&self, file: &mut Vec<u8>, content: &[u8]) -> BlockAt {
-        let offset = u32::try_from(file.len()).expect("an index file is below 4 GiB");
+        self.seal_block_after(0, file, content)
+    }
+
+    fn seal_block_after(&self, written: u64, file: &mut Vec<u8>, content: &[u8]) -> BlockAt {
+        let offset =
+            u32::try_from(written + file.len() as u64).expect("an index file is below 4 GiB");
         file.put(content);
         file.put_u32(self.check(u64::from(offset), content));
         BlockAt { offset, len: (content.len() + CHECK_BYTES) as u32 }
@@ -66,6 +71,21 @@ impl FileTag {
         let check = bytes.split_off(content_len);
         let expected = self.check(u64::from(at.offset), &bytes).to_le_bytes();
         (check[..] == expected).then_some(bytes)
+    }
+}
+
+/// The end of a file that is being written.
+pub(crate) struct Output {
+    pub(crate) tag: FileTag,
+    /// Place of `bytes` in the file.
+    pub(crate) offset: u64,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Output {
+    /// Appends a block.
+    pub(crate) fn block(&mut self, content: &[u8]) -> BlockAt {
+        self.tag.seal_block_after(self.offset, &mut self.bytes, content)
     }
 }
 

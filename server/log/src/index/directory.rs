@@ -1,16 +1,19 @@
-//! The directory of an index file: the part that stays in memory.
+//! The directory of an index file: the part that every look-up needs.
 //!
-//! A file consists of a fixed header, the blocks of the tables, the pages of the filter, and the directory.
+//! A file consists of a fixed header, the blocks of the tables, the pages of the filter, the terms, and the directory.
 //! The directory holds the first key and the place of each block, and takes about a hundredth of the file.
 //! The header contains the place and the checksum of the directory. Each block has its own checksum.
+//!
+//! The directory does not mention the terms: their footer is right before it. So releases that know no terms
+//! read these files too. In their own files, the directory follows the filter.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::{Origin, Seq, Stamp};
 use bytes::Bytes;
 
-use super::block::{BlockAt, FileTag};
+use super::block::{BlockAt, FileTag, Output};
 use super::filter;
 use super::frontier::Frontier;
 use super::place::BundlePlace;
@@ -18,6 +21,7 @@ use super::rows::SegmentRows;
 use super::tables::{
     BundleBlock, EntryBlock, StreamBlock, StreamRow, write_bundles, write_entries, write_streams,
 };
+use super::terms::Terms;
 
 const MAGIC: &[u8; 8] = b"ANABRIDX";
 /// Version of the format, of [`super::rows::name_hash`] and of [`filter`].
@@ -70,22 +74,27 @@ impl Header {
     }
 }
 
-/// The part of an index file that stays in memory.
-#[derive(Debug)]
+/// The first keys and the places of the blocks of an index file.
+#[derive(Debug, Default)]
 pub(crate) struct Directory {
     /// The frontier before the segment's first entry, and after its last.
-    pub(crate) start: Frontier,
-    pub(crate) end: Frontier,
+    pub(crate) start: Arc<Frontier>,
+    pub(crate) end: Arc<Frontier>,
     pub(crate) entries: Vec<EntryBlock>,
     pub(crate) streams: Vec<StreamBlock>,
     /// Sorted by origin.
     pub(crate) bundles: Vec<(Origin, Vec<BundleBlock>)>,
     pub(crate) filter: Vec<BlockAt>,
+    pub(crate) terms: Option<Terms>,
+    /// True if the rows of each stream hash are known to be sorted by position too.
+    pub(crate) is_by_position: bool,
+    /// Estimate of its size in memory.
+    pub(crate) bytes: usize,
 }
 
 /// Returns the bytes of an index file.
 pub(crate) fn build_file(log_id: [u8; 16], rows: SegmentRows) -> Vec<u8> {
-    let SegmentRows { start, end, entry_range, entries, mut streams, names, bundles } = rows;
+    let SegmentRows { start, end, entry_range, entries, mut streams, mut terms, bundles } = rows;
     let tag = FileTag { log_id, first_entry: entry_range.start };
     streams.sort_unstable();
     let mut file = Vec::with_capacity(HEADER_BYTES + streams.len() * BYTES_AN_EVENT);
@@ -96,9 +105,23 @@ pub(crate) fn build_file(log_id: [u8; 16], rows: SegmentRows) -> Vec<u8> {
         (origin, write_bundles(&tag, &places, &mut file))
     };
     let bundles = bundles.into_iter().map(places).collect();
-    let filter = filter::build(&filter_keys(&streams, names));
+    let filter = filter::build(&filter_keys(&streams, std::mem::take(&mut terms.hashes)));
     let filter = filter.iter().map(|page| tag.seal_block(&mut file, page)).collect();
-    let directory = Directory { start, end, entries, streams: blocks, bundles, filter };
+    let is_by_position = streams.is_sorted_by_key(|row| (row.hash, row.position));
+    let mut out = Output { tag, offset: 0, bytes: file };
+    let mut footer = terms.write(&mut out);
+    footer.put_byte(is_by_position.into());
+    out.block(&footer);
+    let mut file = out.bytes;
+    let directory = Directory {
+        start: start.into(),
+        end: end.into(),
+        entries,
+        streams: blocks,
+        bundles,
+        filter,
+        ..Directory::default()
+    };
     let mut bytes = Vec::new();
     directory.encode(&mut bytes);
     let offset = u32::try_from(file.len()).expect("an index file is below 4 GiB");
@@ -113,9 +136,25 @@ pub(crate) fn build_file(log_id: [u8; 16], rows: SegmentRows) -> Vec<u8> {
     file
 }
 
+/// Returns an index file as release 0.2.0 has written it. That release reads no other bytes of a newer file.
+#[cfg(test)]
+pub(crate) fn without_terms(file: &[u8]) -> Vec<u8> {
+    let mut reader = Reader::new(Bytes::copy_from_slice(&file[10..]));
+    let tag = FileTag { log_id: reader.array("").unwrap(), first_entry: reader.u64("").unwrap() };
+    let mut header = Header::decode(Bytes::copy_from_slice(file), tag).unwrap();
+    let directory = &file[header.directory.offset as usize..];
+    let filter = Directory::decode(Bytes::copy_from_slice(directory)).unwrap().filter;
+    let end = filter.last().unwrap().range().end;
+    header.directory.offset = end as u32;
+    header.directory_check = tag.check(end, directory);
+    [&header.encode(), &file[HEADER_BYTES..end as usize], directory].concat()
+}
+
 /// Returns the distinct keys of all names that the filter must know: the streams in `streams`, which are
 /// sorted, and the other `names`.
-fn filter_keys(streams: &[StreamRow], names: BTreeSet<u64>) -> Vec<u64> {
+fn filter_keys(streams: &[StreamRow], mut names: Vec<u64>) -> Vec<u64> {
+    names.sort_unstable();
+    names.dedup();
     let mut keys = Vec::with_capacity(streams.len() + names.len());
     for row in streams {
         if keys.last() != Some(&row.hash) {
@@ -162,8 +201,11 @@ impl Directory {
         let mut reader = Reader::new(bytes);
         let r = &mut reader;
         let directory = Self {
-            start: Frontier::decode(r)?,
-            end: Frontier::decode(r)?,
+            bytes: 512 + 3 * r.remaining(),
+            terms: None,
+            is_by_position: false,
+            start: Frontier::decode(r)?.into(),
+            end: Frontier::decode(r)?.into(),
             entries: list(r, "entry blocks", 18, |r| {
                 let entry = r.varint("entry")?;
                 let position = r.varint("position")?;

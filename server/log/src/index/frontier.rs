@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::command::PlacedBundle;
-use anabranch_core::{Bundle, Chain, Command, Digest, Origin, Seq, Stamp};
+use anabranch_core::{Bundle, Chain, Command, Context, Digest, Origin, Seq, Stamp};
 
 /// The numbers that the next accepted command must continue.
 ///
@@ -16,7 +16,8 @@ pub struct Frontier {
     pub next_position: u64,
     /// Greatest stamp of the log so far.
     pub stamp: Stamp,
-    heads: BTreeMap<Origin, Head>,
+    /// Sorted by origin. A map would take several times the memory, for each segment.
+    heads: Vec<(Origin, Head)>,
 }
 
 /// The state of one origin.
@@ -43,7 +44,19 @@ impl Head {
 impl Frontier {
     /// Returns the state of `origin`.
     pub fn head(&self, origin: &Origin) -> Head {
-        self.heads.get(origin).copied().unwrap_or(Head::START)
+        self.find(origin).map_or(Head::START, |nth| self.heads[nth].1)
+    }
+
+    pub(crate) fn held(&self) -> Context {
+        let mut held = Context::new();
+        for (origin, head) in &self.heads {
+            held.advance(origin, Seq(head.next.0 - 1));
+        }
+        held
+    }
+
+    fn find(&self, origin: &Origin) -> Result<usize, usize> {
+        self.heads.binary_search_by(|(held, _)| held.cmp(origin))
     }
 
     /// Returns true if `command` was accepted when it was applied after this frontier.
@@ -121,11 +134,9 @@ impl Frontier {
     }
 
     pub(crate) fn place_head(&mut self, origin: &Origin, head: Head) {
-        match self.heads.get_mut(origin) {
-            Some(held) => *held = head,
-            None => {
-                self.heads.insert(origin.clone(), head);
-            }
+        match self.find(origin) {
+            Ok(nth) => self.heads[nth].1 = head,
+            Err(nth) => self.heads.insert(nth, (origin.clone(), head)),
         }
     }
 
@@ -144,13 +155,14 @@ impl Frontier {
         let next_position = reader.varint("frontier position")?;
         let stamp = Stamp(reader.u64("frontier stamp")?);
         let count = reader.count("frontier origins", Origin::ENCODED_MIN + 17)?;
-        let mut heads = BTreeMap::new();
+        let mut frontier = Self { next_position, stamp, heads: Vec::with_capacity(count) };
         for _ in 0..count {
             let origin = Origin::decode(reader)?;
             let next = Seq(reader.varint("frontier seq")?);
-            heads.insert(origin, Head { next, chain: Chain(reader.array("frontier chain")?) });
+            frontier
+                .place_head(&origin, Head { next, chain: Chain(reader.array("frontier chain")?) });
         }
-        Ok(Self { next_position, stamp, heads })
+        Ok(frontier)
     }
 }
 

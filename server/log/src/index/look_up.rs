@@ -1,19 +1,21 @@
 //! Look-ups. Each one goes from part to part of the log until it has found enough.
+//! Binary search or a summary finds the next part.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_core::retention::{Growth, Scope};
 use anabranch_core::{Origin, Seq, Stamp};
 
-use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek, Wanted};
-use super::rows::filter_key;
-use super::sealed::SealedPart;
+use super::part::Part;
+use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek};
 use super::tail::Tail;
+use super::terms::{Field, Probe, key_of};
 use super::{EventIndex, IndexError};
 
 /// One step of a look-up: either a sealed part to read next, or the result from the newest entries.
-enum Step<T> {
-    Sealed(Arc<SealedPart>),
+pub(super) enum Step<T> {
+    Sealed(Arc<Part>),
     Done(T),
 }
 
@@ -48,9 +50,9 @@ impl EventIndex {
                     continue;
                 }
             };
-            found.extend(part.entries(from, direction, left)?);
-            match (direction, part.positions().start.checked_sub(1)) {
-                (Direction::Forward, _) => from = part.positions().end,
+            found.extend(part.open()?.entries(from, direction, left)?);
+            match (direction, part.span.positions().start.checked_sub(1)) {
+                (Direction::Forward, _) => from = part.span.positions().end,
                 (Direction::Backward, Some(before)) => from = before,
                 (Direction::Backward, None) => break,
             }
@@ -88,34 +90,33 @@ impl EventIndex {
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<StreamPlace>, IndexError> {
-        let hash = filter_key(Wanted::Stream(stream), self.shared.hash);
+        let hash = (self.shared.hash)(stream);
         let seek = StreamSeek { hash, revision: from_revision, after };
-        let mut at = match (after, direction) {
-            (Some(place), _) => place.position,
-            (None, Direction::Forward) => 0,
-            (None, Direction::Backward) => u64::MAX,
+        let mut window = match (after, direction) {
+            (Some(place), Direction::Forward) => place.position..u64::MAX,
+            (Some(place), Direction::Backward) => 0..place.position + 1,
+            (None, _) => 0..u64::MAX,
         };
         let mut found = Vec::new();
         while found.len() < limit {
+            let next = self.skip(&window, direction, &|summary, from| {
+                summary.next_with(key_of(hash), Some(from_revision), from, direction)
+            });
+            let Some(at) = next else { break };
             let left = limit - found.len();
             let step = self.at(at, direction, |tail| {
                 (tail.stream(&seek, direction, left), tail.rows.start.next_position)
             });
-            let (places, start, end) = match step {
-                Step::Done((places, start)) => (places, start, None),
+            let (places, searched) = match step {
+                Step::Done((places, start)) => (places, start..u64::MAX),
                 Step::Sealed(part) => {
-                    let range = part.positions();
-                    (part.stream(&seek, direction, left)?, range.start, Some(range.end))
+                    (part.open()?.stream(&seek, direction, left)?, part.span.positions())
                 }
             };
             found.extend(places);
-            let next = match direction {
-                Direction::Forward => end,
-                Direction::Backward => start.checked_sub(1),
-            };
-            match next {
-                Some(next) => at = next,
-                None => break,
+            match direction {
+                Direction::Forward => window.start = searched.end,
+                Direction::Backward => window.end = searched.start,
             }
         }
         Ok(found)
@@ -129,11 +130,13 @@ impl EventIndex {
         limit: usize,
     ) -> Result<Vec<BundlePlace>, IndexError> {
         let mut found: Vec<BundlePlace> = Vec::new();
+        // No part holds the number 0, so the search would never leave the first one.
+        let from = from.max(Seq(1));
         while found.len() < limit {
             let from = found.last().map_or(from, |place| place.last.next());
             let left = limit - found.len();
             match self.holding(origin, from, |tail| tail.bundles(origin, from, left)) {
-                Step::Sealed(part) => found.extend(part.bundles(origin, from, left)?),
+                Step::Sealed(part) => found.extend(part.open()?.bundles(origin, from, left)?),
                 Step::Done(bundles) => {
                     found.extend(bundles);
                     break;
@@ -146,7 +149,7 @@ impl EventIndex {
     /// Returns the bundle that contains an event, if it is found without the disk.
     pub(crate) fn bundle_at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundlePlace> {
         match self.holding(origin, seq, |tail| tail.bundles(origin, seq, 1)) {
-            Step::Sealed(part) => part.bundle_at_hand(origin, seq),
+            Step::Sealed(part) => part.at_hand()?.bundle_at_hand(origin, seq),
             Step::Done(bundles) => bundles.into_iter().next(),
         }
     }
@@ -158,7 +161,11 @@ impl EventIndex {
     /// older.
     pub fn position_at_time(&self, unix_ms: u64) -> Result<u64, IndexError> {
         let time = Stamp::from_unix_ms(unix_ms);
-        let mut at = 0;
+        let mut at = {
+            let sealed = &self.shared.state.read().sealed;
+            let older = &sealed[..sealed.partition_point(|part| part.span.end.stamp < time)];
+            older.last().map_or(0, |part| part.span.end.next_position)
+        };
         loop {
             let step = self.at(at, Direction::Forward, |tail| {
                 let found = tail.rows.entries.iter().find(|place| place.time >= time);
@@ -166,77 +173,29 @@ impl EventIndex {
             });
             match step {
                 Step::Done(position) => return Ok(position),
-                Step::Sealed(part) => match part.position_at(time)? {
+                Step::Sealed(part) => match part.open()?.position_at(time)? {
                     Some(position) => return Ok(position),
-                    None => at = part.positions().end,
+                    None => at = part.span.positions().end,
                 },
             }
         }
     }
 
-    /// Returns the first position from `from` on that may hold one of `wanted`. Skips segments that certainly
-    /// hold none.
-    ///
-    /// Shape: `from` itself if its segment may hold one. Otherwise at most the start of the part that is not
-    /// sealed yet.
-    pub fn next_candidate(&self, from: u64, wanted: &[Wanted<'_>]) -> Result<u64, IndexError> {
-        let mut at = from;
-        while let Step::Sealed(part) = self.at(at, Direction::Forward, |_| ()) {
-            for name in wanted {
-                if part.may_contain(filter_key(*name, self.shared.hash))? {
-                    return Ok(at);
-                }
-            }
-            at = part.positions().end;
-        }
-        Ok(at)
-    }
-
-    /// Returns the first position from `from` on that may hold one of `wanted`. Unlike
-    /// [`next_candidate`](Self::next_candidate), it also skips single events in the part that is not sealed
-    /// yet, because their names are in memory. Names with the same hash are not told apart.
-    ///
-    /// Shape: in the part that is not sealed yet, skips at most `limit` events at once, and never moves
-    /// beyond the end of the log.
-    pub fn next_wanted(
-        &self,
-        from: u64,
-        wanted: &[Wanted<'_>],
-        limit: usize,
-    ) -> Result<u64, IndexError> {
-        let keys: Vec<u64> =
-            wanted.iter().map(|name| filter_key(*name, self.shared.hash)).collect();
-        let at = self.next_candidate(from, wanted)?;
-        let passed = self.at(at, Direction::Forward, |tail| tail.rows.without(at, &keys, limit));
-        Ok(match passed {
-            Step::Sealed(_) => at,
-            Step::Done(passed) => at + passed,
-        })
-    }
-
     /// Returns false if the indexed segment at `first_entry` certainly holds none of these deleted events.
     pub fn may_hold(&self, first_entry: u64, deleted: &[Growth<'_>]) -> Result<bool, IndexError> {
-        let part = self
-            .shared
-            .state
-            .read()
-            .sealed
-            .iter()
-            .find(|part| part.first_entry() == first_entry)
-            .cloned();
-        let Some(part) = part else { return Ok(true) };
-        let seqs = |origin: &Origin| {
-            part.directory.start.head(origin).next..part.directory.end.head(origin).next
-        };
+        let Some(part) = self.part(first_entry) else { return Ok(true) };
+        let hash = self.shared.hash;
+        let seqs =
+            |origin: &Origin| part.span.start.head(origin).next..part.span.end.head(origin).next;
         for growth in deleted.iter().filter(|growth| growth.overlaps(seqs)) {
-            let key = |name| filter_key(name, self.shared.hash);
             let is_there = match &growth.scope {
-                Scope::Category(name) => part.may_contain(key(Wanted::Category(name)))?,
+                Scope::Category(name) => {
+                    part.open()?.may_contain(Field::Category.hash(name, hash))?
+                }
                 // Among hundreds of streams, the filter alone would nearly always find one.
                 Scope::Stream(name) => {
-                    let seek =
-                        StreamSeek { hash: key(Wanted::Stream(name)), revision: 0, after: None };
-                    !part.stream(&seek, Direction::Forward, 1)?.is_empty()
+                    let seek = StreamSeek { hash: hash(name), revision: 0, after: None };
+                    !part.open()?.stream(&seek, Direction::Forward, 1)?.is_empty()
                 }
             };
             if is_there {
@@ -246,10 +205,55 @@ impl EventIndex {
         Ok(false)
     }
 
+    /// Returns the first entries of the indexed segments that [may hold](Self::may_hold) these deleted events.
+    pub fn segments_holding(&self, deleted: &[Growth<'_>]) -> Result<BTreeSet<u64>, IndexError> {
+        let hash = self.shared.hash;
+        let mut found = BTreeSet::new();
+        for growth in deleted {
+            let probe = match &growth.scope {
+                Scope::Category(name) => {
+                    Probe::Name(Field::Category, Field::Category.hash(name, hash))
+                }
+                Scope::Stream(name) => Probe::Stream(hash(name)),
+            };
+            let mut window = self.sealed_around(growth);
+            while let Some(at) = self.skip(&window, Direction::Forward, &|summary, from| {
+                summary.next_with_any(&[probe], from, Direction::Forward, hash)
+            }) && let Step::Sealed(part) = self.at(at, Direction::Forward, |_| ())
+            {
+                let first = part.span.entries.start;
+                if !found.contains(&first) && self.may_hold(first, std::slice::from_ref(growth))? {
+                    found.insert(first);
+                }
+                window.start = part.span.end.next_position;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the positions from the first segment with sequence numbers of `growth` to the last one.
+    fn sealed_around(&self, growth: &Growth<'_>) -> std::ops::Range<u64> {
+        let sealed = &self.shared.state.read().sealed;
+        let end_of =
+            |count: usize| sealed[..count].last().map_or(0, |part| part.span.end.next_position);
+        let before = sealed.partition_point(|part| {
+            !growth.overlaps(|origin| Seq(1)..part.span.end.head(origin).next)
+        });
+        let until = sealed.partition_point(|part| {
+            growth.overlaps(|origin| part.span.start.head(origin).next..Seq(u64::MAX))
+        });
+        end_of(before)..end_of(until)
+    }
+
     /// Finds the part that holds `position`. The newest entries are read under the lock; sealed parts are
     /// returned and read without it. If entries are sealed in between, the next step finds them in their new
     /// place.
-    fn at<T>(&self, position: u64, direction: Direction, tail: impl FnOnce(&Tail) -> T) -> Step<T> {
+    pub(super) fn at<T>(
+        &self,
+        position: u64,
+        direction: Direction,
+        tail: impl FnOnce(&Tail) -> T,
+    ) -> Step<T> {
         let state = self.shared.state.read();
         let start = state.tail.rows.start.next_position;
         // A backward look-up finds nothing in an empty tail to continue from.
@@ -259,13 +263,22 @@ impl EventIndex {
             return Step::Done(tail(&state.tail));
         }
         let position = position.min(start - 1);
-        let nth = state.sealed.partition_point(|part| part.positions().end <= position);
+        let nth = state.sealed.partition_point(|part| part.span.positions().end <= position);
         Step::Sealed(state.sealed[nth].clone())
+    }
+
+    /// Does the same as [`at`](Self::at) for the part that holds `entry`.
+    pub(super) fn at_entry<T>(&self, entry: u64, tail: impl FnOnce(&Tail) -> T) -> Step<T> {
+        let state = self.shared.state.read();
+        match state.sealed.get(state.nth_of(entry)) {
+            Some(part) => Step::Sealed(part.clone()),
+            None => Step::Done(tail(&state.tail)),
+        }
     }
 
     fn holding<T>(&self, origin: &Origin, from: Seq, tail: impl FnOnce(&Tail) -> T) -> Step<T> {
         let state = self.shared.state.read();
-        let held = |part: &Arc<SealedPart>| part.directory.end.head(origin).next <= from;
+        let held = |part: &Arc<Part>| part.span.end.head(origin).next <= from;
         let nth = state.sealed.partition_point(held);
         match state.sealed.get(nth) {
             Some(part) => Step::Sealed(part.clone()),

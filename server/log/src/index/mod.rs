@@ -1,43 +1,57 @@
-//! Finds events in the log: by regional position, by stream, by origin, or by time.
+//! Finds events in the log: by regional position, by stream, by category or type, by origin, or by time.
 //!
 //! The log is the only copy of the events; the index only holds their places. Entries that are not sealed yet
 //! are indexed in memory ([`tail`]). When a segment is sealed and all its entries are applied, an immutable
-//! sorted file is written, and the memory is released. [`directory`] describes the format. Of each file only
-//! the directory stays in memory, about a hundredth. Files are read block by block, and each block has its
-//! own checksum.
+//! sorted file is written, and the memory is released. [`directory`] describes the format. Files are read
+//! block by block through a bounded cache, and each block has its own checksum. A [`summary`] tells which of
+//! many files to ask.
 //!
 //! All of this is derived from the log and may be deleted at any time. The index can find out which entries
 //! were *accepted* without applying them again, see [`Frontier::accepts`].
 
 mod block;
 mod directory;
-mod filter;
+mod file;
+pub(crate) mod filter;
 mod frontier;
 mod look_up;
+mod merge;
+mod part;
 mod place;
+mod postings;
 mod rows;
+mod runs;
 mod sealed;
+mod search;
+mod summary;
 mod tables;
 mod tail;
+mod terms;
 #[cfg(test)]
 mod tests;
+mod tree;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use anabranch_core::Command;
+use anabranch_core::{Command, Context};
 use parking_lot::{Mutex, RwLock};
 
+#[cfg(test)]
+pub(crate) use directory::without_terms;
 pub use frontier::{Frontier, Head};
-pub use place::{BundlePlace, Direction, EntryPlace, StreamPlace, Wanted};
+pub use place::{BundlePlace, Candidates, Direction, EntryPlace, StreamPlace, Wanted};
 
-use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::recent::Recent;
+use crate::disk::{Disk, OpenMode};
 use block::FileTag;
 
+use file::{BlockFile, Files, Source};
+use merge::Merge;
+use part::Part;
 use rows::{NameHash, Rows, SegmentRows, name_hash};
-use sealed::{BlockCache, IndexFile, SealedPart, Source};
+use summary::Summary;
 use tail::Tail;
 
 /// Reason why a look-up or an index file failed. The log itself is not affected.
@@ -69,7 +83,7 @@ pub enum IndexError {
 pub struct IndexOptions {
     /// Id of the log, as in its segments. Index files of another log are ignored.
     pub log_id: [u8; 16],
-    /// Bytes of index blocks that stay in memory.
+    /// Bytes of index blocks and directories that stay in memory.
     pub cache_bytes: usize,
 }
 
@@ -80,22 +94,21 @@ pub struct EventIndex {
 }
 
 struct Shared {
-    disk: Arc<dyn Disk>,
+    files: Arc<Files>,
     dir: PathBuf,
     log_id: [u8; 16],
     hash: NameHash,
-    blocks: Arc<BlockCache>,
-    /// Index files that were read recently.
-    recent: Arc<Recent<u64, Arc<dyn DiskFile>>>,
     state: RwLock<State>,
     /// Held while a file is written, so that there is one write at a time. Readers do not wait for it.
     writing: Mutex<()>,
-    writes: AtomicU64,
+    merge: Mutex<Option<Merge>>,
 }
 
 struct State {
     /// Oldest first, without gaps.
-    sealed: Vec<Arc<SealedPart>>,
+    sealed: Vec<Arc<Part>>,
+    /// Oldest first. They do not overlap, but there may be gaps.
+    summaries: Vec<Arc<Summary>>,
     tail: Tail,
 }
 
@@ -132,15 +145,13 @@ impl EventIndex {
     ) -> Self {
         let tail = Tail::new(Rows::new(Frontier::default(), 0), 0, hash);
         let shared = Shared {
-            disk,
+            files: Arc::new(Files::new(disk, options.cache_bytes)),
             dir: dir.to_owned(),
             log_id: options.log_id,
             hash,
-            blocks: Arc::new(BlockCache::new(options.cache_bytes)),
-            recent: Arc::default(),
-            state: RwLock::new(State { sealed: Vec::new(), tail }),
+            state: RwLock::new(State { sealed: Vec::new(), summaries: Vec::new(), tail }),
             writing: Mutex::new(()),
-            writes: AtomicU64::new(0),
+            merge: Mutex::new(None),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -192,7 +203,7 @@ impl EventIndex {
     /// segment, range or history. The caller then rebuilds it.
     pub fn load(&self, first_entry: u64, end_entry: u64) -> bool {
         let shared = &self.shared;
-        if let Err(error) = shared.disk.open(&shared.path(first_entry), OpenMode::Read) {
+        if let Err(error) = shared.files.disk.open(&shared.path(first_entry), OpenMode::Read) {
             if error.kind() != std::io::ErrorKind::NotFound {
                 tracing::warn!(
                     segment = first_entry,
@@ -202,7 +213,7 @@ impl EventIndex {
             }
             return false;
         }
-        let part = match shared.part(shared.file(first_entry), first_entry) {
+        let part = match Part::read(shared.file(first_entry)) {
             Ok(part) => part,
             Err(error) => {
                 tracing::warn!(
@@ -214,11 +225,11 @@ impl EventIndex {
             }
         };
         let mut state = shared.state.write();
-        let follows = state.is_next(first_entry) && part.directory.start == state.tail.rows.start;
-        if part.end_entry != end_entry || !follows {
+        let follows = state.is_next(first_entry) && *part.span.start == state.tail.rows.start;
+        if part.span.entries.end != end_entry || !follows {
             return false;
         }
-        state.adopt(Arc::new(part), shared.hash);
+        state.adopt(part, shared.hash);
         true
     }
 
@@ -228,8 +239,8 @@ impl EventIndex {
     /// [next](Self::is_next).
     pub fn scan(&self, first_entry: u64) -> Option<Scan> {
         let state = self.shared.state.read();
-        let start = match state.sealed.iter().find(|part| part.first_entry() == first_entry) {
-            Some(part) => part.directory.start.clone(),
+        let start = match state.part(first_entry) {
+            Some(part) => Frontier::clone(&part.span.start),
             None if state.is_next(first_entry) => state.tail.rows.start.clone(),
             None => return None,
         };
@@ -239,9 +250,45 @@ impl EventIndex {
 
     /// Returns one past the last entry of the indexed segment that starts at `first_entry`.
     pub fn segment_end(&self, first_entry: u64) -> Option<u64> {
+        Some(self.part(first_entry)?.span.entries.end)
+    }
+
+    /// Returns the events that the log held before the indexed segment that starts at `first_entry`.
+    pub fn held_before(&self, first_entry: u64) -> Option<Context> {
+        Some(self.part(first_entry)?.span.start.held())
+    }
+
+    /// Returns the number of blocks and directories that were asked for so far, cached or not.
+    pub fn blocks_asked(&self) -> u64 {
+        self.shared.files.asked.load(Ordering::Relaxed)
+    }
+
+    fn part(&self, first_entry: u64) -> Option<Arc<Part>> {
+        self.shared.state.read().part(first_entry).cloned()
+    }
+
+    /// Returns the entries of the first segment from `entry` on whose index file had no terms when it was last seen.
+    pub(crate) fn next_without_terms(&self, entry: u64) -> Option<Range<u64>> {
         let state = self.shared.state.read();
-        let part = state.sealed.iter().find(|part| part.first_entry() == first_entry)?;
-        Some(part.end_entry)
+        let part = state.sealed[state.nth_of(entry)..].iter().find(|part| !part.has_terms())?;
+        Some(part.span.entries.clone())
+    }
+
+    /// Reads the directory of an index file. Returns true if the file has terms.
+    pub(crate) fn has_terms(&self, first_entry: u64) -> Result<bool, IndexError> {
+        self.part(first_entry).map_or(Ok(false), |part| Ok(part.open()?.directory.terms.is_some()))
+    }
+
+    /// Replaces a whole index file. Unlike [`install`](Self::install), it fails if the disk does.
+    pub(crate) fn upgrade(&self, scan: Scan, end_entry: u64) -> Result<(), IndexError> {
+        let segment = scan.rows.first_entry;
+        if self.part(segment).is_none_or(|part| *part.span.end != scan.frontier) {
+            return Err(IndexError::Damaged { segment, what: "frontier" });
+        }
+        let bytes = self.shared.build(scan.rows.of_segment(end_entry));
+        let _writing = self.shared.writing.lock();
+        self.put(self.shared.write(segment, &bytes)?);
+        Ok(())
     }
 
     /// Writes and loads the index of a sealed segment whose entries before `end_entry` were scanned. The
@@ -260,16 +307,20 @@ impl EventIndex {
                 "failed to write an index file; this index stays in memory until the next start"
             );
             let source = Source::Memory(bytes.into());
-            self.shared.part(source, first_entry).expect("just built")
+            Part::read(self.shared.file_in(source, first_entry)).expect("just built")
         });
+        self.put(part);
+    }
+
+    fn put(&self, part: Part) {
         let mut state = self.shared.state.write();
-        let part = Arc::new(part);
-        match state.sealed.iter().position(|held| held.first_entry() == first_entry) {
-            Some(nth) => state.sealed[nth] = part,
-            None => state.adopt(part, self.shared.hash),
-        }
+        let nth = state.nth_of(part.span.entries.start);
+        let Some(held) = state.sealed.get_mut(nth) else {
+            return state.adopt(part, self.shared.hash);
+        };
+        let old = std::mem::replace(held, Arc::new(part));
         drop(state);
-        self.shared.blocks.forget(|(segment, _, _)| *segment == first_entry);
+        old.file.forget();
     }
 
     /// Uses the scanned rows of the newest entries, before `end_entry`, as the part that is not sealed yet.
@@ -301,8 +352,8 @@ impl EventIndex {
         let bytes = self.shared.build(rows);
         let part = self.shared.write(first_entry, &bytes)?;
         let mut state = self.shared.state.write();
-        state.tail.drop_before(end_entry, part.directory.end.clone());
-        state.sealed.push(Arc::new(part));
+        state.tail.drop_before(end_entry, Frontier::clone(&part.span.end));
+        state.push(part);
         Ok(true)
     }
 }
@@ -312,54 +363,78 @@ impl State {
         self.sealed.is_empty() || self.tail.rows.first_entry == first_entry
     }
 
-    fn adopt(&mut self, part: Arc<SealedPart>, hash: NameHash) {
+    /// Returns the number of parts that end before `entry`.
+    fn nth_of(&self, entry: u64) -> usize {
+        self.sealed.partition_point(|part| part.span.entries.end <= entry)
+    }
+
+    fn part(&self, first_entry: u64) -> Option<&Arc<Part>> {
+        self.sealed
+            .get(self.nth_of(first_entry))
+            .filter(|part| part.span.entries.start == first_entry)
+    }
+
+    fn push(&mut self, mut part: Part) {
+        if let Some(last) = self.sealed.last() {
+            // The two are equal, so one copy is enough.
+            part.span.start = last.span.end.clone();
+        }
+        self.sealed.push(Arc::new(part));
+    }
+
+    fn adopt(&mut self, part: Part, hash: NameHash) {
         assert!(self.tail.rows.entries.is_empty(), "files are loaded before anything is fed");
-        let end = part.directory.end.clone();
-        let end_entry = part.end_entry;
-        self.sealed.push(part);
+        let end = Frontier::clone(&part.span.end);
+        let end_entry = part.span.entries.end;
+        self.push(part);
         self.tail = Tail::new(Rows::new(end, end_entry), end_entry, hash);
     }
 }
 
+fn file_name(first_entry: u64) -> String {
+    format!("{first_entry:020}.idx")
+}
+
 impl Shared {
     fn path(&self, first_entry: u64) -> PathBuf {
-        self.dir.join(format!("{first_entry:020}.idx"))
+        self.dir.join(file_name(first_entry))
     }
 
     fn build(&self, rows: SegmentRows) -> Vec<u8> {
         directory::build_file(self.log_id, rows)
     }
 
-    fn file(&self, first_entry: u64) -> Source {
-        let path = self.path(first_entry);
-        let disk = Arc::clone(&self.disk);
-        Source::File(IndexFile { path, disk, recent: Arc::clone(&self.recent) })
+    fn file(&self, first_entry: u64) -> BlockFile {
+        self.file_in(Source::Path(self.path(first_entry)), first_entry)
     }
 
-    fn part(&self, source: Source, first_entry: u64) -> Result<SealedPart, IndexError> {
-        let tag = FileTag { log_id: self.log_id, first_entry };
-        let write = self.writes.fetch_add(1, Ordering::Relaxed);
-        SealedPart::open(source, tag, write, self.blocks.clone())
+    fn file_in(&self, source: Source, first_entry: u64) -> BlockFile {
+        BlockFile::new(&self.files, FileTag { log_id: self.log_id, first_entry }, source)
+    }
+
+    /// Removes a file that is not needed. If that fails, the next start tries again.
+    fn remove(&self, name: &str) {
+        let _ = self.files.disk.remove(&self.dir.join(name));
     }
 
     /// Writes an index file under a temporary name, syncs it, and only then renames it.
-    fn write(&self, first_entry: u64, bytes: &[u8]) -> Result<SealedPart, IndexError> {
+    fn write(&self, first_entry: u64, bytes: &[u8]) -> Result<Part, IndexError> {
         let path = self.path(first_entry);
         let new = path.with_extension("idx-new");
         let write = || {
-            let file = self.disk.open(&new, OpenMode::ReadWrite)?;
+            let file = self.files.disk.open(&new, OpenMode::ReadWrite)?;
             file.set_len(0)?;
             file.write_all_at(0, &[bytes])?;
             file.sync()?;
             drop(file);
-            self.disk.rename(&new, &path)?;
-            self.disk.sync_dir(&self.dir)
+            self.files.disk.rename(&new, &path)?;
+            self.files.disk.sync_dir(&self.dir)
         };
         write().map_err(|source| {
             // The unfinished file would only take space.
-            let _ = self.disk.remove(&new);
+            let _ = self.files.disk.remove(&new);
             IndexError::Io { action: "write the index of", segment: first_entry, source }
         })?;
-        self.part(self.file(first_entry), first_entry)
+        Part::read(self.file(first_entry))
     }
 }

@@ -1,5 +1,7 @@
 //! Results of the index: places of events, bundles and entries in the log.
 
+use std::ops::Range;
+
 use anabranch_core::{Chain, Seq, Stamp};
 
 /// Direction of a read.
@@ -9,6 +11,32 @@ pub enum Direction {
     Forward,
     /// From newer to older.
     Backward,
+}
+
+impl Direction {
+    /// Returns rising `items` in this direction.
+    pub(crate) fn order<T>(
+        self,
+        mut items: impl DoubleEndedIterator<Item = T>,
+    ) -> impl Iterator<Item = T> {
+        std::iter::from_fn(move || match self {
+            Self::Forward => items.next(),
+            Self::Backward => items.next_back(),
+        })
+    }
+
+    /// Returns the number of `range` that comes first in this direction.
+    pub(crate) fn first(self, range: &Range<u64>) -> Option<u64> {
+        self.order(range.clone()).next()
+    }
+
+    /// Maps positions to numbers that rise in this direction, and back.
+    pub(crate) fn mirror(self, range: Range<u64>) -> Range<u64> {
+        match self {
+            Self::Forward => range,
+            Self::Backward => !range.end..!range.start,
+        }
+    }
 }
 
 /// A log entry that holds events.
@@ -25,6 +53,11 @@ pub struct EntryPlace {
 }
 
 impl EntryPlace {
+    /// Returns the place of `entry` among sorted `places`.
+    pub(crate) fn find(places: &[Self], entry: u64) -> Option<Self> {
+        places.binary_search_by_key(&entry, |place| place.entry).ok().map(|nth| places[nth])
+    }
+
     /// Returns one past the position of its last event.
     pub fn end_position(&self) -> u64 {
         self.position + u64::from(self.events)
@@ -61,8 +94,8 @@ pub struct BundlePlace {
     pub bytes: u32,
 }
 
-/// A name to search for. The search skips segments that cannot hold it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Names to search for.
+#[derive(Clone, Copy)]
 pub enum Wanted<'a> {
     /// Events of this stream.
     Stream(&'a str),
@@ -70,6 +103,19 @@ pub enum Wanted<'a> {
     Category(&'a str),
     /// Events of this type.
     Kind(&'a str),
+    /// Events of the categories that the function accepts.
+    Categories(&'a (dyn Fn(&str) -> bool + Sync)),
+    /// Events of the types that the function accepts.
+    Kinds(&'a (dyn Fn(&str) -> bool + Sync)),
+}
+
+/// Result of a search by names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidates {
+    /// Positions that may match, in the direction of the search. Runs are not empty, and do not overlap.
+    pub runs: Vec<Range<u64>>,
+    /// Positions that are not searched yet.
+    pub rest: Range<u64>,
 }
 
 /// Place from which a search for a stream's events continues.
@@ -88,7 +134,7 @@ pub(crate) struct StreamSeek {
 impl StreamSeek {
     /// Returns the key (revision, position) after which the places of one part are wanted, exclusive. `part`
     /// is the range of positions in that part.
-    pub(crate) fn bound(&self, part: &std::ops::Range<u64>) -> Option<(u64, u64)> {
+    pub(crate) fn bound(&self, part: &Range<u64>) -> Option<(u64, u64)> {
         let after = self.after.filter(|place| part.contains(&place.position))?;
         Some((after.revision, after.position))
     }

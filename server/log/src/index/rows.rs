@@ -1,13 +1,15 @@
 //! Facts about consecutive log entries, in the order of the log. They are the input of an index file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anabranch_core::{Command, EventRef, Origin, Seq, Stamp, event};
 
 use super::frontier::{Frontier, Head, raised_to};
-use super::place::{BundlePlace, EntryPlace, Wanted};
+use super::place::{BundlePlace, EntryPlace};
+use super::postings::{Postings, SegmentTerms};
 use super::tables::StreamRow;
+use super::terms::{ByField, Field};
 
 /// Hash function for names. A parameter, so that tests can make names collide.
 pub(crate) type NameHash = fn(&str) -> u64;
@@ -15,15 +17,6 @@ pub(crate) type NameHash = fn(&str) -> u64;
 /// The hash function used outside tests. Index files depend on it, so changing it needs a new file version.
 pub(crate) fn name_hash(name: &str) -> u64 {
     xxhash_rust::xxh3::xxh3_64(name.as_bytes())
-}
-
-/// Returns the key of a name in filters. Streams, categories and types have different keys.
-pub(crate) fn filter_key(wanted: Wanted<'_>, hash: NameHash) -> u64 {
-    match wanted {
-        Wanted::Stream(name) => hash(name),
-        Wanted::Category(name) => hash(name) ^ 0x9e37_79b9_7f4a_7c15,
-        Wanted::Kind(name) => hash(name) ^ 0xc2b2_ae3d_27d4_eb4f,
-    }
 }
 
 /// The input of one index file: the rows up to the end of a segment, without later ones.
@@ -36,8 +29,7 @@ pub(crate) struct SegmentRows {
     pub(crate) entries: Vec<EntryPlace>,
     /// Not sorted yet.
     pub(crate) streams: Vec<StreamRow>,
-    /// Distinct filter keys of categories and types.
-    pub(crate) names: BTreeSet<u64>,
+    pub(crate) terms: SegmentTerms,
     pub(crate) bundles: Vec<(Origin, Vec<BundlePlace>)>,
 }
 
@@ -46,8 +38,6 @@ pub(crate) struct SegmentRows {
 pub(crate) struct EventRow {
     pub(crate) stream: u64,
     pub(crate) revision: u64,
-    category: u64,
-    kind: u64,
 }
 
 /// Rows of the accepted commands, from entry `first_entry` on.
@@ -59,6 +49,7 @@ pub(crate) struct Rows {
     pub(crate) first_entry: u64,
     pub(crate) entries: Vec<EntryPlace>,
     pub(crate) events: Vec<EventRow>,
+    pub(crate) postings: ByField<Postings>,
     pub(crate) bundles: BTreeMap<Origin, Vec<BundlePlace>>,
     /// Stamps to which commands without events raised the log's last stamp, by entry.
     promises: Vec<(u64, Stamp)>,
@@ -71,6 +62,7 @@ impl Rows {
             first_entry,
             entries: Vec::new(),
             events: Vec::new(),
+            postings: Field::ALL.map(Postings::new),
             bundles: BTreeMap::new(),
             promises: Vec::new(),
         }
@@ -109,11 +101,15 @@ impl Rows {
                 |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
             let mut revisions = placed.revisions.iter().copied();
             for events in requests.iter().flat_map(|request| request.events.chunk_by(alike)) {
-                let stream = filter_key(Wanted::Stream(events[0].stream), hash);
-                let category =
-                    filter_key(Wanted::Category(event::category(events[0].stream)), hash);
-                let kind = filter_key(Wanted::Kind(events[0].kind), hash);
-                let row = |revision| EventRow { stream, revision, category, kind };
+                let EventRef { stream, kind, .. } = events[0];
+                let run = self.end_position()..self.end_position() + events.len() as u64;
+                for (postings, name) in
+                    self.postings.iter_mut().zip([event::category(stream), kind])
+                {
+                    postings.push(name, run.clone(), position, hash);
+                }
+                let stream = hash(stream);
+                let row = |revision| EventRow { stream, revision };
                 self.events.extend(revisions.by_ref().take(events.len()).map(row));
             }
         }
@@ -136,15 +132,6 @@ impl Rows {
             position,
         };
         let streams = (start..).zip(events).map(row).collect();
-        let mut names = BTreeSet::new();
-        let mut last = None;
-        for row in events {
-            // Nearly all events have the same category and type as the one before.
-            if last != Some((row.category, row.kind)) {
-                last = Some((row.category, row.kind));
-                names.extend([row.category, row.kind]);
-            }
-        }
         let bundles = self.bundles.iter().map(|(origin, places)| {
             let count = places.partition_point(|place| place.entry < end);
             (origin.clone(), places[..count].to_vec())
@@ -158,7 +145,7 @@ impl Rows {
             entry_range: self.first_entry..end,
             entries,
             streams,
-            names,
+            terms: SegmentTerms::new(&self.postings, start..next_position),
             bundles,
         }
     }
@@ -168,6 +155,7 @@ impl Rows {
         let events = start.next_position - self.start.next_position;
         self.entries.drain(..self.entries_before(end));
         self.events.drain(..events as usize);
+        self.postings.iter_mut().for_each(|postings| postings.drop_before(start.next_position));
         self.promises.drain(..self.promises_before(end));
         for places in self.bundles.values_mut() {
             let count = places.partition_point(|place| place.entry < end);
@@ -203,16 +191,6 @@ impl Rows {
         let promises = promises.iter().map(|(_, stamp)| *stamp);
         end.stamp = events.chain(promises).fold(end.stamp, Stamp::max);
         end
-    }
-
-    /// Returns the number of consecutive events from `from` on that have none of `keys`, at most `limit`.
-    pub(crate) fn without(&self, from: u64, keys: &[u64], limit: usize) -> u64 {
-        let Some(first) = from.checked_sub(self.start.next_position) else { return 0 };
-        let rows = self.events.get(first as usize..).unwrap_or_default();
-        let has = |row: &EventRow| {
-            keys.iter().any(|key| [row.stream, row.category, row.kind].contains(key))
-        };
-        rows.iter().take(limit).take_while(|row| !has(row)).count() as u64
     }
 
     /// Returns the entry that holds `position`, which must be among the rows.

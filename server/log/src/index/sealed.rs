@@ -1,123 +1,31 @@
 //! The index of one sealed segment: an immutable file that stays mostly on disk.
 
-use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Reader};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Origin, Seq, Stamp};
-use bytes::Bytes;
 
 use super::IndexError;
-use super::block::{BlockAt, FileTag};
-use super::directory::{Directory, HEADER_BYTES, Header};
+use super::block::BlockAt;
+use super::directory::Directory;
+use super::file::{BlockFile, Caching};
 use super::filter;
 use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek};
-use super::rows::bundles_from;
+use super::rows::{NameHash, bundles_from};
+use super::runs::Union;
 use super::tables::{BundleBlock, StreamRow, read_bundles, read_entries, read_streams};
-use crate::cache::ClockCache;
-use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
-use crate::recent::Recent;
+use super::terms::{KEY_BITS, Probe, Terms, key_of};
+use super::tree::{Row, Walk};
 
-/// Blocks of index files. The key is the segment, the number of the file's write, and the offset.
-pub(crate) type BlockCache = ClockCache<BlockKey, Bytes>;
-type BlockKey = (u64, u64, u32);
-
-/// Source of an index's bytes.
-pub(crate) enum Source {
-    /// A file.
-    File(IndexFile),
-    /// Memory, because the disk had no room for the file.
-    Memory(Bytes),
+/// An index file with its directory.
+pub(crate) struct SealedPart<'a> {
+    pub(crate) file: &'a BlockFile,
+    pub(crate) directory: Arc<Directory>,
 }
 
-/// An index file. There is one for each segment, so each is only opened when it is read.
-pub(crate) struct IndexFile {
-    pub(crate) path: PathBuf,
-    pub(crate) disk: Arc<dyn Disk>,
-    /// Recently read files, by the number of the write that created them.
-    pub(crate) recent: Arc<Recent<u64, Arc<dyn DiskFile>>>,
-}
-
-/// The index of a sealed segment.
-pub(crate) struct SealedPart {
-    source: Source,
-    tag: FileTag,
-    /// Number that tells rewritten files of the same segment apart in the caches.
-    write: u64,
-    pub(crate) end_entry: u64,
-    pub(crate) directory: Directory,
-    blocks: Arc<BlockCache>,
-}
-
-impl IndexFile {
-    fn open(&self, write: u64) -> io::Result<Arc<dyn DiskFile>> {
-        self.recent.get(write, || self.disk.open(&self.path, OpenMode::Read))
-    }
-}
-
-impl Source {
-    fn read(&self, write: u64, range: Range<u64>) -> io::Result<Bytes> {
-        match self {
-            Self::File(file) => {
-                let mut bytes = vec![0; (range.end - range.start) as usize];
-                file.open(write)?.read_exact_at(range.start, &mut bytes)?;
-                Ok(bytes.into())
-            }
-            Self::Memory(bytes) if range.end <= bytes.len() as u64 => {
-                Ok(bytes.slice(range.start as usize..range.end as usize))
-            }
-            Self::Memory(_) => Err(io::ErrorKind::UnexpectedEof.into()),
-        }
-    }
-
-    fn len(&self, write: u64) -> io::Result<u64> {
-        match self {
-            Self::File(file) => file.open(write)?.len(),
-            Self::Memory(bytes) => Ok(bytes.len() as u64),
-        }
-    }
-}
-
-impl SealedPart {
-    /// Opens an index, and reads its header and directory.
-    ///
-    /// # Errors
-    /// [`IndexError::Damaged`] if header or directory are not the ones written for this segment;
-    /// [`IndexError::Io`] if too many files are open.
-    pub(crate) fn open(
-        source: Source,
-        tag: FileTag,
-        write: u64,
-        blocks: Arc<BlockCache>,
-    ) -> Result<Self, IndexError> {
-        let segment = tag.first_entry;
-        let damaged = |what| IndexError::Damaged { segment, what };
-        let io = |error| unreadable(segment, "header or directory", error);
-        let len = source.len(write).map_err(io)?;
-        let header_end = HEADER_BYTES as u64;
-        if len < header_end {
-            return Err(damaged("header"));
-        }
-        let header = Header::decode(source.read(write, 0..header_end).map_err(io)?, tag);
-        let header = header.ok_or(damaged("header"))?;
-        if header.directory.range().end != len {
-            return Err(damaged("length"));
-        }
-        let bytes = source.read(write, header.directory.range()).map_err(io)?;
-        if tag.check(header.directory.range().start, &bytes) != header.directory_check {
-            return Err(damaged("directory"));
-        }
-        let directory = Directory::decode(bytes).map_err(|_| damaged("directory"))?;
-        Ok(Self { source, tag, write, end_entry: header.end_entry, directory, blocks })
-    }
-
-    pub(crate) fn first_entry(&self) -> u64 {
-        self.tag.first_entry
-    }
-
+impl SealedPart<'_> {
     /// Returns the positions of the events in the segment.
     pub(crate) fn positions(&self) -> Range<u64> {
         self.directory.start.next_position..self.directory.end.next_position
@@ -270,7 +178,7 @@ impl SealedPart {
     /// Returns the bundle that contains an event, if its block is in the cache.
     pub(crate) fn bundle_at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundlePlace> {
         let block = self.bundle_blocks(origin, seq).first()?;
-        let mut reader = Reader::new(self.blocks.find(&self.key(block.at))?);
+        let mut reader = Reader::new(self.file.cached(block.at)?);
         bundles_from(&read_bundles(block, &mut reader).ok()?, seq, 1).into_iter().next()
     }
 
@@ -282,6 +190,103 @@ impl SealedPart {
         &blocks[blocks.partition_point(|block| block.first <= from).saturating_sub(1)..]
     }
 
+    /// Returns the place of an entry, if it has events.
+    pub(crate) fn entry(&self, entry: u64) -> Result<Option<EntryPlace>, IndexError> {
+        let after = self.directory.entries.partition_point(|block| block.entry <= entry);
+        let Some(nth) = after.checked_sub(1) else { return Ok(None) };
+        Ok(EntryPlace::find(&self.entry_rows(nth)?, entry))
+    }
+
+    /// Returns the next sequence number of `origin` before `entry` was applied.
+    pub(crate) fn seq_at(&self, origin: &Origin, entry: u64) -> Result<Seq, IndexError> {
+        let mut seq = self.directory.end.head(origin).next;
+        let mut blocks = self.bundle_blocks(origin, Seq(0));
+        while !blocks.is_empty() {
+            let (before, rest) = blocks.split_at(blocks.len() / 2);
+            match self.bundle_rows(&rest[0])?.iter().find(|place| place.entry >= entry) {
+                Some(place) => (seq, blocks) = (place.first, before),
+                None => blocks = &rest[1..],
+            }
+        }
+        Ok(seq)
+    }
+
+    /// Adds the positions that may match a probe.
+    pub(crate) fn find(
+        &self,
+        probe: Probe<'_>,
+        hash: NameHash,
+        union: &mut Union,
+    ) -> Result<(), IndexError> {
+        match (probe, &self.directory.terms) {
+            (Probe::Stream(hash) | Probe::Name(_, hash), _) if !self.may_contain(hash)? => {}
+            (Probe::Stream(hash), _) => self.find_stream(hash, union)?,
+            (_, None) => union.add_all(),
+            (_, Some(terms)) => match terms.keys(self.file, probe, hash)? {
+                Some(keys) => keys.iter().try_for_each(|key| self.find_term(terms, *key, union))?,
+                None => union.add_all(),
+            },
+        }
+        Ok(())
+    }
+
+    fn find_term(&self, terms: &Terms, key: u64, union: &mut Union) -> Result<(), IndexError> {
+        let base = self.positions().start;
+        let run = |row: &Row| base + row.at..base + row.at + row.high + 1;
+        let window = union.window();
+        let direction = union.direction;
+        let is_before = &|row: &Row| match direction {
+            _ if row.key != key => row.key < key,
+            Direction::Forward => run(row).end <= window.start,
+            Direction::Backward => run(row).start < window.end,
+        };
+        let walk = Walk { file: self.file, caching: Caching::Keep, direction, is_before };
+        let mut take = union.list();
+        terms.tree.walk(&walk, &mut |row| row.key == key && take(run(&row))).map(drop)
+    }
+
+    fn find_stream(&self, hash: u64, union: &mut Union) -> Result<(), IndexError> {
+        if !self.directory.is_by_position {
+            let all =
+                self.stream_forward(&StreamSeek { hash, revision: 0, after: None }, usize::MAX)?;
+            union.add_unsorted(all.iter().map(|row| row.position).collect());
+            return Ok(());
+        }
+        let blocks = &self.directory.streams;
+        let before =
+            |end| blocks.partition_point(|of| (of.first.hash, of.first.position) < (hash, end));
+        let window = union.window();
+        let direction = union.direction;
+        let mut take = union.list();
+        for nth in direction.order(before(window.start).saturating_sub(1)..before(window.end)) {
+            let rows = self.stream_rows(nth, hash)?;
+            if !direction.order(rows.iter()).all(|row| take(row.position..row.position + 1)) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the streams and terms in a range of keys, with their revisions. Terms have the revision 0.
+    pub(crate) fn keys(
+        &self,
+        keys: &Range<u64>,
+        visit: &mut impl FnMut(u64, u64),
+    ) -> Result<(), IndexError> {
+        let blocks = &self.directory.streams;
+        let before = |key| blocks.partition_point(|block| key_of(block.first.hash) < key);
+        let first_hash = |key: u64| key.checked_mul(1 << (64 - KEY_BITS));
+        let Some(least) = first_hash(keys.start) else { return Ok(()) };
+        let most = first_hash(keys.end).map_or(u64::MAX, |end| end - 1);
+        for block in &blocks[before(keys.start).saturating_sub(1)..before(keys.end)] {
+            self.file.decode(block.at, "streams", Caching::Skip, |reader| {
+                read_streams(least..=most, 0, reader, |row| visit(key_of(row.hash), row.revision))
+            })?;
+        }
+        let Some(terms) = &self.directory.terms else { return Ok(()) };
+        terms.rows(self.file, keys, &mut |row| visit(row.key, 0))
+    }
+
     /// Returns true if the segment may hold the name with this filter key.
     pub(crate) fn may_contain(&self, key: u64) -> Result<bool, IndexError> {
         if planted::is(Bug::FilterDenies) && key.is_multiple_of(4) {
@@ -289,7 +294,7 @@ impl SealedPart {
         }
         let pages = &self.directory.filter;
         let Some(at) = pages.get(filter::page_of(key, pages.len())) else { return Ok(true) };
-        Ok(filter::may_contain(&self.block(*at, "filter")?, key))
+        Ok(filter::may_contain(&self.file.block(*at, "filter", Caching::Keep)?, key))
     }
 
     fn entry_rows(&self, nth: usize) -> Result<Vec<EntryPlace>, IndexError> {
@@ -301,7 +306,7 @@ impl SealedPart {
         let base = self.directory.start.next_position;
         self.table(self.directory.streams[nth].at, "streams", |reader| {
             let mut rows = Vec::new();
-            read_streams(hash, base, reader, &mut rows)?;
+            read_streams(hash..=hash, base, reader, |row| rows.push(row))?;
             Ok(rows)
         })
     }
@@ -316,40 +321,6 @@ impl SealedPart {
         what: &'static str,
         read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
     ) -> Result<T, IndexError> {
-        let mut reader = Reader::new(self.block(at, what)?);
-        read(&mut reader).map_err(|_| IndexError::Damaged { segment: self.first_entry(), what })
+        self.file.decode(at, what, Caching::Keep, read)
     }
-
-    fn block(&self, at: BlockAt, what: &'static str) -> Result<Bytes, IndexError> {
-        let segment = self.first_entry();
-        let key = self.key(at);
-        if let Some(block) = self.blocks.find(&key) {
-            return Ok(block);
-        }
-        let read = self.source.read(self.write, at.range());
-        let bytes = read.map_err(|error| unreadable(segment, what, error))?;
-        let damaged = IndexError::Damaged { segment, what };
-        let block = self.tag.open_block(at, bytes).ok_or(damaged)?;
-        self.blocks.keep(key, block.clone(), at.len as usize + 64);
-        Ok(block)
-    }
-
-    fn key(&self, at: BlockAt) -> BlockKey {
-        (self.first_entry(), self.write, at.offset)
-    }
-}
-
-/// Classifies a read error. A file that cannot be read is rebuilt like a damaged one, because it is derived.
-/// But if only too many files are open, it is not rebuilt: that would need even more of them.
-fn unreadable(segment: u64, what: &'static str, error: io::Error) -> IndexError {
-    if is_out_of_files(&error) {
-        return IndexError::Io { action: "read the index of", segment, source: error };
-    }
-    tracing::warn!(
-        segment,
-        what,
-        %error,
-        "failed to read an index file; it will be rebuilt from the log"
-    );
-    IndexError::Damaged { segment, what }
 }

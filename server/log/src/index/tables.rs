@@ -4,6 +4,8 @@
 //! difference from the row before. The first row of a block starts from the values in the directory, or from
 //! zero.
 
+use std::ops::RangeInclusive;
+
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::{Chain, Seq, Stamp};
 
@@ -143,12 +145,12 @@ fn write_run(base: u64, run: &[StreamRow], content: &mut Vec<u8>) {
     }
 }
 
-/// Appends the rows of `hash` in a block to `out`, in order.
+/// Visits the rows of `hashes` in a block, in order.
 pub(crate) fn read_streams(
-    hash: u64,
+    hashes: RangeInclusive<u64>,
     base: u64,
     reader: &mut Reader,
-    out: &mut Vec<StreamRow>,
+    mut visit: impl FnMut(StreamRow),
 ) -> Result<(), DecodeError> {
     let mut run_hash = 0u64;
     while !reader.is_empty() {
@@ -158,11 +160,11 @@ pub(crate) fn read_streams(
         let mut position = base;
         for revision in first..first.saturating_add(count) {
             position += reader.varint("position")?;
-            if run_hash == hash {
-                out.push(StreamRow { hash, revision, position });
+            if hashes.contains(&run_hash) {
+                visit(StreamRow { hash: run_hash, revision, position });
             }
         }
-        if run_hash > hash {
+        if run_hash > *hashes.end() {
             return Ok(());
         }
     }

@@ -9,6 +9,8 @@ use hashbrown::hash_table::Entry;
 use super::frontier::Frontier;
 use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek};
 use super::rows::{NameHash, Rows, bundles_from};
+use super::runs::Union;
+use super::terms::Probe;
 
 /// Number of events whose streams are looked up together, so that the waits for memory overlap.
 const FETCHED_TOGETHER: usize = 32;
@@ -22,6 +24,8 @@ pub(crate) struct Tail {
     pub(crate) end_entry: u64,
     /// For each stream hash, the indexes of its events in `rows.events`, ordered by revision, then position.
     streams: HashTable<(u64, Events)>,
+    /// True if the events of each stream hash are ordered by position too.
+    is_by_position: bool,
     /// Random hash seed. Clients choose the names, and can compute their hashes.
     hasher: RandomState,
     hash: NameHash,
@@ -55,7 +59,8 @@ impl Tail {
     pub(crate) fn new(rows: Rows, end_entry: u64, hash: NameHash) -> Self {
         let frontier = rows.end();
         let (streams, hasher) = Default::default();
-        let mut tail = Self { rows, frontier, end_entry, streams, hasher, hash };
+        let mut tail =
+            Self { rows, frontier, end_entry, streams, is_by_position: true, hasher, hash };
         tail.index_events(0);
         tail
     }
@@ -78,6 +83,7 @@ impl Tail {
         self.rows.drop_before(end, start);
         // The next segment will need about as much room, and growing hashes every stream again.
         let streams = self.streams.len();
+        self.is_by_position = true;
         self.streams.clear();
         self.streams.shrink_to(streams, |(stream, _)| self.hasher.hash_one(stream));
         self.index_events(0);
@@ -111,6 +117,7 @@ impl Tail {
                 let known = events.as_slice();
                 let is_last = known.last().is_none_or(after);
                 let place = if is_last { known.len() } else { known.partition_point(after) };
+                self.is_by_position &= is_last;
                 events.insert(place, nth as u32);
             }
         }
@@ -138,11 +145,7 @@ impl Tail {
         direction: Direction,
         limit: usize,
     ) -> Vec<StreamPlace> {
-        let found =
-            self.streams.find(self.hasher.hash_one(seek.hash), |(stream, _)| *stream == seek.hash);
-        let Some(events) = found.map(|(_, events)| events.as_slice()) else {
-            return Vec::new();
-        };
+        let events = self.events_of(seek.hash);
         let start = self.rows.start.next_position;
         let place = |nth: &u32| {
             let position = start + u64::from(*nth);
@@ -167,6 +170,35 @@ impl Tail {
                 events[..end].iter().rev().take(limit).map(place).collect()
             }
         }
+    }
+
+    fn events_of(&self, hash: u64) -> &[u32] {
+        let found = self.streams.find(self.hasher.hash_one(hash), |(stream, _)| *stream == hash);
+        found.map_or(&[], |(_, events)| events.as_slice())
+    }
+
+    /// Adds the positions that may match a probe. `accepted` has the hashes of the names that its predicate accepts.
+    pub(crate) fn find(&self, probe: Probe<'_>, accepted: &[u64], union: &mut Union) {
+        let postings = &self.rows.postings;
+        let position = |nth: &u32| self.rows.start.next_position + u64::from(*nth);
+        let run = |nth: &u32| position(nth)..position(nth) + 1;
+        match probe {
+            Probe::Stream(hash) if self.is_by_position => {
+                union.add(union.within(self.events_of(hash), run).iter().map(run));
+            }
+            Probe::Stream(hash) => {
+                union.add_unsorted(self.events_of(hash).iter().map(position).collect())
+            }
+            Probe::Name(field, hash) => postings[field as usize].find(hash, union),
+            Probe::Accepted(field, _) => postings[field as usize].find_accepted(accepted, union),
+        }
+    }
+
+    /// Returns the next sequence number of `origin` before `entry` was applied.
+    pub(crate) fn seq_at(&self, origin: &Origin, entry: u64) -> Seq {
+        let places = self.rows.bundles.get(origin).map_or(&[][..], Vec::as_slice);
+        let next = places.get(places.partition_point(|place| place.entry < entry));
+        next.map_or(self.frontier.head(origin).next, |place| place.first)
     }
 
     /// Returns the bundles of `origin`, starting with the one that contains `from`, at most `limit`.

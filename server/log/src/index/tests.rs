@@ -183,14 +183,6 @@ fn check_candidates(index: &EventIndex, history: &History) {
             let next = index.next_candidate(from, &[Wanted::Category(category)]).unwrap();
             let first = event_of(category, from);
             assert!((from..=first).contains(&next), "{category}: {next} is in {from}..={first}");
-            for limit in [0, 3, usize::MAX] {
-                let wanted = index.next_wanted(from, &[Wanted::Category(category)], limit).unwrap();
-                let most = first.min(next.saturating_add(limit as u64));
-                assert!(
-                    (next..=most).contains(&wanted),
-                    "{category}: {wanted} is in {next}..={most}"
-                );
-            }
         }
     }
 }
@@ -265,12 +257,12 @@ fn a_search_skips_to_the_wanted_event_before_anything_is_sealed() {
     }
     let mut passed = 0;
     for known in &history.known {
-        let next = index.next_wanted(passed, &[Wanted::Stream(&known.stream)], usize::MAX).unwrap();
+        let next = index.next_candidate(passed, &[Wanted::Stream(&known.stream)]).unwrap();
         let first = history.known[passed as usize..].iter().find(|of| of.stream == known.stream);
         assert_eq!(Some(next), first.map(|first| first.position), "{} from {passed}", known.stream);
         passed = known.position;
     }
-    let none = index.next_wanted(0, &[Wanted::Category("absent")], usize::MAX).unwrap();
+    let none = index.next_candidate(0, &[Wanted::Category("absent")]).unwrap();
     assert_eq!(none, history.known.len() as u64);
 }
 
@@ -355,9 +347,11 @@ fn a_flipped_bit_is_noticed_wherever_it_is() {
             .iter()
             .map(|region| index.bundles_of(&origin(region), Seq(1), 1000).map(|_| ()));
         let entries = index.entries(0, Direction::Forward, 1000).map(|_| ());
+        let all = [Wanted::Categories(&|_| true), Wanted::Kinds(&|_| true)];
+        let terms = index.next_candidate(0, &all);
         let failed = streams
             .chain(bundles)
-            .chain([entries])
+            .chain([entries, terms.map(|_| ())])
             .any(|result| matches!(result, Err(IndexError::Damaged { segment: 1, .. })));
         assert!(failed, "bit {bit} of {} passed unnoticed", good.len() * 8);
     }

@@ -13,9 +13,11 @@ mod moving;
 mod recorded;
 mod recovery;
 mod slice;
+mod tend;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +29,7 @@ use crate::cache::ClockCache;
 use crate::disk::{Disk, is_out_of_files};
 use crate::error::ReadError;
 use crate::index::{
-    Direction, EventIndex, Frontier, IndexError, IndexOptions, StreamPlace, Wanted,
+    Candidates, Direction, EventIndex, Frontier, IndexError, IndexOptions, StreamPlace, Wanted,
 };
 use crate::log::Log;
 
@@ -126,7 +128,7 @@ pub struct StoreOptions {
     pub log_id: [u8; 16],
     /// Bytes of decoded commands that stay in memory.
     pub command_cache_bytes: usize,
-    /// Bytes of index blocks that stay in memory.
+    /// Bytes of index blocks and directories that stay in memory.
     pub index_cache_bytes: usize,
 }
 
@@ -161,6 +163,7 @@ struct Shared {
     unchecked_bytes: AtomicU64,
     /// Held while a damaged index file is rebuilt, so that two readers do not both do it.
     repairing: Mutex<()>,
+    upgrade: Mutex<tend::Upgrade>,
 }
 
 /// Number of applied bytes after which the store checks again for a sealed segment.
@@ -204,6 +207,7 @@ impl Store {
             commands: ClockCache::new(options.command_cache_bytes),
             unchecked_bytes: AtomicU64::new(0),
             repairing: Mutex::new(()),
+            upgrade: Mutex::default(),
         };
         let store = Self { shared: Arc::new(shared) };
         let recovery = store.recover(applied)?;
@@ -263,6 +267,8 @@ impl Store {
                 break;
             }
             sealed += 1;
+            // Small segments come faster than rounds of `tend_index`. That also repairs or reports a failure.
+            let _ = self.shared.index.summarize();
         }
         Ok(sealed)
     }
@@ -270,8 +276,12 @@ impl Store {
     /// Returns the next segment that is sealed, fully applied, and has no index file yet.
     fn next_sealed(&self) -> Option<(u64, u64)> {
         let index = &self.shared.index;
-        let segments = self.shared.log.segments();
-        let next = segments.iter().find(|segment| index.is_next(segment.first_index))?;
+        let next = self
+            .shared
+            .log
+            .segments_from(index.sealed_end())
+            .next()
+            .filter(|next| index.is_next(next.first_index))?;
         let fed = next.sealed && next.end_index <= index.end_entry();
         fed.then_some((next.first_index, next.end_index))
     }
@@ -311,7 +321,7 @@ impl Store {
             let entries: Vec<u64> = rest.iter().map(|place| place.entry).collect();
             let commands = self.fetch(&entries)?;
             for (place, command) in rest.iter().zip(&commands) {
-                for bundle in in_direction(slice::bundles_of(command, place.entry), direction) {
+                for bundle in direction.order(slice::bundles_of(command, place.entry)) {
                     let size = bundle.bundle().encoded().len();
                     if events > 0 && (events >= max_events || bytes + size > max_bytes) {
                         return Ok(slices);
@@ -459,17 +469,32 @@ impl Store {
         self.look_up(|index| index.next_candidate(from, wanted))
     }
 
-    /// Does the same as [`EventIndex::next_wanted`].
+    /// Does the same as [`EventIndex::candidates`].
     ///
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
-    pub fn next_wanted(
+    pub fn candidates(
         &self,
-        from: u64,
-        wanted: &[Wanted<'_>],
+        all_of: &[&[Wanted<'_>]],
+        positions: Range<u64>,
+        direction: Direction,
         limit: usize,
-    ) -> Result<u64, StoreError> {
-        self.look_up(|index| index.next_wanted(from, wanted, limit))
+    ) -> Result<Candidates, StoreError> {
+        self.look_up(|index| index.candidates(all_of, positions.clone(), direction, limit))
+    }
+
+    /// Does the same as [`EventIndex::origin_candidates`].
+    ///
+    /// # Errors
+    /// [`StoreError`] if the log or the index cannot be read.
+    pub fn origin_candidates(
+        &self,
+        all_of: &[&[Wanted<'_>]],
+        origin: &Origin,
+        seqs: Range<Seq>,
+        direction: Direction,
+    ) -> Result<Range<Seq>, StoreError> {
+        self.look_up(|index| index.origin_candidates(all_of, origin, seqs.clone(), direction))
     }
 
     /// Returns the events at the first of `places`, at least one. Neighbours in a stream are often neighbours
@@ -500,16 +525,6 @@ impl Store {
 
 fn unindexed(stream: &str, revision: u64) -> StoreError {
     StoreError::Unindexed { stream: stream.to_owned(), revision }
-}
-
-fn in_direction<'a, T: 'a>(
-    items: impl DoubleEndedIterator<Item = T> + 'a,
-    direction: Direction,
-) -> Box<dyn Iterator<Item = T> + 'a> {
-    match direction {
-        Direction::Forward => Box::new(items),
-        Direction::Backward => Box::new(items.rev()),
-    }
 }
 
 /// Returns the number of bytes that a decoded command counts as in memory.

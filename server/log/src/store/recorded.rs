@@ -94,7 +94,9 @@ fn a_log_is_written_byte_for_byte_as_recorded() {
     let written = written();
     assert!(written.len() > 6, "several segments with their tables: {:?}", written.keys());
     for (path, held) in recorded(&written) {
-        assert!(written[&path] == held, "{path} is written differently than in existing logs");
+        let file = &written[&path];
+        let file = if path.ends_with(".idx") { &crate::index::without_terms(file) } else { file };
+        assert!(*file == held, "{path} is written differently than in existing logs");
     }
 }
 
@@ -112,7 +114,6 @@ fn a_recorded_log_opens_and_shows_everything() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods)] // The recordings are real files.
 fn pointers_and_objects_keep_their_bytes() {
     let archive = Arc::default();
     let mut node = super::archived::Node::new(&archive, &history(), 2_000);
@@ -120,14 +121,18 @@ fn pointers_and_objects_keep_their_bytes() {
     node.check();
     let object = archive.objects().unwrap().pop_first().unwrap().1.to_vec();
     let pointer = node.disk.content(&crate::segment::path(Path::new("log"), 1)).unwrap();
-    for (name, written) in [("object-1", object), ("pointer-1", pointer)] {
-        let file = recorded_folder().with_file_name(name);
-        if !file.exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
-            std::fs::write(&file, &written).unwrap();
-        }
-        assert!(
-            std::fs::read(file).unwrap() == written,
-            "the bytes of {name} differ from those in existing archives"
-        );
+    check_recorded("object-1", &object);
+    check_recorded("pointer-1", &pointer);
+}
+
+#[allow(clippy::disallowed_methods)] // The recordings are real files.
+pub(super) fn check_recorded(name: &str, written: &[u8]) {
+    let file = recorded_folder().with_file_name(name);
+    if !file.exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
+        std::fs::write(&file, written).unwrap();
     }
+    assert!(
+        std::fs::read(file).unwrap() == written,
+        "the bytes of {name} differ from those in existing files"
+    );
 }

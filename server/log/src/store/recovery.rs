@@ -12,7 +12,7 @@ use crate::record::RecordKind;
 /// Summary of the work that opening a store needed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Number of index files that were whole.
+    /// Number of index files that were whole, or that a summary describes.
     pub loaded: usize,
     /// Number of index files that were missing or damaged, and were rebuilt.
     pub rebuilt: usize,
@@ -29,15 +29,18 @@ impl Store {
         let index = &self.shared.index;
         let log = &self.shared.log;
         let applied_end = applied.map_or(0, |entry| entry + 1);
-        for segment in log.segments() {
-            let first = segment.first_index;
-            let end = segment.end_index;
-            if !segment.sealed || !index.is_next(first) {
-                break;
-            }
+        let names = index.file_names();
+        let sealed = log.segments_from(0).take_while(|segment| segment.sealed);
+        let sealed: Vec<_> = sealed.map(|segment| segment.first_index..segment.end_index).collect();
+        while let rest @ &[Range { start: first, end }, ..] =
+            &sealed[recovery.loaded + recovery.rebuilt..]
+            && index.is_next(first)
+        {
             // A file may reach beyond the checkpoint. Its content was applied once, so it will be applied
             // again, with the same result.
-            if index.load(first, end) {
+            if let Some(loaded) = index.load_summary(&names, rest) {
+                recovery.loaded += loaded;
+            } else if index.load(first, end) {
                 recovery.loaded += 1;
             } else if end <= applied_end {
                 self.rebuild(first, end)?;
@@ -46,6 +49,7 @@ impl Store {
                 break;
             }
         }
+        index.remove_unused(&names);
         let tail = index.sealed_end().max(log.range().start)..applied_end;
         if !tail.is_empty() {
             recovery.scanned = tail.end - tail.start;
@@ -97,23 +101,32 @@ impl Store {
     fn scan(&self, entries: Range<u64>, scan: &mut Scan) -> Result<(), StoreError> {
         let mut next = entries.start;
         while next < entries.end {
-            let records = self.shared.log.read(next..entries.end, READ_BYTES)?;
-            let Some(last) = records.last() else {
-                return Err(StoreError::NoCommand { entry: next });
-            };
-            next = last.index + 1;
-            for record in records.iter().filter(|record| record.kind == RecordKind::Command) {
-                // Earlier releases have refused commands that they could not decode.
-                match Command::decode(record.payload.clone()) {
-                    Ok(command) if scan.offer(record.index, &command) => {}
-                    Ok(_) => tracing::debug!(entry = record.index, "skipped a refused command"),
-                    Err(_) => tracing::warn!(
-                        entry = record.index,
-                        "skipped a log entry that is not a valid command"
-                    ),
-                }
-            }
+            next = self.scan_some(next..entries.end, scan)?;
         }
         Ok(())
+    }
+
+    /// Offers the first commands of `entries` to `scan`. Returns the next entry.
+    pub(super) fn scan_some(
+        &self,
+        entries: Range<u64>,
+        scan: &mut Scan,
+    ) -> Result<u64, StoreError> {
+        let records = self.shared.log.read(entries.clone(), READ_BYTES)?;
+        let Some(last) = records.last() else {
+            return Err(StoreError::NoCommand { entry: entries.start });
+        };
+        for record in records.iter().filter(|record| record.kind == RecordKind::Command) {
+            // Earlier releases have refused commands that they could not decode.
+            match Command::decode(record.payload.clone()) {
+                Ok(command) if scan.offer(record.index, &command) => {}
+                Ok(_) => tracing::debug!(entry = record.index, "skipped a refused command"),
+                Err(_) => tracing::warn!(
+                    entry = record.index,
+                    "skipped a log entry that is not a valid command"
+                ),
+            }
+        }
+        Ok(last.index + 1)
     }
 }

@@ -1,4 +1,5 @@
 mod gaps;
+mod search;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -249,7 +250,8 @@ fn a_deleted_index_is_rebuilt_from_the_log_and_answers_the_same() {
         first.disk.remove(&folder.join(name)).unwrap();
     }
     let again = open(&first.disk, &history.entries, Some(500));
-    assert_eq!((again.recovery.loaded, again.recovery.rebuilt), (0, files.len()));
+    let indexed = files.iter().filter(|name| name.ends_with(".idx")).count();
+    assert_eq!((again.recovery.loaded, again.recovery.rebuilt), (0, indexed));
     assert_eq!(again.store.frontier(), first.store.frontier());
     check(&again.store, &history);
 }

@@ -1,0 +1,169 @@
+//! Reads the blocks of index files and summaries, through caches that all of them share.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anabranch_core::codec::{DecodeError, Reader};
+use bytes::Bytes;
+
+use super::IndexError;
+use super::block::{BlockAt, CHECK_BYTES, FileTag};
+use super::directory::Directory;
+use crate::cache::ClockCache;
+use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
+use crate::recent::Recent;
+
+/// The disk and the caches of one index. The caches know a file by its [`BlockFile::id`].
+pub(crate) struct Files {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) directories: ClockCache<u64, Arc<Directory>>,
+    /// Number of blocks and directories that were asked for, cached or not.
+    pub(crate) asked: AtomicU64,
+    blocks: ClockCache<(u64, u32), Bytes>,
+    recent: Recent<u64, Arc<dyn DiskFile>>,
+    ids: AtomicU64,
+}
+
+/// Source of a file's bytes.
+pub(crate) enum Source {
+    /// One of many files. It is only opened when it is read.
+    Path(PathBuf),
+    /// An open file. It can still be read after it was removed.
+    Open(Arc<dyn DiskFile>),
+    /// Memory, because the disk had no room for the file.
+    Memory(Bytes),
+}
+
+/// Treatment of a block that was read from the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caching {
+    Keep,
+    /// For merges, which would evict the blocks of readers.
+    Skip,
+}
+
+/// An immutable file of blocks.
+pub(crate) struct BlockFile {
+    pub(crate) files: Arc<Files>,
+    pub(crate) tag: FileTag,
+    /// Number that tells it from earlier files of the same name.
+    pub(crate) id: u64,
+    source: Source,
+}
+
+impl Files {
+    pub(crate) fn new(disk: Arc<dyn Disk>, cache_bytes: usize) -> Self {
+        Self {
+            disk,
+            directories: ClockCache::new(cache_bytes / 4),
+            asked: AtomicU64::new(0),
+            blocks: ClockCache::new(cache_bytes - cache_bytes / 4),
+            recent: Recent::default(),
+            ids: AtomicU64::new(0),
+        }
+    }
+}
+
+impl BlockFile {
+    pub(crate) fn new(files: &Arc<Files>, tag: FileTag, source: Source) -> Self {
+        Self { files: files.clone(), tag, id: files.ids.fetch_add(1, Ordering::Relaxed), source }
+    }
+
+    pub(crate) fn len(&self) -> Result<u64, IndexError> {
+        let len = match &self.source {
+            Source::Path(path) => self.open(path).and_then(|file| file.len()),
+            Source::Open(file) => file.len(),
+            Source::Memory(bytes) => Ok(bytes.len() as u64),
+        };
+        len.map_err(|error| self.unreadable("length", error))
+    }
+
+    /// Returns bytes as they are, unchecked.
+    pub(crate) fn read(&self, range: Range<u64>, what: &'static str) -> Result<Bytes, IndexError> {
+        let read = |file: &Arc<dyn DiskFile>| {
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            file.read_exact_at(range.start, &mut bytes).map(|()| bytes.into())
+        };
+        let bytes = match &self.source {
+            Source::Path(path) => self.open(path).and_then(|file| read(&file)),
+            Source::Open(file) => read(file),
+            Source::Memory(bytes) if range.end <= bytes.len() as u64 => {
+                Ok(bytes.slice(range.start as usize..range.end as usize))
+            }
+            Source::Memory(_) => Err(io::ErrorKind::UnexpectedEof.into()),
+        };
+        bytes.map_err(|error| self.unreadable(what, error))
+    }
+
+    pub(crate) fn block(
+        &self,
+        at: BlockAt,
+        what: &'static str,
+        caching: Caching,
+    ) -> Result<Bytes, IndexError> {
+        self.files.asked.fetch_add(1, Ordering::Relaxed);
+        if let Some(block) = self.cached(at) {
+            return Ok(block);
+        }
+        let block = self.tag.open_block(at, self.read(at.range(), what)?);
+        let block = block.ok_or(self.damaged(what))?;
+        if caching == Caching::Keep {
+            self.files.blocks.keep((self.id, at.offset), block.clone(), at.len as usize + 128);
+        }
+        Ok(block)
+    }
+
+    pub(crate) fn decode<T>(
+        &self,
+        at: BlockAt,
+        what: &'static str,
+        caching: Caching,
+        read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+    ) -> Result<T, IndexError> {
+        read(&mut Reader::new(self.block(at, what, caching)?)).map_err(|_| self.damaged(what))
+    }
+
+    /// Decodes the block with `bytes` of content that ends at `end`.
+    pub(crate) fn footer<T>(
+        &self,
+        end: u64,
+        bytes: usize,
+        read: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
+    ) -> Result<T, IndexError> {
+        let len = (bytes + CHECK_BYTES) as u32;
+        let offset = u32::try_from(end).ok().and_then(|end| end.checked_sub(len));
+        let offset = offset.ok_or(self.damaged("footer"))?;
+        self.decode(BlockAt { offset, len }, "footer", Caching::Skip, read)
+    }
+
+    pub(crate) fn cached(&self, at: BlockAt) -> Option<Bytes> {
+        self.files.blocks.find(&(self.id, at.offset))
+    }
+
+    /// Removes the file's blocks from the cache.
+    pub(crate) fn forget(&self) {
+        self.files.blocks.forget(|(id, _)| *id == self.id);
+    }
+
+    pub(crate) fn damaged(&self, what: &'static str) -> IndexError {
+        IndexError::Damaged { segment: self.tag.first_entry, what }
+    }
+
+    fn open(&self, path: &std::path::Path) -> io::Result<Arc<dyn DiskFile>> {
+        self.files.recent.get(self.id, || self.files.disk.open(path, OpenMode::Read))
+    }
+
+    /// Classifies a read error. A file that cannot be read is rebuilt like a damaged one, because it is derived.
+    /// But if only too many files are open, it is not rebuilt: that would need even more of them.
+    fn unreadable(&self, what: &'static str, error: io::Error) -> IndexError {
+        let segment = self.tag.first_entry;
+        if is_out_of_files(&error) {
+            return IndexError::Io { action: "read the index of", segment, source: error };
+        }
+        tracing::warn!(segment, what, %error, "failed to read an index file; it will be rebuilt");
+        self.damaged(what)
+    }
+}

@@ -1,0 +1,66 @@
+//! Background work on the index: summaries, and terms for the index files of release 0.2.0 and older.
+
+use std::ops::Range;
+
+use super::{Store, StoreError};
+use crate::index::{EventIndex, Scan};
+
+/// Progress of writing old index files again. Those of archived segments stay as they are, because they would
+/// need a download of the whole archive.
+#[derive(Default)]
+pub(super) struct Upgrade {
+    /// First entry that was not looked at yet.
+    next: u64,
+    /// The segment that is being read, and its rows so far.
+    running: Option<(Range<u64>, Scan)>,
+}
+
+impl Store {
+    /// Does a small step of work on the index. Returns false if there was none. Reads are right without it, but
+    /// their cost then grows with the log.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a file cannot be read or written. The index is as usable as before: try again later.
+    pub fn tend_index(&self) -> Result<bool, StoreError> {
+        Ok(self.seal_applied()? > 0
+            || self.look_up(EventIndex::summarize)?
+            || self.upgrade(&mut self.shared.upgrade.lock())?
+            || self.shared.index.discard_outdated())
+    }
+
+    fn upgrade(&self, upgrade: &mut Upgrade) -> Result<bool, StoreError> {
+        let index = &self.shared.index;
+        let Some((entries, mut scan)) = upgrade.running.take() else {
+            while let Some(entries) = index.next_without_terms(upgrade.next) {
+                let first = entries.start;
+                upgrade.next = entries.end;
+                if self.shared.log.is_archived(first) {
+                    continue;
+                }
+                if !self.look_up(|index| index.has_terms(first))? {
+                    *upgrade =
+                        Upgrade { next: first, running: Some(entries).zip(index.scan(first)) };
+                }
+                return Ok(true);
+            }
+            return Ok(false);
+        };
+        let stepped = if self.shared.log.is_archived(entries.start) {
+            Ok(entries.end)
+        } else if upgrade.next < entries.end {
+            let next = self.scan_some(upgrade.next..entries.end, &mut scan);
+            upgrade.running = next.is_ok().then(|| (entries.clone(), scan));
+            next
+        } else {
+            // A reader that meets the new file with the old directory waits here, and then tries again.
+            let _repairing = self.shared.repairing.lock();
+            index.upgrade(scan, entries.end).map(|()| entries.end).map_err(StoreError::from)
+        };
+        upgrade.next = match &stepped {
+            Ok(next) => *next,
+            Err(error) if error.is_damage() => entries.end,
+            Err(_) => entries.start,
+        };
+        stepped.map(|_| true)
+    }
+}
