@@ -248,6 +248,7 @@ impl Node {
                 api: api.clone(),
                 clock: environment.clock,
                 data_dir: config.data_dir.clone(),
+                memory_bytes: config.sizes().total.0,
                 tls: tls.clone(),
                 stopping: ended.clone(),
             });
@@ -483,7 +484,9 @@ async fn parts(
         identity: Arc::clone(identity),
         disk,
         keys,
-        states: Arc::new(SharedStates::over(checkpoints.beside())),
+        states: Arc::new(
+            SharedStates::over(checkpoints.beside()).caching(config.sizes().views.bytes()),
+        ),
         checkpoints,
         storage: Arc::clone(&environment.storage),
         net: Arc::clone(&environment.net),
@@ -561,7 +564,8 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
     let log = LogOptions {
         segment_bytes: config.log.segment_size.0,
         cache_bytes: config.cache_bytes_of_a_shard(),
-        queue_bytes: config.log.queue_size.bytes(),
+        queue_bytes: config.queue_bytes_of_a_shard(),
+        compress: config.log.compress,
         reserve_bytes: config.log.reserve_size.0,
         // Encrypted zeroes would show the key stream of the records that overwrite them.
         zeroes_ahead: config.disk_key.is_none(),
@@ -576,6 +580,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         timings: config.timings,
         drift_max: config.drift_max,
         remembered: config.remembered,
+        memory: config.memory_of_a_shard(),
         archive_after: config.archive.as_ref().map(|archive| archive.after.0),
         compact_every: config.log.compact_every.0,
         log,
@@ -692,7 +697,7 @@ fn api_settings(config: &ValidConfig) -> gateway::Settings {
     gateway::Settings {
         access: config.access.clone(),
         limits: config.limits.clone(),
-        held_bytes_max: config.admission_bytes,
+        held_bytes_max: config.sizes().admission.bytes(),
         membership_on_api: config.membership_on_api,
         kurrentdb_short_positions: config.kurrentdb_short_positions,
         ..gateway::Settings::default()

@@ -22,6 +22,9 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Number of shards of every region.
     pub shards: u16,
+    /// Memory of this node, which its caches and queues share. Without it, all that the system grants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Size>,
     /// True if this node joins a region that already exists.
     pub join: bool,
     /// True if this node's region joins an installation that already exists.
@@ -29,7 +32,7 @@ pub struct Config {
     /// Time after which a silent region is parked without an operator. Without it, none is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub park_after: Option<Span>,
-    /// Lag of another region at which appends are slowed down. Without it, they never are.
+    /// Limit on the lag of other regions, for which appends are slowed down. Without it, they never are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub throttle_after: Option<Span>,
     /// True if users with `operate` may change nodes and regions through the API.
@@ -169,10 +172,21 @@ pub struct Clock {
 pub struct Log {
     /// Size of a segment file.
     pub segment_size: Size,
-    /// Size of the newest records that stay in memory.
-    pub cache_size: Size,
+    /// Size of the newest records that stay in memory. This and the next three sizes follow `memory` by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache_size: Option<Size>,
     /// Size of the records that may wait for the disk.
-    pub queue_size: Size,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue_size: Option<Size>,
+    /// Memory for the heads of streams.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heads_cache_size: Option<Size>,
+    /// Memory for blocks of the index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index_cache_size: Option<Size>,
+    /// True if sealed segments are compressed.
+    #[serde(skip_serializing_if = "bool::clone")]
+    pub compress: bool,
     /// Space on the disk that is reserved for when the disk is full.
     pub reserve_size: Size,
     /// Pause between two searches for deleted events on the disk.
@@ -222,7 +236,8 @@ pub struct RequestLimits {
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub struct Admission {
     /// Size of all appends without an answer. Further appends are refused, with a hint when to retry.
-    pub bytes: Size,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<Size>,
 }
 
 /// A node of this region, with the addresses at which others reach it.
@@ -268,6 +283,7 @@ impl Config {
         node: 0,
         data_dir: PathBuf::new(),
         shards: 1,
+        memory: None,
         join: false,
         guest: false,
         park_after: None,
@@ -308,8 +324,11 @@ impl Config {
         clock: Clock { max_drift: Span::millis(500) },
         log: Log {
             segment_size: Size::mib(64),
-            cache_size: Size::mib(64),
-            queue_size: Size::mib(64),
+            cache_size: None,
+            queue_size: None,
+            heads_cache_size: None,
+            index_cache_size: None,
+            compress: true,
             reserve_size: Size::mib(8),
             compact_every: Span::millis(600_000),
         },
@@ -323,7 +342,7 @@ impl Config {
             append_size: Size(Limits::DEFAULT.append_bytes as u64),
             append_streams: Limits::DEFAULT.append_streams as u64,
         },
-        admission: Admission { bytes: Size::mib(256) },
+        admission: Admission { bytes: None },
         nodes: Vec::new(),
         regions: Vec::new(),
         routes: Vec::new(),

@@ -6,6 +6,7 @@
 mod access;
 mod error;
 mod file;
+mod memory;
 mod overrides;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::file::{Config, LogFormat};
+use super::units::Size;
 
 /// Keys of `node.toml` that can also be set on the command line or in the environment.
 ///
@@ -23,6 +24,9 @@ pub struct Overrides {
     /// Folder for all data of this node
     #[arg(long, env = "ANABRANCH_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Memory of this node, such as 2GiB. The default is the limit of its cgroup, or the machine's memory
+    #[arg(long, env = "ANABRANCH_MEMORY", value_name = "SIZE")]
+    pub memory: Option<Size>,
     /// Address to listen on for clients, ip:port
     #[arg(long, env = "ANABRANCH_LISTEN_API", value_name = "IP:PORT")]
     pub listen_api: Option<String>,
@@ -57,6 +61,7 @@ impl Overrides {
         put(&mut config.region, self.region);
         put(&mut config.node, self.node);
         put(&mut config.data_dir, self.data_dir);
+        config.memory = self.memory.or(config.memory);
         put(&mut config.join, self.join);
         put(&mut config.log_level, self.log_level);
         put(&mut config.log_format, self.log_format);

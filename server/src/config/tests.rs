@@ -31,7 +31,7 @@ name = "us"
 gossip = ["us-1.example:7301", "us-2.example:7301"]
 "#;
 
-fn good() -> Config {
+pub(super) fn good() -> Config {
     Config::parse(Path::new("node.toml"), GOOD).unwrap()
 }
 /// Returns the error message for the file with `add` at its beginning.

@@ -50,7 +50,8 @@ pub struct ValidConfig {
     pub(crate) log: Log,
     pub(crate) archive: Option<Archive>,
     pub(crate) limits: Limits,
-    pub(crate) admission_bytes: usize,
+    pub(super) memory: Option<Size>,
+    pub(super) admission: Option<Size>,
     /// Number of shards of every region.
     pub(crate) shards: u16,
     /// Bytes of memory in which a shard remembers requests, to recognize their retries.
@@ -93,7 +94,7 @@ const RESERVE_MOST: Size = Size::mib(1 << 10);
 impl ValidConfig {
     /// Returns the part of `log.cache-size` that one shard gets.
     pub(crate) fn cache_bytes_of_a_shard(&self) -> usize {
-        (self.log.cache_size.bytes() / usize::from(self.shards)).max(MEMORY_LEAST.bytes())
+        (self.sizes().records.bytes() / usize::from(self.shards)).max(MEMORY_LEAST.bytes())
     }
 
     /// Returns the name of the cluster.
@@ -124,6 +125,10 @@ impl ValidConfig {
     /// on every node of a region.
     pub fn remembering(self, remembered: usize) -> Self {
         Self { remembered, ..self }
+    }
+    /// Replaces the settings of the log without any check, so that a simulation can use tiny sizes.
+    pub fn with_log(self, log: Log) -> Self {
+        Self { log, ..self }
     }
     /// Sets the master key itself, because a simulation has no files and no commands.
     pub fn with_master_key(self, master: Option<Master>) -> Self {
@@ -228,7 +233,8 @@ impl Config {
             timings: timings(&self.raft)?,
             drift_max: drift(self.clock.max_drift)?,
             limits: limits(&self.limits)?,
-            admission_bytes: admission(&self)?,
+            memory: super::memory::checked(&self)?,
+            admission: admission(&self)?,
             remembered: REMEMBERED_BYTES,
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,
@@ -541,8 +547,8 @@ fn limits(given: &RequestLimits) -> Result<Limits, ConfigError> {
     Ok(limits)
 }
 
-fn admission(config: &Config) -> Result<usize, ConfigError> {
-    let bytes = config.admission.bytes;
+fn admission(config: &Config) -> Result<Option<Size>, ConfigError> {
+    let Some(bytes) = config.admission.bytes else { return Ok(None) };
     let append = config.limits.append_size;
     if bytes < append {
         let allowed = format!("must be at least limits.append-size, {append}");
@@ -552,7 +558,7 @@ fn admission(config: &Config) -> Result<usize, ConfigError> {
         let allowed = format!("must be at most {MEMORY_MOST}");
         return Err(ConfigError::invalid("admission.bytes", bytes, allowed));
     }
-    Ok(bytes.bytes())
+    Ok(Some(bytes))
 }
 
 fn archive(archive: Archive) -> Result<Archive, ConfigError> {
@@ -571,9 +577,14 @@ fn log(log: Log) -> Result<Log, ConfigError> {
         let allowed = format!("must be {SEGMENT_LEAST} to {SEGMENT_MOST}");
         return Err(ConfigError::invalid("log.segment-size", log.segment_size, allowed));
     }
-    for (key, size) in [("log.cache-size", log.cache_size), ("log.queue-size", log.queue_size)] {
-        if !(MEMORY_LEAST..=MEMORY_MOST).contains(&size) {
-            let allowed = format!("must be {MEMORY_LEAST} to {MEMORY_MOST} of memory");
+    for (key, size, least) in [
+        ("log.cache-size", log.cache_size, MEMORY_LEAST),
+        ("log.queue-size", log.queue_size, MEMORY_LEAST),
+        ("log.heads-cache-size", log.heads_cache_size, Size(1)),
+        ("log.index-cache-size", log.index_cache_size, Size(1)),
+    ] {
+        if let Some(size) = size.filter(|size| !(least..=MEMORY_MOST).contains(size)) {
+            let allowed = format!("must be {least} to {MEMORY_MOST} of memory");
             return Err(ConfigError::invalid(key, size, allowed));
         }
     }

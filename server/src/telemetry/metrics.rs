@@ -132,6 +132,21 @@ impl Page {
         self.gauge("follower_behind_entries", "Log entries that node `to` of the region lacks. Known to the leader", to.into_iter().map(|(to, entries)| ([("to", to)], entries)))
     }
 
+    pub(super) fn appends_throttled(&mut self, appends: u64) {
+        self.counter("appends_throttled", "Appends that waited for another region because of `throttle-after`", [([], appends)])
+    }
+    pub(super) fn heads_bytes(&mut self, bytes: u64) {
+        self.gauge("heads_bytes", "Size of the files with the heads of streams", [([], bytes)])
+    }
+    pub(super) fn heads_blocks_read(&mut self, blocks: u64) {
+        self.counter("heads_blocks_read", "Blocks that were read from the files of heads. More `memory` makes them fewer", [([], blocks)])
+    }
+    pub(super) fn heads_repairs(&mut self, repairs: u64) {
+        self.counter("heads_repairs", "Repairs of damaged files of heads", [([], repairs)])
+    }
+    pub(super) fn memory_limit(&mut self, bytes: u64) {
+        self.gauge("memory_limit_bytes", "Memory that this node divides among its caches and queues: `memory`, or its default", [([], bytes)])
+    }
     pub(super) fn admission_bytes(&mut self, held: usize) {
         self.gauge("admission_bytes", "Memory that this node holds for callers. The limit is `admission.bytes`", [([], held)])
     }

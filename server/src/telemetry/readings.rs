@@ -46,6 +46,8 @@ pub struct ReadingParts {
     pub clock: Arc<dyn Clock>,
     /// Folder with all its data.
     pub data_dir: PathBuf,
+    /// Memory that it may use.
+    pub memory_bytes: u64,
     /// Its certificates.
     pub tls: LiveTls,
     /// Signal that the node has begun to stop.
@@ -136,6 +138,7 @@ impl Collector for Readings {
         page.certificate_files_unusable(self.0.tls.now().is_outdated());
         page.rpc_durations(admission.calls());
         page.events_read(shards.iter().map(|shard| shard.state().tally().events_read()).sum());
+        page.memory_limit(self.0.memory_bytes);
         page.admission_bytes(admission.held());
         page.admission_refused(admission.refused());
         page.access_enabled(gateway.settings().access.is_some());
@@ -160,6 +163,7 @@ impl Readings {
         page.sync_durations(shard.sync_durations());
         page.events_appended(tally);
         page.bytes_appended(tally);
+        page.appends_throttled(shard.throttle().delayed());
         page.forgeries(tally);
         self.regions(page, shard, &status, leads);
         page.global_order_lag(self.global_order_lag(shard));
@@ -177,6 +181,10 @@ impl Readings {
         );
         page.log_bytes(status.log_bytes);
         page.deleted_bytes(status.deleted_bytes);
+        let heads = shard.state().head_counts();
+        page.heads_bytes(heads.bytes);
+        page.heads_blocks_read(heads.blocks_read);
+        page.heads_repairs(heads.repairs);
     }
 
     /// Writes the consumer groups. Counting reads the log, so only the leader in a group's home does it.

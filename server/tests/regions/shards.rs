@@ -34,6 +34,7 @@ fn config(shard: ShardId, shards: u16) -> ShardConfig {
         drift_max: Duration::from_millis(500),
         archive_after: None,
         compact_every: Duration::from_secs(600),
+        memory: Default::default(),
         remembered: anabranch_core::region::REMEMBERED_BYTES,
         log: LogOptions::new([shard.0 as u8; 16]),
     }

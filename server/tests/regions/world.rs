@@ -132,6 +132,7 @@ impl World {
             drift_max: Duration::from_millis(500),
             archive_after: None,
             compact_every: Duration::from_secs(600),
+            memory: Default::default(),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             // Small, so that a test has sealed segments and index files.
             log: LogOptions { segment_bytes: 64 * 1024, ..LogOptions::new([nth as u8; 16]) },

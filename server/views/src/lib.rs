@@ -5,6 +5,7 @@
 
 pub mod aggregates;
 mod board;
+pub mod budget;
 pub mod conflicts;
 mod follow;
 pub mod moved;

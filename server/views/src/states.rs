@@ -7,6 +7,8 @@ use anabranch_log::derived::states::{Change, MemoryStates, StateError, States};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
+use crate::budget::Budget;
+
 /// States that tell how often all of them were removed. If removing fails, they continue in memory.
 ///
 /// A follower that doubts its states removes everything, also the states of the other followers. These cannot
@@ -16,6 +18,7 @@ pub struct SharedStates {
     removals: AtomicU64,
     /// Held for writing while all states are removed, and for reading during each use of a [`Share`].
     removing: RwLock<()>,
+    budget: Budget,
 }
 
 impl SharedStates {
@@ -25,7 +28,16 @@ impl SharedStates {
             states: RwLock::new(states),
             removals: AtomicU64::new(0),
             removing: RwLock::default(),
+            budget: Budget::default(),
         }
+    }
+    /// Limits the memory in which the followers cache states.
+    pub fn caching(self, bytes: usize) -> Self {
+        Self { budget: Budget::new(bytes), ..self }
+    }
+    /// Returns the memory in which the followers cache states.
+    pub fn budget(&self) -> Budget {
+        self.budget.clone()
     }
     /// Returns a number that changes before all states are removed, and again after.
     pub(crate) fn removals(&self) -> u64 {

@@ -118,6 +118,7 @@ impl Cluster {
             drift_max: Duration::from_secs(10),
             archive_after: None,
             compact_every: Duration::from_secs(600),
+            memory: Default::default(),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             log: LogOptions::new([7; 16]),
         };

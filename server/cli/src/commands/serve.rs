@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anabranch_server::config::{Config, Overrides};
-use anabranch_server::env::{OffsetClock, RealStorage, forbid_core_dumps, raise_open_files};
+use anabranch_server::env::{
+    OffsetClock, RealStorage, forbid_core_dumps, memory_granted, raise_open_files,
+};
 use anabranch_server::node::{Certificates, Environment, INHERITED_OPEN, Node, looks_inherited};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
@@ -85,6 +87,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let log_format = config.log_format;
     let config =
         if names_access { config.validate()? } else { config.validate_inheriting_access()? };
+    let config = config.with_memory_granted(memory_granted());
     if args.check {
         Certificates::read(&config)?.check(&config)?;
         if is_open {
@@ -94,12 +97,19 @@ pub async fn run(args: Args) -> Result<Exit> {
             effective.access.enabled = false;
         }
         effective.tls.api |= effective.access.enabled || effective.tls.client_certificates;
+        if let Some(warning) = config.memory_warning() {
+            eprintln!("warning: {warning}");
+        }
+        config.show_sizes(&mut effective);
         print!("{}", effective.to_toml());
         return Ok(Exit::Done);
     }
     log_to_stderr(config.log_level(), log_format);
     if is_open {
         tracing::warn!("{OPEN}");
+    }
+    if let Some(warning) = config.memory_warning() {
+        tracing::warn!("{warning}");
     }
     open_files();
     // Tools that measure a node need to look into its process, and a node without these has only its certificate to hide.

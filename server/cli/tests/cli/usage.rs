@@ -95,6 +95,8 @@ fn check_prints_what_is_in_effect_flags_before_environment_before_file() {
     let variable = [("ANABRANCH_CLUSTER", "of-variable")];
     shows(check(&[], &variable), "cluster = \"of-variable\"");
     shows(check(&["--cluster", "of-flag"], &variable), "cluster = \"of-flag\"");
+    shows(check(&["--memory", "1GiB"], &[]), "heads-cache-size = \"224MiB\"");
+    shows(check(&[], &[("ANABRANCH_MEMORY", "256MiB")]), "bytes = \"32MiB\"");
     shows(check(&["--join"], &[]), "join = true");
     shows(check(&["--join", "false"], &[("ANABRANCH_JOIN", "true")]), "join = false");
     shows(check(&[], &[]), "heartbeat = \"100ms\"");

@@ -20,6 +20,7 @@ mod inlet;
 mod keys;
 mod lead;
 mod machine;
+mod memory;
 mod open;
 pub mod order;
 mod outlet;
@@ -40,11 +41,13 @@ pub use append::{AppendError, Appended};
 pub use clock_guard::{ClockDoubted, Contradiction};
 pub use fitness::Forgetful;
 pub(crate) use founders::{ask_founders, founders_as_answer};
+pub use memory::ShardMemory;
 pub use open::{OpenError, ShardConfig, ShardParts};
 pub use rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use siblings::Siblings;
 pub use state::{Applied, ShardState};
 pub use tally::{Tally, Written};
+pub(crate) use throttle::Report;
 pub use throttle::Throttle;
 pub use wishes::Ballot;
 
@@ -128,24 +131,12 @@ impl Shard {
     }
     /// Returns the size in bytes of the shard's log on this node's disk.
     pub fn log_bytes(&self) -> u64 {
-        self.inner
-            .log
-            .segments()
-            .iter()
-            .filter(|segment| !segment.is_archived)
-            .map(|segment| segment.bytes)
-            .sum()
+        self.inner.log.sizes().local
     }
 
-    /// Returns the size that the segments in the archive had when they left this node's disk.
+    /// Returns the size of the records that have moved to the archive.
     pub fn archived_bytes(&self) -> u64 {
-        self.inner
-            .log
-            .segments()
-            .iter()
-            .filter(|segment| segment.is_archived)
-            .map(|segment| segment.bytes)
-            .sum()
+        self.inner.log.sizes().archived
     }
     /// Returns the bytes of deleted events that compaction has found, and has yet to free.
     pub fn deleted_bytes(&self) -> u64 {

@@ -13,12 +13,13 @@ use anabranch_log::store::StoreError;
 use bytes::Bytes;
 
 use super::without::{PRIVATE, Without};
+use crate::budget::{Budget, Part};
 use crate::follow::PassError;
 use crate::read::View;
 
 /// Number of changed states that triggers a write. One batch then has room for them and for the progress.
 const DIRTY_MAX: usize = 4096;
-/// Bytes of memory for the states of one definition.
+/// Most bytes of memory for the states of one definition.
 const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// Bytes of the largest state that is kept on disk.
 const KEPT_BYTES_MAX: usize = if cfg!(test) { 64 * 1024 } else { STATE_BYTES_MAX };
@@ -94,6 +95,7 @@ pub(super) struct Cache<S> {
     pinned: usize,
     dirty: usize,
     uses: u64,
+    room: Part,
 }
 
 struct Cached<S> {
@@ -124,6 +126,7 @@ impl<S: Foldable> Cache<S> {
         prefix: Vec<u8>,
         definition: Arc<Definition>,
         states: Arc<dyn States>,
+        budget: &Budget,
     ) -> Result<(Self, Option<Bytes>), StateError> {
         let origins = Origins::default();
         let entries = BTreeMap::new();
@@ -131,8 +134,9 @@ impl<S: Foldable> Cache<S> {
         let pinned = 0;
         let dirty = 0;
         let uses = 0;
+        let room = budget.part(CACHE_BYTES);
         let cache =
-            Self { definition, prefix, states, origins, entries, bytes, pinned, dirty, uses };
+            Self { definition, prefix, states, origins, entries, bytes, pinned, dirty, uses, room };
         let kept = cache.states.get(&cache.key(PROGRESS, ""))?;
         // States without progress are left over from an incomplete write or removal.
         if kept.is_none() && !cache.states.scan(&cache.prefix, None, 1)?.is_empty() {
@@ -262,7 +266,7 @@ impl<S: Foldable> Cache<S> {
 
     /// Returns true if it is time to write.
     pub(super) fn is_full(&self) -> bool {
-        self.dirty >= DIRTY_MAX || self.in_cache() > CACHE_BYTES
+        self.dirty >= DIRTY_MAX || self.in_cache() > self.room.bytes()
     }
 
     /// Writes the changed states together with `progress`, which says that every event before it is on disk.
@@ -350,7 +354,7 @@ impl<S: Foldable> Cache<S> {
     /// Frees a quarter of the cache if it is full. The states that were not used for the longest time go
     /// first; changed states stay until they are written.
     pub(super) fn make_room(&mut self) {
-        if self.in_cache() <= CACHE_BYTES {
+        if self.in_cache() <= self.room.bytes() {
             return;
         }
         let clean = self.entries.iter().filter(|(_, cached)| !cached.dirty);
@@ -358,7 +362,7 @@ impl<S: Foldable> Cache<S> {
             clean.map(|(stream, cached)| (cached.used, stream.clone())).collect();
         by_use.sort_unstable();
         for (_, stream) in by_use {
-            if self.in_cache() <= CACHE_BYTES / 4 * 3 {
+            if self.in_cache() <= self.room.bytes() / 4 * 3 {
                 break;
             }
             if let Some(cached) = self.entries.remove(&stream) {

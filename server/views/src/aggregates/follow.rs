@@ -23,6 +23,7 @@ use super::projection::Projection;
 use super::seen::{Seen, seen};
 use super::walk::{Walk, Walked, earliest};
 use crate::board::Board;
+use crate::budget::Budget;
 use crate::follow::{Handler, PASS_EVENTS, Pass, PassError};
 use crate::read::View;
 use crate::stability::Stability;
@@ -41,6 +42,7 @@ pub(super) struct Follower<V> {
     view: Arc<V>,
     shard: ShardId,
     states: Arc<dyn States>,
+    budget: Budget,
     board: Arc<Board<Categories>>,
     catalog: Declarations<Definition>,
     /// Position before which every event was looked at.
@@ -64,12 +66,14 @@ impl<V: View> Follower<V> {
         view: Arc<V>,
         shard: ShardId,
         states: Arc<dyn States>,
+        budget: Budget,
         board: Arc<Board<Categories>>,
     ) -> Self {
         let mut follower = Self {
             view,
             shard,
             states,
+            budget,
             board,
             catalog: Declarations::default(),
             next: 0,
@@ -128,7 +132,8 @@ impl<V: View> Follower<V> {
             return dropped.map_or(Ok(()), |dropped| dropped.forget());
         }
         let states = Arc::clone(&self.states);
-        let projection = Projection::open(self.shard, Arc::clone(definition), states)?;
+        let projection =
+            Projection::open(self.shard, Arc::clone(definition), states, &self.budget)?;
         let projection = Arc::new(projection);
         let complete = projection.settled().is_none_or(|settled| settled.is_complete());
         let ready = projection.next() >= self.next && complete;
@@ -201,7 +206,7 @@ impl<V: View> Follower<V> {
     ) -> Result<u64, StoreError> {
         let served = serving.keys().map(|name| Wanted::Category(name));
         let wanted: Vec<_> = served.chain([Wanted::Category(Definition::CATEGORY)]).collect();
-        self.view.store().next_wanted(self.next, &wanted, PASS_EVENTS as usize)
+        self.view.store().next_candidate(self.next, &wanted)
     }
 
     #[cfg(test)]

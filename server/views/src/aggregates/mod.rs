@@ -42,6 +42,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::board::Board;
+use crate::budget::Budget;
 use crate::follow::run;
 use crate::read::{NotCovered, View, await_covered};
 use categories::{Categories, Category};
@@ -95,11 +96,12 @@ impl<V: View> Aggregates<V> {
         view: Arc<V>,
         shard: ShardId,
         states: Arc<dyn States>,
+        budget: Budget,
         stop: watch::Receiver<bool>,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let board = Arc::new(Board::new());
         let applied = view.applied();
-        let follower = Follower::open(Arc::clone(&view), shard, states, Arc::clone(&board));
+        let follower = Follower::open(Arc::clone(&view), shard, states, budget, Arc::clone(&board));
         (Self { view, board }, run(follower, applied, stop))
     }
 

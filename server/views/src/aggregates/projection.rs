@@ -16,6 +16,7 @@ use super::cache::Cache;
 use super::seen::Seen;
 use super::settled::Settled;
 use super::without::Without;
+use crate::budget::Budget;
 use crate::follow::PassError;
 use crate::read::View;
 
@@ -116,6 +117,7 @@ impl Projection {
         shard: ShardId,
         definition: Arc<Definition>,
         states: Arc<dyn States>,
+        budget: &Budget,
     ) -> Result<Self, StateError> {
         // The hash covers the definition's own bytes, so a changed definition begins with no states.
         let hash = blake3::hash(definition.to_json().to_string().as_bytes());
@@ -124,7 +126,8 @@ impl Projection {
         prefix.put(&hash.as_bytes()[..16]);
         let mut settled_prefix = prefix.clone();
         settled_prefix.put_byte(SETTLED);
-        let (cache, kept) = Cache::open(prefix, Arc::clone(&definition), Arc::clone(&states))?;
+        let (cache, kept) =
+            Cache::open(prefix, Arc::clone(&definition), Arc::clone(&states), budget)?;
         let (next, tally) = match kept.map(progress) {
             None => Default::default(),
             Some(Ok(progress)) => progress,
@@ -136,7 +139,7 @@ impl Projection {
             }
         };
         let settled = if definition.has_ordered() {
-            Some(Settled::open(settled_prefix, Arc::clone(&definition), states)?)
+            Some(Settled::open(settled_prefix, Arc::clone(&definition), states, budget)?)
         } else {
             None
         };

@@ -30,6 +30,7 @@ use super::in_order::in_order;
 use super::projection::{Shown, ShownOrdered, Tally};
 use super::seen::{Seen, placed};
 use super::without::Without;
+use crate::budget::Budget;
 use crate::follow::PassError;
 use crate::read::View;
 
@@ -134,8 +135,9 @@ impl Settled {
         prefix: Vec<u8>,
         definition: Arc<Definition>,
         states: Arc<dyn States>,
+        budget: &Budget,
     ) -> Result<Self, StateError> {
-        let (cache, kept) = Cache::open(prefix, definition, states)?;
+        let (cache, kept) = Cache::open(prefix, definition, states, budget)?;
         let (complete, cut, tally) = match kept.map(progress) {
             None => Default::default(),
             Some(Ok(progress)) => progress,

@@ -20,6 +20,7 @@ use super::follow::Follower;
 use super::seen::DECODED;
 use super::{AggregateError, Aggregates};
 use crate::board::Board;
+use crate::budget::Budget;
 use crate::follow::{Handler, Pass, PassError};
 use crate::read::testing::{REGIONS, Rng, Site, settle};
 use crate::states::SharedStates;
@@ -69,7 +70,13 @@ impl Kept {
     fn open(site: &Arc<Site>, states: MemoryStates) -> Self {
         let board = Arc::new(Board::new());
         let held: Arc<dyn States> = Arc::new(states.clone());
-        let follower = Follower::open(Arc::clone(site), ShardId(0), held, Arc::clone(&board));
+        let follower = Follower::open(
+            Arc::clone(site),
+            ShardId(0),
+            held,
+            Budget::default(),
+            Arc::clone(&board),
+        );
         Self { site: Arc::clone(site), states, follower, board }
     }
     /// Starts again without the changes that were not written, as after a crash.
@@ -494,8 +501,13 @@ async fn readers_get_everything_that_was_held_when_they_asked_or_an_error() {
     let (sites, _) = history(7);
     let stop = tokio::sync::watch::Sender::new(false);
     let states: Arc<dyn States> = Arc::new(MemoryStates::new());
-    let (aggregates, folding) =
-        Aggregates::open(Arc::clone(&sites[0]), ShardId(0), states, stop.subscribe());
+    let (aggregates, folding) = Aggregates::open(
+        Arc::clone(&sites[0]),
+        ShardId(0),
+        states,
+        Budget::default(),
+        stop.subscribe(),
+    );
     let late = Instant::now() + Duration::from_millis(20);
     let error = aggregates.get("file-a", &Context::new(), late).await.unwrap_err();
     assert!(matches!(error, AggregateError::Behind { done: 0, .. }), "{error}");
@@ -596,8 +608,13 @@ async fn a_node_whose_store_of_states_fails_folds_in_memory() {
     let (sites, _) = history(8);
     let stop = tokio::sync::watch::Sender::new(false);
     let states = Arc::new(SharedStates::over(Arc::new(Broken)));
-    let (aggregates, folding) =
-        Aggregates::open(Arc::clone(&sites[0]), ShardId(0), states, stop.subscribe());
+    let (aggregates, folding) = Aggregates::open(
+        Arc::clone(&sites[0]),
+        ShardId(0),
+        states,
+        Budget::default(),
+        stop.subscribe(),
+    );
     let folding = tokio::spawn(folding);
     let shown = aggregates.get("file-a", &Context::new(), soon()).await.unwrap();
     assert!(shown.events > 0);
@@ -643,7 +660,13 @@ async fn states_that_keep_failing_are_folded_again_with_pauses() {
     let stop = tokio::sync::watch::Sender::new(false);
     let states = Arc::new(Forgetful::default());
     let held: Arc<dyn States> = Arc::clone(&states) as _;
-    let (_, folding) = Aggregates::open(Arc::clone(&sites[0]), ShardId(0), held, stop.subscribe());
+    let (_, folding) = Aggregates::open(
+        Arc::clone(&sites[0]),
+        ShardId(0),
+        held,
+        Budget::default(),
+        stop.subscribe(),
+    );
     let folding = tokio::spawn(folding);
     let removed = || states.removed.load(std::sync::atomic::Ordering::Relaxed);
     while removed() < 2 {

@@ -80,6 +80,7 @@ impl<V: View> Follower<V> {
             order,
             keys: Keys::new(shard, order),
             removals: states.removals(),
+            recents: Recents::new(&states.budget()),
             states,
             board,
             way: Way::after(order, &Context::new()),
@@ -88,7 +89,6 @@ impl<V: View> Follower<V> {
             done: Context::new(),
             verified: false,
             spoiled: false,
-            recents: Recents::default(),
             rewind: Rewind::new(),
             stability: Stability::default(),
             stable: Context::new(),
@@ -124,7 +124,8 @@ impl<V: View> Follower<V> {
         self.board.begin(found, self.removals);
         self.way = Way::after(self.order, &rewind);
         (self.walked, self.done, self.last) = (rewind, walked, last);
-        (self.verified, self.recents, self.rewind) = (false, Recents::default(), Rewind::new());
+        self.recents = Recents::new(&self.states.budget());
+        (self.verified, self.rewind) = (false, Rewind::new());
         (self.stability, self.stable) = Default::default();
     }
 
@@ -153,7 +154,7 @@ impl<V: View> Follower<V> {
         while walked.events() < enough {
             let next = walked.events();
             let wanted = [Wanted::Category(Declaration::CATEGORY)];
-            let candidate = self.view.store().next_wanted(next, &wanted, PASS_EVENTS as usize)?;
+            let candidate = self.view.store().next_candidate(next, &wanted)?;
             if candidate > next {
                 walked.advance(origin, Seq(candidate.min(end.0)));
                 continue;

@@ -10,8 +10,9 @@ use anabranch_log::derived::states::{Change, StateError, States};
 use bytes::Bytes;
 
 use super::rows::Keys;
+use crate::budget::{Budget, Part};
 
-/// Bytes of memory for all streams.
+/// Most bytes of memory for all streams.
 const MEMORY_MAX: usize = if cfg!(test) { 1024 } else { 32 * 1024 * 1024 };
 /// Largest number of bundles that are kept of one stream. Beyond it, the oldest are forgotten.
 const PARTS_MAX: usize = if cfg!(test) { 1000 } else { 500_000 };
@@ -28,16 +29,21 @@ struct Held {
 }
 
 /// The streams of one order.
-#[derive(Default)]
 pub(super) struct Recents {
     streams: BTreeMap<String, Held>,
     bytes: usize,
     uses: u64,
     /// Position before which all events on disk lie. 0 if no events are on disk.
     on_disk_before: u64,
+    room: Part,
 }
 
 impl Recents {
+    pub(super) fn new(budget: &Budget) -> Self {
+        let room = budget.part(MEMORY_MAX);
+        Self { streams: BTreeMap::new(), bytes: 0, uses: 0, on_disk_before: 0, room }
+    }
+
     /// Forgets the events of a stream that are `stable`, and calls `feed` with the others.
     pub(super) fn with<T>(
         &mut self,
@@ -113,7 +119,7 @@ impl Recents {
 
     /// Returns true if memory is full.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes > MEMORY_MAX
+        self.bytes > self.room.bytes()
     }
 
     /// Moves the streams to disk that were not used for the longest time, until half of the memory is free.
@@ -129,7 +135,7 @@ impl Recents {
         self.on_disk_before = position;
         let (mut changes, mut bytes): (Vec<Change>, usize) = (Vec::new(), 0);
         for (_, stream) in by_use {
-            if self.bytes <= MEMORY_MAX / 2 {
+            if self.bytes <= self.room.bytes() / 2 {
                 break;
             }
             let Some(held) = self.streams.remove(&stream) else { continue };

@@ -72,7 +72,7 @@ impl<V: View> Follower<V> {
         let until = self.next.min(at + PASS_EVENTS);
         while at < until {
             let wanted = [Wanted::Category(name)];
-            let candidate = self.view.store().next_wanted(at, &wanted, PASS_EVENTS as usize)?;
+            let candidate = self.view.store().next_candidate(at, &wanted)?;
             if candidate > at {
                 at = candidate.min(self.next);
                 projection.passed(at);
