@@ -19,11 +19,10 @@ use tokio::time::{Instant, timeout};
 
 use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
+use super::memory::ShardMemory;
 use super::state::ShardState;
 use super::witnesses::are_confirmed;
 
-/// Bytes of one origin's bundles that may wait for import.
-const QUEUE_BYTES: usize = 16 * 1024 * 1024;
 /// Time for which a full queue may hold up its session while it waits for other origins.
 const OTHERS_WITHIN: Duration = Duration::from_millis(500);
 /// Number of bundles after which other tasks get a turn. Each costs a check of its signature, and a backlog has thousands:
@@ -47,6 +46,8 @@ pub(super) struct Inlet {
     /// Statements of other regions that concern this region. Kept as long as the process runs. No other lock
     /// is taken while this one is held.
     about_us: Mutex<AboutUs>,
+    /// Bytes of one origin's bundles that may wait for import.
+    queue_bytes: usize,
 }
 
 /// Knowledge about this region itself, from the other regions and from this node's own clock.
@@ -106,7 +107,12 @@ impl Inlet {
             taken: watch::Sender::new(0),
             heard: watch::Sender::new(0),
             about_us: Mutex::default(),
+            queue_bytes: ShardMemory::default().imports,
         }
+    }
+
+    pub(super) fn queueing(self, queue_bytes: usize) -> Self {
+        Self { queue_bytes, ..self }
     }
 
     /// Gives `look` the times of the other regions' clocks, as far as they are known at `monotonic`.
@@ -187,9 +193,9 @@ impl Inlet {
         batch
     }
 
-    /// Returns true if other regions sent events that are not in the log yet.
-    pub(super) fn waits(&self) -> bool {
-        self.importer.lock().as_ref().is_some_and(|importer| importer.bytes() > 0)
+    /// Returns the bytes that other regions sent, and that are not in the log yet.
+    pub(super) fn backlog(&self) -> usize {
+        self.importer.lock().as_ref().map_or(0, Importer::bytes)
     }
 
     /// Returns true if a region is heard whose incarnation or key the log lacks. Only the log can tell them from
@@ -468,7 +474,9 @@ impl InletSink {
     async fn room(&self, origin: &Origin) -> Result<(), OfferError> {
         let mut taken = self.inlet.taken.subscribe();
         let until = Instant::now() + OTHERS_WITHIN;
-        while self.ask(|importer, region| importer.bytes_of(region, origin))? >= QUEUE_BYTES {
+        while self.ask(|importer, region| importer.bytes_of(region, origin))?
+            >= self.inlet.queue_bytes
+        {
             if Instant::now() >= until
                 && self.ask(|importer, region| importer.awaits_others(region, origin))?
             {

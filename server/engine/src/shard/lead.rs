@@ -192,6 +192,9 @@ impl Lead {
         {
             return self.pull(false);
         }
+        if !self.find_end_of_backup().await {
+            return;
+        }
         let sequencer = self.state.region(|region| Sequencer::new(region, self.drift_max));
         let own = self.state.region(|region| region.origin().cloned());
         let (Some(sequencer), Some(own)) = (sequencer, own) else { return };
@@ -261,7 +264,7 @@ impl Lead {
         let is_behind = self.state.holds_siblings_back()
             && self.state.region(Region::last_stamp) < self.state.siblings().newest();
         // Events may wait for import in any shard, and that shard's leader may be another node.
-        let importing = self.inlet.waits() || self.state.siblings().exist();
+        let importing = self.inlet.backlog() > 0 || self.state.siblings().exist();
         Look { position, room: self.log.room(), unfinal, is_behind, importing }
     }
 
@@ -465,6 +468,8 @@ impl Reign {
         let state = &lead.state;
         let command =
             state.region(|region| self.sequencer.import(region, batch.bundles, batch.digests));
+        let backlog = lead.inlet.backlog();
+        self.turns.handle(now, Fact::Imported { bytes: command.encoded.len(), backlog });
         self.propose(lead, command);
         true
     }

@@ -7,7 +7,8 @@
 //! - *A crowd is collected.* If the last small command was shared, the node first reads what its clients have sent, for up
 //!   to [`COLLECT`]. It does not wait for them.
 //! - *Appends and imports take turns.* A region that catches up on hours of other regions' events still takes
-//!   its own appends, and a busy region still imports.
+//!   its own appends, and a busy region still imports. Imports with a backlog keep the turn, for up to [`IMPORT_SHARE`] times
+//!   the bytes of the last appends. So a region keeps up with several busy ones, and small appends wait for one import only.
 //! - *Promises fill silence.* Other regions can order events only up to the time that every region has
 //!   promised. Appends and imports promise it on the way. A region that has neither writes a promise of its
 //!   own every [`CLOSE_EVERY`], but only while someone may wait for it.
@@ -15,6 +16,7 @@
 use std::time::Duration;
 
 use anabranch_core::Stamp;
+use anabranch_core::limits::IMPORT_BYTES;
 use anabranch_log::Room;
 use tokio::time::Instant;
 
@@ -30,6 +32,8 @@ const GATHER: Duration = Duration::from_millis(2);
 const COLLECT: Duration = Duration::from_millis(4);
 /// Size in bytes from which a command is worth a sync of its own: nothing waits behind it.
 const WORTH_A_SYNC: usize = 64 * 1024;
+/// Most bytes of imports that go first for each byte of appends.
+const IMPORT_SHARE: usize = 8;
 /// Shortest time between an import and the next one that carries statements only.
 const STATEMENT_GAP: Duration = Duration::from_millis(10);
 /// Time between two promises of a region that has nothing to append, while events flow.
@@ -60,6 +64,8 @@ pub(super) enum Fact {
     Took(Turn),
     /// So many appends were taken up together, with so many bytes.
     Sequenced { appends: usize, bytes: usize },
+    /// An import of so many bytes was made, and left so many waiting.
+    Imported { bytes: usize, backlog: usize },
     /// A command of this size set out through Raft.
     Proposed { bytes: usize },
     /// The outcome of a command is known.
@@ -88,6 +94,8 @@ pub(super) struct Turns {
     on_their_way: usize,
     /// Turn that is offered the next free place first.
     first: Turn,
+    /// Bytes of imports that may still go before the next appends.
+    import_credit: usize,
     /// Longest wait behind a small command.
     gather: Duration,
     /// End of the time in which the next command waits for the one before it.
@@ -107,6 +115,7 @@ impl Turns {
         Self {
             on_their_way: 0,
             first: Turn::Import,
+            import_credit: 0,
             gather: GATHER * u32::from(shards),
             gather_until: now,
             is_crowded: false,
@@ -127,6 +136,14 @@ impl Turns {
             }
             Fact::Sequenced { appends, bytes } => {
                 self.is_crowded = appends > 1 && bytes < WORTH_A_SYNC;
+                self.import_credit = IMPORT_SHARE * bytes;
+            }
+            Fact::Imported { bytes, backlog } => {
+                // A backlog that is held back makes small imports. Each counts as a full one.
+                self.import_credit = self.import_credit.saturating_sub(bytes.max(IMPORT_BYTES));
+                if self.import_credit > 0 && backlog >= WORTH_A_SYNC {
+                    self.first = Turn::Import;
+                }
             }
             Fact::Proposed { bytes } => {
                 self.on_their_way += 1;

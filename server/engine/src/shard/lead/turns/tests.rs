@@ -113,6 +113,36 @@ fn imports_and_appends_take_turns_while_both_wait() {
     assert_eq!(took, [Turn::Import, Turn::Append, Turn::Import, Turn::Append]);
 }
 
+/// Returns the turns of appends among 100, and the backlog then. For each of these, other regions send `sent` bytes.
+fn saturated(appended: usize, sent: usize) -> (usize, usize) {
+    let Case { mut turns, now, .. } = Case::new();
+    let mut appends = 0;
+    let mut backlog = 0;
+    for _ in 0..100 {
+        let turn = turns.next(now, &Fitness::Fit)[0];
+        turns.handle(now, Fact::Took(turn));
+        if turn == Turn::Append {
+            appends += 1;
+            backlog += sent;
+            turns.handle(now, Fact::Sequenced { appends: 1, bytes: appended });
+        } else {
+            let bytes = IMPORT_BYTES.min(backlog);
+            backlog -= bytes;
+            turns.handle(now, Fact::Imported { bytes, backlog });
+        }
+    }
+    (appends, backlog)
+}
+
+#[test]
+fn imports_keep_up_with_eight_busy_regions_and_appends_keep_a_share() {
+    for others in 1..=8 {
+        assert!(saturated(1 << 20, others << 20).1 <= others << 20, "{others} regions");
+    }
+    assert_eq!(saturated(1 << 20, 1 << 30).0, 20);
+    assert_eq!(saturated(SMALL, 1 << 30).0, 50);
+}
+
 #[test]
 fn a_region_that_catches_up_takes_its_own_appends_first_after_every_import() {
     let mut case = Case::new();
