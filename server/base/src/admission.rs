@@ -168,6 +168,11 @@ pub struct Account {
 }
 
 impl Account {
+    /// Returns the owner of the account.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Fails if the caller has used up its share, or holds more than is left for all. So callers that stall leave
     /// room for those that hold less. The last request may exceed both limits, so even the largest one can be made.
     /// Unsent events have a share of their own, so readers that stall leave room for requests.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_client::{Client, event};
+use anabranch_client::{Client, Regions, event};
 use anabranch_proto::keda::external_scaler_client::ExternalScalerClient;
 use anabranch_proto::keda::{GetMetricsRequest, ScaledObjectRef};
 use tokio::time::timeout;
@@ -44,10 +44,19 @@ async fn a_subscriber_that_stalls_does_not_stop_the_other_calls_of_its_client() 
 async fn writers_are_slowed_for_a_region_that_lags_but_not_for_one_that_is_gone() {
     let (_dir, [mut eu, mut us]) = two_regions_down();
     eu.configure("throttle-after = \"0s\"");
+    // Without this key, us stays in touch but takes nothing from the first subject on.
+    eu.configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
     eu.start();
     us.start();
     let client = client("eu", &eu);
-    let append = || client.append("cart-1", vec![event("Added"); 100]);
+    let append = || client.append("cart-1", vec![event("Added"); 1_000]);
+    client
+        .append("cart-1", event("Opened"))
+        .acknowledge(Regions(2), SOON)
+        .timeout(SOON)
+        .await
+        .unwrap();
+    client.append("person-1", event("Named").subject("p1")).await.unwrap();
     let refusal = async {
         loop {
             if let Err(error) = append().fail_fast(true).await {
@@ -57,10 +66,11 @@ async fn writers_are_slowed_for_a_region_that_lags_but_not_for_one_that_is_gone(
     };
     let refusal = timeout(SOON, refusal).await.expect("an append is refused");
     assert!(refusal.contains("that us does not hold yet"), "{refusal}");
+    client.group("passes").create().category("cart").await.expect("system writes pass");
     us.kill();
     // With the throttle, this would take 200 s.
     let many = async {
-        for _ in 0..200 {
+        for _ in 0..20 {
             append().timeout(SOON).await.unwrap();
         }
     };

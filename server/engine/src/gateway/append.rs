@@ -339,13 +339,16 @@ impl Gateway {
         let Admitted { began, deadline, call, span, .. } = *admitted;
         let account = &call.pass.account;
         let Append { mut submission, seen, regions, regions_within, trace, .. } = append;
+        let events = &submission.request.events;
+        // Operators and consumers must still get their records written.
+        let permit = if events.iter().all(|event| event.stream.starts_with('$')) {
+            None
+        } else {
+            shard.throttle().enter(account.caller(), events.len(), deadline).await?
+        };
         let place = account.try_queue(admitted.held.bytes());
         let place =
             place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
-        // Operators and consumers must still get their records written.
-        if submission.request.events.iter().any(|event| !event.stream.starts_with('$')) {
-            shard.throttle().check()?;
-        }
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
         self.await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.
@@ -374,7 +377,7 @@ impl Gateway {
             }
             // The log has it: an append that waits for other regions takes no room from new ones.
             drop(place);
-            shard.throttle().count(if appended.repeated { 0 } else { appended.receipt.events });
+            drop(permit);
             admitted.held.set(WAITING_BYTES);
             if let Some(span) = span {
                 span.step("admission", began..queued);
