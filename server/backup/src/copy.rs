@@ -10,6 +10,8 @@ use crate::{Chunk, Error, Manifest, Owner, Place};
 const CHUNK_BYTES: usize = 8 * 1024 * 1024;
 /// Number of new chunks after which the manifest is written. An interrupted copy continues from there.
 pub(crate) const SAVE_EVERY: usize = 64;
+/// Number of listed chunks for each further one that a save waits for. Otherwise a long copy would mostly write lists.
+const LISTED_FOR_ONE: usize = 4096;
 
 /// Committed part of a region's log.
 pub trait Source {
@@ -45,24 +47,29 @@ pub struct Copied {
 /// # Errors
 /// Those of [`check_continues`], before anything is written. After other errors the backup may have grown.
 pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> {
-    let mut saved = manifest_or_new(place, source.owner()).await?;
-    check_continues(source, &saved).await?;
-    let bytes_before = saved.bytes();
-    let chunks_before = saved.chunks.len();
-    let mut manifest = saved.clone();
+    let mut saved = place.manifest_file().await?;
+    let mut manifest = match saved.clone() {
+        Some(file) => place.with_pages(Manifest::decode(file)?).await?,
+        None => Manifest::new(source.owner().clone()),
+    };
+    check_continues(source, &manifest).await?;
+    let bytes_before = manifest.bytes();
+    let chunks_before = manifest.chunks.len();
+    let mut chunks_saved = chunks_before;
     let mut next = fetch(source, manifest.end()).await?;
     while let Some(records) = next {
         let (chunk, bytes) = Chunk::encode(&records);
         ((), next) =
             try_join(place.put(&chunk.file(), bytes), fetch(source, chunk.entries.end)).await?;
         manifest.push(chunk, &records);
-        if next.is_none() || manifest.chunks.len() == saved.chunks.len() + SAVE_EVERY {
+        let due = chunks_saved + SAVE_EVERY + manifest.unpaged().len() / LISTED_FOR_ONE;
+        if next.is_none() || manifest.chunks.len() >= due {
             // Two copies can still pass this check at the same moment. Either manifest is a whole backup then.
-            if manifest_or_new(place, source.owner()).await? != saved {
+            if place.manifest_file().await? != saved {
                 return Err(Error::Overtaken);
             }
-            place.put_manifest(&manifest, saved.chunks.len()).await?;
-            saved = manifest.clone();
+            saved = Some(place.put_manifest(&mut manifest, chunks_saved).await?);
+            chunks_saved = manifest.chunks.len();
         }
     }
     Ok(Copied { bytes: manifest.bytes() - bytes_before, chunks_before, manifest })
@@ -80,13 +87,6 @@ pub async fn check_continues(source: &impl Source, manifest: &Manifest) -> Resul
         }
     }
     Ok(())
-}
-
-async fn manifest_or_new(place: &Place, owner: &Owner) -> Result<Manifest, Error> {
-    match place.manifest().await {
-        Err(Error::Missing { .. }) => Ok(Manifest::new(owner.clone())),
-        found => found,
-    }
 }
 
 /// Reads the entries for the chunk that begins at `index`. Returns `None` if the backup needs no more.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! manifest                             owner, anchors, and the list of chunks; replaced as a whole
+//! pages/<hash>.page                    older parts of that list, if it is very long; never changed
 //! chunks/<first entry>-<hash>.chunk    committed Raft entries; never changed
 //! ```
 //!
@@ -16,6 +17,7 @@ mod chunk;
 mod copy;
 mod error;
 mod manifest;
+mod pages;
 mod place;
 #[cfg(test)]
 mod tests;

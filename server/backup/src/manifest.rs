@@ -9,9 +9,12 @@ use bytes::Bytes;
 
 use crate::Error;
 use crate::chunk::{Chunk, command_in, expect};
+use crate::pages::PAGE_CHUNKS;
 
 pub(crate) const FILE: &str = "manifest";
 const VERSION: u8 = 1;
+/// Version of a manifest that has pages.
+const PAGED: u8 = 2;
 
 /// Owner of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,11 +73,19 @@ pub struct Manifest {
     /// The entry that began the newest life, the last entry with events, and the last entry. The last one alone
     /// is not enough: a log that was rebuilt or set back uses the same terms again.
     pub(crate) anchors: [Anchor; 3],
+    /// Hashes of the pages that list the first chunks.
+    pub(crate) pages: Vec<blake3::Hash>,
 }
 
 impl Manifest {
     pub(crate) fn new(owner: Owner) -> Self {
-        Self { owner, newest: Stamp::ZERO, chunks: Vec::new(), anchors: Default::default() }
+        Self {
+            owner,
+            newest: Stamp::ZERO,
+            chunks: Vec::new(),
+            anchors: Default::default(),
+            pages: Vec::new(),
+        }
     }
 
     /// Returns the index after the last entry.
@@ -119,9 +130,14 @@ impl Manifest {
         }
     }
 
+    /// Returns the chunks that are in no page.
+    pub(crate) fn unpaged(&self) -> &[Chunk] {
+        &self.chunks[self.pages.len() * PAGE_CHUNKS..]
+    }
+
     /// Encodes the manifest, followed by the hash of these bytes.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![VERSION];
+        let mut out = vec![if self.pages.is_empty() { VERSION } else { PAGED }];
         out.put_slice_with_len(self.owner.cluster.as_bytes());
         self.owner.region.encode(&mut out);
         out.put_u64(self.newest.0);
@@ -129,38 +145,60 @@ impl Manifest {
             out.put_varint(anchor.index);
             out.put(&anchor.hash);
         }
-        out.put_varint(self.chunks.len() as u64);
-        for chunk in &self.chunks {
-            out.put_varint(chunk.entries.end);
-            out.put_varint(chunk.bytes);
-            out.put(chunk.hash.as_bytes());
+        if !self.pages.is_empty() {
+            out.put_varint(self.pages.len() as u64);
+            self.pages.iter().for_each(|hash| out.put(hash.as_bytes()));
         }
+        put_chunks(&mut out, self.unpaged());
         let hash = blake3::hash(&out);
         out.put(hash.as_bytes());
         out.into()
     }
 
+    /// Decodes the file. The chunks of its pages are still missing then.
     pub(crate) fn decode(mut file: Bytes) -> Result<Self, Error> {
         let hash = file.split_off(file.len().saturating_sub(blake3::OUT_LEN));
         if blake3::hash(&file) != *hash {
             return Err(Error::Damaged { file: FILE.to_owned() });
         }
+        let version = if file.starts_with(&[PAGED]) { PAGED } else { VERSION };
         let mut reader = Reader::new(file);
-        expect(&mut reader, "version of the manifest", VERSION.into())?;
+        expect(&mut reader, "version of the manifest", version.into())?;
         let cluster = reader.text("cluster")?.to_string();
         let mut manifest = Self::new(Owner { cluster, region: RegionName::decode(&mut reader)? });
         manifest.newest = Stamp(reader.u64("newest stamp")?);
         for anchor in &mut manifest.anchors {
             *anchor = Anchor::decode(&mut reader)?;
         }
-        for _ in 0..reader.count("chunks", blake3::OUT_LEN)? {
-            manifest.chunks.push(Chunk {
-                entries: manifest.end()..reader.varint("end of a chunk")?,
-                bytes: reader.varint("size of a chunk")?,
-                hash: reader.array("hash of a chunk")?.into(),
-            });
+        if version == PAGED {
+            for _ in 0..reader.count("pages", blake3::OUT_LEN)? {
+                manifest.pages.push(reader.array("hash of a page")?.into());
+            }
         }
+        read_chunks(&mut reader, &mut manifest.chunks)?;
         reader.finish("manifest")?;
         Ok(manifest)
     }
+}
+
+pub(crate) fn put_chunks(out: &mut Vec<u8>, chunks: &[Chunk]) {
+    out.put_varint(chunks.len() as u64);
+    for chunk in chunks {
+        out.put_varint(chunk.entries.end);
+        out.put_varint(chunk.bytes);
+        out.put(chunk.hash.as_bytes());
+    }
+}
+
+/// Reads a list that continues `chunks`.
+pub(crate) fn read_chunks(reader: &mut Reader, chunks: &mut Vec<Chunk>) -> Result<(), DecodeError> {
+    for _ in 0..reader.count("chunks", blake3::OUT_LEN)? {
+        let first = chunks.last().map_or(1, |chunk| chunk.entries.end);
+        chunks.push(Chunk {
+            entries: first..reader.varint("end of a chunk")?,
+            bytes: reader.varint("size of a chunk")?,
+            hash: reader.array("hash of a chunk")?.into(),
+        });
+    }
+    Ok(())
 }

@@ -13,11 +13,12 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
-use crate::{Chunk, Error, Manifest, manifest};
+use crate::{Chunk, Error, Manifest, manifest, pages};
 
 /// Number of chunks that are fetched at the same time.
 const READ_AHEAD: usize = 4;
-/// Largest manifest that is written or read. It has room for six million chunks.
+/// Largest manifest that is written or read. It has room for six million chunks, and gets pages only beyond that:
+/// release 0.2.0 reads no pages, and no larger file.
 const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
 /// Place of the backup of one region.
@@ -76,24 +77,42 @@ impl Place {
     /// # Errors
     /// [`Error::Missing`], [`Error::Damaged`], [`Error::Format`] or [`Error::Store`].
     pub async fn manifest(&self) -> Result<Manifest, Error> {
-        Manifest::decode(self.get(manifest::FILE, MANIFEST_BYTES_MAX).await?)
+        let file = self.get(manifest::FILE, MANIFEST_BYTES_MAX).await?;
+        self.with_pages(Manifest::decode(file)?).await
+    }
+
+    /// Returns the file of the manifest, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`] or [`Error::Store`].
+    pub async fn manifest_file(&self) -> Result<Option<Bytes>, Error> {
+        match self.get(manifest::FILE, MANIFEST_BYTES_MAX).await {
+            Err(Error::Missing { .. }) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// Replaces the manifest. Its chunks must be there, from the one at `first_new` on: a folder may have been
-    /// unmounted while they were written.
+    /// unmounted while they were written. Returns the file.
     pub(crate) async fn put_manifest(
         &self,
-        manifest: &Manifest,
+        manifest: &mut Manifest,
         first_new: usize,
-    ) -> Result<(), Error> {
+    ) -> Result<Bytes, Error> {
+        let pages_before = manifest.pages.len();
+        if pages_before > 0 || manifest.encode().len() as u64 > MANIFEST_BYTES_MAX {
+            self.put_pages(manifest).await?;
+        }
         let bytes = readable(manifest::FILE, manifest.encode(), MANIFEST_BYTES_MAX)?;
-        for chunk in &manifest.chunks[first_new..] {
-            let file = chunk.file();
+        let mut files: Vec<_> = manifest.chunks[first_new..].iter().map(Chunk::file).collect();
+        files.extend(manifest.pages[pages_before..].iter().map(pages::file));
+        for file in files {
             if !self.has(&file).await? {
                 return Err(Error::Missing { file });
             }
         }
-        self.put(manifest::FILE, bytes).await
+        self.put(manifest::FILE, bytes.clone()).await?;
+        Ok(bytes)
     }
 
     /// Reads and checks chunks, and yields the entries of each in order.

@@ -158,19 +158,36 @@ async fn the_recorded_backup_is_read_and_written_alike() {
 }
 
 #[tokio::test]
-async fn a_full_manifest_is_refused_and_the_backup_stays_readable() {
-    let (_folder, place, log) = backed_up().await;
-    let log = log.grow(4 * copy::SAVE_EVERY);
-    assert!(matches!(copy(&log, &place).await, Err(Error::TooLarge { .. })));
-    assert_eq!(read(&place).await.unwrap(), log.records[..4 + 2 * copy::SAVE_EVERY]);
+async fn a_full_manifest_gets_pages_as_recorded_and_the_backup_goes_on() {
+    let (folder, place, mut log) = backed_up().await;
+    for (chunks, pages) in [(98, 0), (50, 3), (1, 3), (50, 4)] {
+        log = log.grow(2 * chunks);
+        let copied = copy(&log, &place).await.unwrap().manifest;
+        assert_eq!(copied.pages.len(), pages);
+        assert_eq!(place.manifest().await.unwrap(), copied);
+        assert_eq!(read(&place).await.unwrap(), log.records);
+    }
+    // Existing backups hold these bytes. They have the hashes of all other files.
+    let written = fs::read(folder.path().join(manifest::FILE)).unwrap();
+    let recorded = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/recorded/manifest-2"));
+    if !recorded.exists() && std::env::var_os("ANABRANCH_RECORD").is_some() {
+        fs::write(recorded, &written).unwrap();
+    }
+    assert_eq!(fs::read(recorded).unwrap(), written);
+
+    let name = pages::file(&place.manifest().await.unwrap().pages[1]);
+    fs::write(folder.path().join(&name), "other bytes").unwrap();
+    assert!(matches!(read(&place).await, Err(Error::Damaged { file }) if file == name));
+    fs::remove_file(folder.path().join(&name)).unwrap();
+    assert!(matches!(copy(&log, &place).await, Err(Error::Missing { file }) if file == name));
 }
 
 #[tokio::test]
 async fn no_manifest_names_a_new_chunk_that_is_not_there() {
     let (folder, place, _) = backed_up().await;
-    let manifest = place.manifest().await.unwrap();
+    let mut manifest = place.manifest().await.unwrap();
     fs::remove_file(folder.path().join(manifest.chunks[1].file())).unwrap();
-    assert!(matches!(place.put_manifest(&manifest, 1).await, Err(Error::Missing { .. })));
+    assert!(matches!(place.put_manifest(&mut manifest, 1).await, Err(Error::Missing { .. })));
 }
 
 #[test]

@@ -129,7 +129,7 @@ async fn create(args: &Create) -> Result<()> {
     for log in logs {
         ensure!(log.end > 1, "the node has applied no entry of the log yet");
         let place = Place::create(&of_shard(&args.place, log.shard))?;
-        if log.shard == 0 && matches!(place.manifest().await, Err(Error::Missing { .. })) {
+        if log.shard == 0 && matches!(place.manifest_file().await, Ok(None)) {
             eprintln!(
                 "warning: {} has no backup, so a new one begins. If you expected one, is it mounted? --existing refuses this",
                 args.place
