@@ -23,14 +23,21 @@ def groups_go_back_to_the_cut_without_epochs(_: World) -> str:
         world.cluster.seal("eu", by="us")
         eventually("asia knows the cut", lambda: asia.committed("running", TOPIC) == {0: 10})
         commit(us, "at-the-heir", lost)
-        # This one is stored without any epoch, like those of 0.2.0.
+        # An epoch that is not known is dropped. So this one is stored without any, like those of 0.2.0.
+        commit(asia, "by-time", TopicPartition(TOPIC, 0, 30, leader_epoch=99))
         commit(asia, "elsewhere", lost)
-        us.write(TOPIC, more := numbered("more", 25))
+        more = numbered("more", 25)
+        us.write(TOPIC, more[:5])
+        commit(asia, "late", lost)
+        commit(asia, "not-lost", TopicPartition(TOPIC, 0, 15))
+        us.write(TOPIC, more[5:])
         asia.await_records(TOPIC, 35)
 
         offsets = [us.committed("at-the-heir", TOPIC), asia.committed("elsewhere", TOPIC)]
         members = us.describe("running").members
         assert (offsets, members) == ([{0: 10}, {0: 10}], []), (offsets, members)
+        offsets = [asia.committed(group, TOPIC) for group in ["by-time", "late", "not-lost"]]
+        assert offsets == [{0: 10}, {0: 10}, {0: 15}], offsets
         member.resume(member.assignment())
         assert values(map(Record.of, take(member, 1))) == more[:1]
         assert values(asia.consume("elsewhere", TOPIC, 25)) == more

@@ -78,6 +78,9 @@ impl Incarnation {
     const RESTORER: u64 = u64::from_be_bytes(*b"restorer");
     /// Last bytes of the incarnation of a founder. A format takes the place of the zero.
     const FOUNDER: u64 = u64::from_be_bytes(*b"founder\0");
+    /// Tag of a life with rising positions, and its place: the last bytes of the random part.
+    const RISING: u128 = (u32::from_be_bytes(*b"\0pos") as u128) << 64;
+    const RISING_MASK: u128 = 0xff_ffff << 64;
 
     /// Returns the incarnation for the log of a founder whose first nodes all read `format`.
     pub fn of_founder(random: u64, format: Format) -> Self {
@@ -109,6 +112,16 @@ impl Incarnation {
     /// Returns true if [`of_restorer`](Self::of_restorer) has made it.
     pub fn is_of_restorer(self) -> bool {
         self.0 as u64 == Self::RESTORER
+    }
+
+    /// Tags a guest or a restorer, so that the long and global positions of KurrentDB's protocol jump up with it. Those of a
+    /// life that 0.2.0 has begun must not: clients hold them.
+    pub fn with_rising_positions(self) -> Self {
+        Self(self.0 & !Self::RISING_MASK | Self::RISING)
+    }
+    /// Returns true if [`with_rising_positions`](Self::with_rising_positions) has made it.
+    pub fn has_rising_positions(self) -> bool {
+        self == self.with_rising_positions()
     }
 }
 

@@ -12,7 +12,7 @@ use anabranch_core::kafka::Code;
 use anabranch_core::{Context, RegionName};
 use anabranch_engine::gateway::Gateway;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Kafka;
 use super::coordinator::frontier_of;
@@ -20,6 +20,8 @@ use super::topics::Partition;
 
 /// Pause before a region that has not answered is asked again.
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// Longest wait of a commit for the records that other regions have written.
+const ARRIVE_WITHIN: Duration = Duration::from_secs(3);
 
 /// Question to the writers of a partition. It is asked until it is dropped.
 pub(super) struct Inquiry {
@@ -93,9 +95,28 @@ async fn written_in(gateway: &Gateway, home: Option<RegionName>) -> Option<Conte
 }
 
 impl Kafka {
-    fn home_of(&self, partition: &Partition) -> Option<Home> {
+    pub(super) fn home_of(&self, partition: &Partition) -> Option<Home> {
         let Partition::Log(stream) = partition else { return None };
         self.state().region(|region| region.homes().of(stream).cloned())
+    }
+
+    /// Waits for all records that a consumer of the partition can have read anywhere. Returns false if they do not come.
+    pub(super) async fn await_written(&self, partition: &Partition) -> bool {
+        let home = self.home_of(partition);
+        let writer = home.as_ref().map(|home| home.region.clone());
+        if writer.as_ref().is_some_and(|home| self.state().region(|region| region.is_settled(home)))
+        {
+            return true;
+        }
+        let Some(written) = written_in(self.gateway(), writer).await else { return false };
+        let deadline = Instant::now() + ARRIVE_WITHIN;
+        if home.is_some() {
+            return self.state().await_context(&written, deadline).await.is_ok()
+                && self.home_of(partition) == home;
+        }
+        let mut walked = self.offsets.walked();
+        let counted = walked.wait_for(|walked| *walked >= written.events());
+        matches!(timeout_at(deadline, counted).await, Ok(Ok(_)))
     }
 
     fn has_lost_home(&self, inquiry: &Inquiry) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anabranch_core::atlas::members::{Change, Decided, Status};
 use anabranch_core::kafka::Code;
 use anabranch_core::region::Region;
-use anabranch_core::{Dot, RegionName};
+use anabranch_core::{Dot, RegionName, Stamp};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_views::read::groups::by_dots;
@@ -33,10 +33,37 @@ pub(super) fn read_epoch(from: &mut In, version: i16) -> Read<Option<i32>> {
     Ok(from.since(version, In::i32)?.filter(|epoch| *epoch >= FIRST))
 }
 
+/// Returns the changes that begin an epoch, each with that epoch.
+///
+/// A backup does not know the epochs that were used after it. So a restore takes its time in seconds, which fits until 2092.
+pub(super) fn begun(changes: &[Decided]) -> impl Iterator<Item = (&Decided, i32)> {
+    let mut epoch = FIRST;
+    changes.iter().filter_map(move |one| {
+        let least = match one.what {
+            Change::Seal { .. } => 0,
+            Change::Restore { .. } => (one.stamp.unix_ms() - Stamp::ZERO.unix_ms()) / 1_000,
+            _ => return None,
+        };
+        epoch = epoch.saturating_add(1).max(least.try_into().unwrap_or(FIRST));
+        Some((one, epoch))
+    })
+}
+
 /// Returns the epoch that these changes lead to.
 pub(super) fn after(changes: &[Decided]) -> i32 {
-    let may_cut = |one: &&Decided| matches!(one.what, Change::Seal { .. } | Change::Restore { .. });
-    FIRST + changes.iter().filter(may_cut).count() as i32
+    begun(changes).last().map_or(FIRST, |(_, epoch)| epoch)
+}
+
+/// Returns the epochs of this history that are below `end`, oldest first.
+pub(super) fn before(region: &Region, end: i32) -> Vec<i32> {
+    let later = begun(region.membership().decided()).map(|(_, epoch)| epoch);
+    [FIRST].into_iter().chain(later).filter(|epoch| *epoch < end).collect()
+}
+
+/// Returns true if an epoch is of a history that a restore has discarded.
+fn is_discarded(region: &Region, epoch: i32) -> bool {
+    let next = begun(region.membership().decided()).find(|(_, known)| *known >= epoch);
+    epoch > FIRST && next.is_some_and(|(_, known)| known > epoch)
 }
 
 /// Returns the epoch of a stream. The seal of its home counts only once all surviving records are here.
@@ -106,20 +133,29 @@ impl Kafka {
     }
 
     fn end_of(&self, partition: &Partition, epoch: i32) -> Result<i64, Code> {
-        let Partition::Log(stream) = partition else {
-            return Ok(self.restored_end(partition, epoch)?.map_or(OPEN, u64::cast_signed));
-        };
         let own = self.gateway().identity().region();
         let at_home = self.state().region(|region| {
+            let Partition::Log(stream) = partition else { return None };
             region.homes().of(stream).filter(|home| home.region == *own)?;
             Some(revisions(region, stream))
         });
-        let cut = self.cut(stream, epoch.max(FIRST)).map_err(unreadable)?;
+        let cut = self.cut(partition, epoch.max(FIRST))?;
         Ok(cut.or(at_home).map_or(OPEN, u64::cast_signed))
     }
 
-    /// Returns the offset after the last record of an epoch, unless more of them can arrive.
-    pub(super) fn cut(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
+    /// Returns the offset after the last record of an epoch, unless more of them can arrive. May wait for the disk.
+    pub(super) fn cut(&self, partition: &Partition, epoch: i32) -> Result<Option<u64>, Code> {
+        // That history may have left this one at any record, for example with an older backup.
+        if self.state().region(|region| is_discarded(region, epoch)) {
+            return self.first(partition).map(Some);
+        }
+        match partition {
+            Partition::Log(stream) => self.cut_of_log(stream, epoch).map_err(unreadable),
+            Partition::Category(..) => self.restored_end(partition, epoch),
+        }
+    }
+
+    fn cut_of_log(&self, stream: &str, epoch: i32) -> Result<Option<u64>, StoreError> {
         let known = self.state().region(|region| {
             let home =
                 &region.homes().of(stream).filter(|_| epoch < current(region, stream))?.region;

@@ -1,37 +1,67 @@
-//! Committed offsets of records that were lost with their home. Most clients do not check them, so they move back to the cut.
+//! Committed offsets of records that were lost with their home, or in a restore. Most clients do not check them, so they
+//! move back to the cut.
 
+use std::sync::Arc;
+
+use anabranch_base::env::blocking;
+use anabranch_core::class::Home;
 use anabranch_core::kafka::group::{Offset, Offsets};
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::{Code, category_of, partition_stream};
 use anabranch_log::index::Direction;
-use anabranch_log::store::StoreError;
 use anabranch_views::read::revisions;
 
 use super::Kafka;
-use super::epochs::{FIRST, after, current};
+use super::epochs::{FIRST, after, before, current};
 use super::partition::unreadable;
+use super::restores::Restores;
 use super::topics::Partition;
 
 impl Kafka {
-    /// Returns the newest epoch in which a client can have reached an offset, if this node can tell.
-    pub(super) fn epoch_of_commit(&self, partition: &Partition, next: i64) -> Option<i32> {
-        let Partition::Log(stream) = partition else { return None };
-        let raft = self.gateway().shard_of_access().raft();
-        let is_ready = raft.leadership().borrow().ready;
-        let leads = is_ready && raft.is_in_touch();
-        let own = self.gateway().identity().region();
-        self.state().region(|region| {
-            let epoch = current(region, stream);
-            if next <= revisions(region, stream).cast_signed() || (leads && epoch == FIRST) {
-                return Some(epoch);
-            }
-            // The home's leader knows that the present epoch has no such offset.
-            let is_home = region.homes().of(stream).is_some_and(|home| home.region == *own);
-            (leads && is_home).then_some(epoch - 1)
-        })
+    /// Returns the newest epoch in which a client can have reached an offset. `None` leaves it to the time of the commit.
+    ///
+    /// `asked` has the answers of the writers that this request has already waited for.
+    pub(super) async fn epoch_of_commit(
+        self: &Arc<Self>,
+        partition: &Partition,
+        next: i64,
+        asked: &mut Vec<(Option<Home>, bool)>,
+    ) -> Result<Option<i32>, Code> {
+        let epoch = self.epoch(partition);
+        if epoch == FIRST && matches!(partition, Partition::Category(..)) {
+            return Ok(None);
+        }
+        if self.has_reached(partition, next).await? {
+            return Ok(Some(epoch));
+        }
+        let home = self.home_of(partition);
+        if asked.iter().all(|(known, _)| *known != home) {
+            let is_current = self.catch_up().await
+                && (self.epoch(partition) == FIRST || self.await_written(partition).await);
+            asked.push((home.clone(), is_current));
+        }
+        if !asked.contains(&(home, true)) {
+            return Err(Code::CoordinatorNotAvailable);
+        }
+        let epoch = self.epoch(partition);
+        if self.has_reached(partition, next).await? {
+            return Ok(Some(epoch));
+        }
+        Ok(self.state().region(|region| before(region, epoch)).pop().or(Some(FIRST)))
     }
 
-    /// Returns true if any log topic may have been cut.
+    async fn has_reached(self: &Arc<Self>, partition: &Partition, next: i64) -> Result<bool, Code> {
+        let end = match partition {
+            Partition::Log(_) => self.end(partition),
+            Partition::Category(..) => {
+                let (kafka, partition) = (Arc::clone(self), partition.clone());
+                blocking(move || kafka.end(&partition)).await
+            }
+        };
+        Ok(next <= end.map_err(|_| Code::CoordinatorLoadInProgress)?.cast_signed())
+    }
+
+    /// Returns true if any topic may have been cut.
     pub(super) fn has_epochs(&self) -> bool {
         self.state().region(|region| after(region.membership().decided()) > FIRST)
     }
@@ -40,20 +70,17 @@ impl Kafka {
     pub(super) fn rewind(&self, offsets: &mut Offsets) -> Result<(), Code> {
         for (topic, partitions) in offsets {
             let Ok(category) = category_of(topic) else { continue };
-            if self.state().region(|region| log_partitions(region, &category)).is_none() {
-                continue;
-            }
+            let is_log = self.state().region(|region| log_partitions(region, &category)).is_some();
             for (nth, offset) in partitions {
-                let stream = partition_stream(&category, nth.cast_unsigned());
-                if self.state().region(|region| {
-                    offset.next > revisions(region, &stream).cast_signed()
-                        && current(region, &stream) < after(region.membership().decided())
-                }) {
-                    return Err(Code::CoordinatorLoadInProgress);
-                }
-                if let Some(cut) = self.cut_for(&stream, offset).map_err(unreadable)? {
-                    offset.next = cut.cast_signed().min(offset.next);
-                }
+                let nth = nth.cast_unsigned();
+                let cut = if is_log {
+                    self.cut_in_log(&partition_stream(&category, nth), offset)?
+                } else {
+                    let by_time = || self.state().region(Restores::of).epoch_at(offset.asked_ms);
+                    let epoch = offset.epoch.or(offset.asked_epoch).unwrap_or_else(by_time);
+                    self.cut(&Partition::Category(category.clone(), nth as usize), epoch)?
+                };
+                offset.next = cut.map_or(offset.next, |cut| cut.cast_signed().min(offset.next));
             }
         }
         Ok(())
@@ -61,17 +88,30 @@ impl Kafka {
 
     /// Returns the end of an offset's epoch. Without an epoch, as from 0.2.0, the time of the commit tells: the client cannot
     /// have read a record that was written later.
-    fn cut_for(&self, stream: &str, offset: &Offset) -> Result<Option<u64>, StoreError> {
-        if let Some(epoch) = offset.epoch.or(offset.asked_epoch) {
-            return self.cut(stream, epoch);
-        }
+    fn cut_in_log(&self, stream: &str, offset: &Offset) -> Result<Option<u64>, Code> {
         let state = self.state();
+        if state.region(|region| {
+            offset.next > revisions(region, stream).cast_signed()
+                && current(region, stream) < after(region.membership().decided())
+        }) {
+            return Err(Code::CoordinatorLoadInProgress);
+        }
+        let partition = Partition::Log(stream.to_owned());
+        if let Some(epoch) = offset.epoch.or(offset.asked_epoch) {
+            return self.cut(&partition, epoch);
+        }
         let mut earliest = None;
-        for epoch in (FIRST..state.region(|region| current(region, stream))).rev() {
-            let Some(cut) = self.cut(stream, epoch)? else { continue };
+        for epoch in
+            state.region(|region| before(region, current(region, stream))).into_iter().rev()
+        {
+            let Some(cut) = self.cut(&partition, epoch)? else { continue };
             if cut < state.region(|region| revisions(region, stream)) {
-                let first = state.store().read_applied(stream, cut, Direction::Forward, 1, 1)?;
-                if first.iter().any(|one| one.stamp().unix_ms() <= offset.asked_ms) {
+                let first = state.store().read_applied(stream, cut, Direction::Forward, 1, 1);
+                if first
+                    .map_err(unreadable)?
+                    .iter()
+                    .any(|one| one.stamp().unix_ms() <= offset.asked_ms)
+                {
                     break;
                 }
             }

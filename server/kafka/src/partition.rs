@@ -162,11 +162,12 @@ impl Kafka {
                     && !adds_partition(&one.event.stream, &one.event.kind)
                     && let Some(plain) = payload(self.state(), &one).map_err(unreadable)?
                 {
-                    // A bundle has one stamp and one epoch.
-                    if bundle.replace(one.stamp()) != Some(one.stamp()) {
+                    // A bundle has one epoch. Bundles of two regions can share a stamp.
+                    let identity = (one.origin().incarnation, one.stamp());
+                    if bundle.replace(identity) != Some(identity) {
                         let epoch = match partition {
                             Partition::Log(_) => self.epoch_of(&one),
-                            Partition::Category(..) => restores.epoch_at(one.stamp()),
+                            Partition::Category(..) => restores.epoch_of(&one.dot()),
                         };
                         if epoch != found.epoch && !found.records.is_empty() {
                             return Ok(found);

@@ -30,7 +30,7 @@ type Progress = (Offsets, BTreeMap<String, Pending>);
 
 impl Session {
     /// Reads the offsets of a request. Returns those that may be committed, and the outcome of that check for each partition.
-    fn read_offsets(
+    async fn read_offsets(
         &self,
         from: &mut In,
         leader_epoch_since: i16,
@@ -42,11 +42,22 @@ impl Session {
             Ok(Offset { next, metadata: from.text()?, asked_ms, epoch, asked_epoch: None })
         })?;
         let mut offsets = Offsets::new();
-        let checked = wire::map(topics, |topic, partition, mut offset| {
-            let place = self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition)?;
-            if offset.epoch.is_none() {
-                offset.asked_epoch = self.kafka.epoch_of_commit(&place, offset.next);
+        let mut placed = wire::map(topics, |topic, partition, offset| {
+            let place = self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition);
+            place.map(|place| (place, offset))
+        });
+        let mut asked = Vec::new();
+        for (_, partitions) in &mut placed {
+            for (_, one) in partitions {
+                let Ok((place, offset @ Offset { epoch: None, .. })) = one else { continue };
+                match self.kafka.epoch_of_commit(place, offset.next, &mut asked).await {
+                    Ok(epoch) => offset.asked_epoch = epoch,
+                    Err(code) => *one = Err(code),
+                }
             }
+        }
+        let checked = wire::map(placed, |topic, partition, one| {
+            let (place, mut offset) = one?;
             // An epoch that is not known here may be of another cluster. Java's consumers would wait for it.
             offset.epoch = offset.epoch.filter(|epoch| *epoch <= self.kafka.epoch(&place));
             if offset.metadata.len() > METADATA_BYTES {
@@ -140,7 +151,7 @@ pub(super) async fn commit(session: &mut Session, mut from: In, out: &mut Out) -
     if from.version < 5 {
         let _retention_ms = from.i64()?;
     }
-    let (offsets, checked) = session.read_offsets(&mut from, 6)?;
+    let (offsets, checked) = session.read_offsets(&mut from, 6).await?;
     let committed = session.offer(&group, by, |by| Request::Commit(by, offsets)).await;
     out.throttle(3).by_topic(checked, |out, checked| out.code(checked.and(committed).err()));
     Ok(true)
@@ -157,7 +168,7 @@ pub(super) async fn commit_in_transaction(
     let by = from
         .since(3, |from| read_by(from, 3))?
         .unwrap_or(By { member: String::new(), generation: -1 });
-    let (offsets, checked) = session.read_offsets(&mut from, 2)?;
+    let (offsets, checked) = session.read_offsets(&mut from, 2).await?;
     let committed = match session.add_group(&id, producer, &group).await {
         Ok(ticket) => {
             session.offer(&group, by, |by| Request::Pend(by, ticket, Pending { id, offsets })).await

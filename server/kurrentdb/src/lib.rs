@@ -41,8 +41,6 @@ use tokio::time::Instant;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 
-pub use self::position::lives::with_rising_positions;
-
 /// Longest wait for an election. Clients try only once more, and at once.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
 

@@ -21,7 +21,7 @@ use anabranch_views::read::{Snapshot, cut_abroad, cut_at};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use self::lives::{GlobalMarks, JUMP_MAX, is_tagged, jump_of};
+use self::lives::{GlobalMarks, JUMP_MAX, jump_of};
 use super::KurrentDb;
 use super::error::unreadable;
 
@@ -70,7 +70,8 @@ impl Mark {
     }
 
     fn usual(region: &Region, own: &Origin, is_long: bool) -> Self {
-        let rises = is_tagged(own) || (!is_long && region.membership().was_renewed(&own.region));
+        let rises = own.incarnation.has_rising_positions()
+            || (!is_long && region.membership().was_renewed(&own.region));
         let raised = Self::raised(region, own, is_long).filter(|_| rises);
         raised.unwrap_or_else(|| Self::hashed(own, is_long))
     }
@@ -171,7 +172,7 @@ fn place_of(region: &Region, position: u64, side: Side) -> Result<Place, Status>
     let problem = if position < EVENTS_MAX {
         "was not given out by Anabranch; it may be one of KurrentDB"
     } else if position < GLOBAL_END && kept.is_some_and(|kept| events(mark) > kept) {
-        "is of an event that was lost when the installation was restored"
+        "is of an event that was lost when the installation was restored, or was not final in the backup"
     } else if mark.number_in(region, position).is_some() {
         return Ok(Place { log: Log::Global, events: events(mark) });
     } else if position < GLOBAL_END && !is_admitted(region) {

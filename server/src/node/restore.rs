@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use anabranch_core::format::Feature;
 use anabranch_core::{Command, DecodeError, Incarnation, ShardId};
+use anabranch_log::compressed::Compressor;
 use anabranch_log::disk::Disk;
 use anabranch_log::{Log, LogError, OpenError, Record, RecordKind};
 use tokio::sync::oneshot;
@@ -36,13 +38,12 @@ pub enum Scope {
 impl Scope {
     /// Returns the start of a new incarnation, unless the region still runs. The old one may have given out more numbers.
     pub(super) fn take_over(self, config: &ValidConfig, seeds: &dyn Seeds) -> Option<TakeOver> {
-        let random = || anabranch_kurrentdb::with_rising_positions(seeds.next_u64());
         let incarnation = match self {
             Self::Node => return None,
-            Self::Region => Incarnation::of_guest(random()),
-            Self::Installation => Incarnation::of_restorer(random()),
+            Self::Region => Incarnation::of_guest(seeds.next_u64()),
+            Self::Installation => Incarnation::of_restorer(seeds.next_u64()),
         };
-        let command = Command::Renew { incarnation }.encode();
+        let command = Command::Renew { incarnation: incarnation.with_rising_positions() }.encode();
         Some(TakeOver { id: config.node.0, node: config.addresses.clone(), command })
     }
 
@@ -114,6 +115,8 @@ pub struct Restore {
     /// Shard that is being restored, and its log.
     shard: ShardId,
     log: Log,
+    /// Present once the log has a format that allows it. The plain log may be larger than the disk.
+    compressor: Option<Compressor>,
     /// Outcome of the newest write. The caller fetches more entries meanwhile.
     written: Option<oneshot::Receiver<Result<(), LogError>>>,
     claim: Claim,
@@ -149,13 +152,14 @@ impl Restore {
         let disk = at_rest.map_or(disk, |at_rest| at_rest.disk());
         let shard = ShardId(0);
         let log = open_log(&config, &disk, shard)?;
-        Ok(Self { config, scope, seeds, disk, shard, log, written: None, claim })
+        Ok(Self { config, scope, seeds, disk, shard, log, compressor: None, written: None, claim })
     }
 
     /// Ends the log of a shard, and begins that of the next one.
     pub async fn next_shard(&mut self) -> Result<(), RestoreError> {
         self.end_log().await?;
         self.shard.0 += 1;
+        self.compressor = None;
         self.log = open_log(&self.config, &self.disk, self.shard)?;
         Ok(())
     }
@@ -176,6 +180,14 @@ impl Restore {
         }
         self.await_written().await?;
         crate::raft::restore::note_format(&self.log, &records).await?;
+        let mut formats =
+            of_kind(RecordKind::Command).filter_map(|it| Command::finalizes(&it.payload));
+        if formats.any(|format| format.allows(Feature::COMPRESSED_SEGMENTS)) {
+            self.compressor = Some(Compressor::new(self.log.clone()));
+        }
+        if let Some(compressor) = &mut self.compressor {
+            compressor.compress_all().map_err(io::Error::other)?;
+        }
         let (done, written) = oneshot::channel();
         self.log.append(records, Box::new(move |result| drop(done.send(result))));
         self.written = Some(written);

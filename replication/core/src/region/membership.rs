@@ -106,9 +106,6 @@ impl Region {
     /// Returns the vote that this region has to write next, if one is due. No votes may be on their way
     /// then.
     pub fn due_vote(&self) -> Option<Vote> {
-        if self.is_restoring() {
-            return self.vote_to_restore();
-        }
         let own = self.origin().filter(|_| self.members.is_voting() && self.is_member())?;
         self.members.duty(&own.region, self.unheard().is_empty().then_some(&self.frontier))
     }

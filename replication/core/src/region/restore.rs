@@ -5,10 +5,20 @@
 //!
 //! A region that joins later reads the old history first, and then this event. A member of the old
 //! installation never takes it (docs/adr/0025-backups.md).
+//!
+//! Lost events may have stood between those that were not final in the backup. So the vote names these. It does so in its
+//! reason, which release 0.2.0 keeps in its checkpoints; a new field would be dropped there.
 
 use super::Region;
-use crate::atlas::members::{Ballot, Change, Vote};
+use crate::atlas::members::{Ballot, Change, Decided, Vote};
+use crate::context::Context;
 use crate::id::{Origin, Seq};
+use crate::stamp::Stamp;
+
+/// Returns the words that follow a number of events in the vote's reason. Stored votes have them, so they must never change.
+fn not_final_of(life: &Origin) -> String {
+    format!(" not final of {}/{}", life.region, life.incarnation)
+}
 
 impl Region {
     /// Returns true if this log is a restorer, and has not admitted itself yet. It imports nothing until then.
@@ -26,13 +36,42 @@ impl Region {
         self.is_new_restorer(origin) && self.origin().is_some_and(is_guest)
     }
 
-    pub(super) fn vote_to_restore(&self) -> Option<Vote> {
-        let life = self.origin()?.clone();
+    /// Returns the events that have kept their global positions in a restore: those that were final in the backup.
+    ///
+    /// A vote of release 0.2.0 names no others, and its whole backup counts.
+    pub fn kept_by(&self, restore: &Decided) -> Context {
+        let parts = || restore.alone.iter().flat_map(|why| why.split("; "));
+        let kept = |(life, held): (&Origin, Seq)| {
+            let words = not_final_of(life);
+            let open = parts().find_map(|part| part.strip_suffix(&words)?.parse().ok());
+            (life.clone(), Seq(held.0.saturating_sub(open.unwrap_or(0))))
+        };
+        self.ended_before(restore.stamp).iter().map(kept).collect()
+    }
+
+    /// Returns the events before the restore with this stamp. It ends all lives, so each one is wholly before it or after it.
+    fn ended_before(&self, restore: Stamp) -> Context {
+        let ended = self.heads().filter(|(_, head)| head.stamp < restore);
+        ended.map(|(life, head)| (life.clone(), head.seq)).collect()
+    }
+
+    /// Returns the vote of a restorer whose global order ends with the cut `kept`.
+    pub(crate) fn vote_to_restore(&self, mut kept: Context) -> Option<Vote> {
+        let life = self.origin().filter(|_| self.is_restoring())?.clone();
+        // Nothing is final in the backup of a guest, but an earlier restore has fixed the order before it.
+        let is_restore = |one: &&Decided| matches!(one.what, Change::Restore { .. });
+        if let Some(earlier) = self.members.decided().iter().rfind(is_restore) {
+            kept.merge(&self.ended_before(earlier.stamp));
+        }
+        let mut why = "it was restored from a backup".to_owned();
+        for (life, held) in self.frontier.beyond(&kept).iter() {
+            why += &format!("; {}{}", held.0 - kept.seq(life).0, not_final_of(life));
+        }
         Some(Vote::Alone {
             change: self.members.change() + 1,
             ballot: Ballot { round: 1, region: life.region.clone() },
             what: Change::Restore { life },
-            why: "it was restored from a backup".to_owned(),
+            why,
         })
     }
 
@@ -66,7 +105,8 @@ mod tests {
     fn restore(region: &mut Region, nth: u64) -> Bundle {
         accept(region, &Command::Renew { incarnation: Incarnation::of_restorer(nth) });
         assert!(region.inactive().is_some() && !region.admits(&origin("us")));
-        let vote = Request { producer: None, events: vec![region.due_vote().unwrap().event()] };
+        let vote = region.vote_to_restore(Context::new()).unwrap();
+        let vote = Request { producer: None, events: vec![vote.event()] };
         let mut author = Author::new(region.origin().unwrap().clone());
         let vote = author.write(at(10 + nth), region.frontier().clone(), &[vote]);
         accept(region, &local(region.position(), vote.clone(), &[nth]));
@@ -91,6 +131,21 @@ mod tests {
             }
             assert!(Region::decode_checkpoint(region.encode_checkpoint()).unwrap() == region);
         }
+    }
+
+    #[test]
+    fn a_restore_keeps_only_what_was_final_or_before_an_earlier_restore() {
+        let mut region = with_history("eu");
+        restore(&mut region, 0);
+        restore(&mut region, 1);
+        let [mut first, second] = [0, 1].map(|nth| region.members.decided()[nth].clone());
+        assert_eq!(region.kept_by(&first), Context::new());
+        assert_eq!(region.kept_by(&second), cut(&[("us", 1)]));
+        let of_old_release = "it was restored from a backup";
+        let stored =
+            format!("{of_old_release}; 1 not final of us/{:032x}", origin("us").incarnation.0);
+        assert_eq!(first.alone.replace(of_old_release.into()), Some(stored));
+        assert_eq!(region.kept_by(&first), cut(&[("us", 1)]));
     }
 
     #[test]

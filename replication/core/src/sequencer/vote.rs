@@ -7,6 +7,7 @@
 
 use super::{Draft, Sequencer, Ticketed};
 use crate::atlas::members::{Change, Vote};
+use crate::context::Context;
 use crate::event::Request;
 use crate::region::Region;
 use crate::stamp::ClockBehind;
@@ -27,6 +28,22 @@ impl Sequencer {
     /// If [`awaits_votes`](Self::awaits_votes).
     pub fn vote(&mut self, unix_ms: u64, region: &Region) -> Result<Option<Ticketed>, ClockBehind> {
         region.due_vote().map(|vote| self.write(unix_ms, region, &vote)).transpose()
+    }
+
+    /// Writes the vote by which a restorer admits itself. `kept` is the cut at which the global order of the backup ends.
+    ///
+    /// # Errors
+    /// [`ClockBehind`] in the same case as [`sequence`](Self::sequence).
+    ///
+    /// # Panics
+    /// If [`awaits_votes`](Self::awaits_votes).
+    pub fn restore(
+        &mut self,
+        unix_ms: u64,
+        region: &Region,
+        kept: Context,
+    ) -> Result<Option<Ticketed>, ClockBehind> {
+        region.vote_to_restore(kept).map(|vote| self.write(unix_ms, region, &vote)).transpose()
     }
 
     /// Opens a ballot for the next change of the members. Returns `None` if this region is not a

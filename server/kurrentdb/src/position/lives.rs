@@ -12,18 +12,6 @@ use super::{EVENTS_MAX, Mark};
 /// Largest jump. It is reached in 2093.
 pub(super) const JUMP_MAX: u64 = 1 << 51;
 const POSITIONS_PER_MS: u64 = 1 << 10;
-const TAG: u64 = u64::from_be_bytes(*b"\0\0\0\0\0pos");
-const TAG_MASK: u64 = (1 << 24) - 1;
-
-/// Tags the random part of a restored incarnation, so that its long and global positions jump. Those of a life that 0.2.0
-/// has restored must not: clients hold them.
-pub fn with_rising_positions(random: u64) -> u64 {
-    random & !TAG_MASK | TAG
-}
-
-pub(super) fn is_tagged(life: &Origin) -> bool {
-    (life.incarnation.0 >> 64) as u64 & TAG_MASK == TAG
-}
 
 fn jump_at(stamp: Stamp) -> u64 {
     (stamp.unix_ms() - Stamp::ZERO.unix_ms()).saturating_mul(POSITIONS_PER_MS).min(JUMP_MAX)
@@ -39,7 +27,7 @@ pub(super) fn jump_of(region: &Region, origin: &Origin) -> Option<u64> {
     region.membership().decided().iter().find(admits).map(|decided| jump_at(decided.stamp))
 }
 
-/// Marks of the global order after each restore of the installation, with the number of events that the restore kept.
+/// Marks of the global order after each restore of the installation, with the number of events that kept their positions.
 #[derive(Debug, Default)]
 pub(crate) struct GlobalMarks(Vec<(u64, Mark)>);
 
@@ -47,12 +35,11 @@ impl GlobalMarks {
     pub(super) fn of(region: &Region) -> Self {
         let mut marks = Vec::new();
         let mut mark = Mark::GLOBAL;
-        for Decided { what, stamp, .. } in region.membership().decided() {
-            if matches!(what, Change::Restore { life } if is_tagged(life)) {
-                // A restore ends all lives, so each one is wholly before it or after it.
-                let ended = region.heads().filter(|(_, head)| head.stamp < *stamp);
-                let kept: u64 = ended.map(|(_, head)| head.seq.0).sum();
-                mark = mark.max(Mark((2 * EVENTS_MAX + jump_at(*stamp)).saturating_sub(kept)));
+        for one in region.membership().decided() {
+            if matches!(&one.what, Change::Restore { life } if life.incarnation.has_rising_positions())
+            {
+                let kept = region.kept_by(one).events();
+                mark = mark.max(Mark((2 * EVENTS_MAX + jump_at(one.stamp)).saturating_sub(kept)));
                 marks.push((kept, mark));
             }
         }

@@ -34,7 +34,7 @@ impl Lead {
             };
             self.raft.voters_are_there(waits_for).await;
             let incarnation = if self.is_guest {
-                Incarnation::of_guest(self.seeds.next_u64())
+                self.new_guest()
             } else {
                 Incarnation::of_founder(self.seeds.next_u64(), self.read_by_all())
             };
@@ -57,6 +57,10 @@ impl Lead {
     fn read_by_all(&self) -> Format {
         let reads = |node| self.raft.identity().announced(node).map(|node| node.reads);
         self.raft.status().voters.into_keys().map(reads).min().flatten().unwrap_or_default()
+    }
+
+    fn new_guest(&self) -> Incarnation {
+        Incarnation::of_guest(self.seeds.next_u64()).with_rising_positions()
     }
 
     fn secret(&self) -> Secret {
@@ -91,7 +95,7 @@ impl Lead {
         if !self.state.region(|region| region.may_renew(forgotten)) {
             return;
         }
-        let renewal = Command::Renew { incarnation: Incarnation::of_guest(self.seeds.next_u64()) };
+        let renewal = Command::Renew { incarnation: self.new_guest() };
         if let Ok(Ok(_)) =
             tokio::time::timeout(CONFIRM, self.raft.propose_in(term, renewal.encode())).await
         {

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::env::blocking;
 use anabranch_core::atlas::members::Decided;
+use anabranch_core::order::Finality;
+use anabranch_core::region::Region;
 use tokio::time::Instant;
 
 use super::{Lead, Reign};
 use crate::shard::Ballot;
+use crate::shard::order::{Pass, Reach};
 
 /// Time that a proposal may stay undecided before this region opens a ballot to finish it. The region that
 /// proposed it may be lost. Each further ballot waits twice as long, because votes may take long to arrive.
@@ -45,6 +49,33 @@ impl Votes {
     }
 }
 
+fn is_all_final(region: &Region) -> bool {
+    let finality = Finality::of(region);
+    region.heads().all(|(life, head)| {
+        finality.covers(life, head.seq, finality.place_of(life, head.seq, head.stamp))
+    })
+}
+
+impl Lead {
+    /// Follows the global order of a backup to its end, which the restorer's vote names. Returns false if the node stops.
+    pub(super) async fn find_end_of_backup(&self) -> bool {
+        while self.state.region(|region| region.is_restoring() && !is_all_final(region)) {
+            let state = Arc::clone(&self.state);
+            match blocking(move || state.follow_order(Reach::Disk)).await {
+                Ok(Pass::More) if *self.stop.borrow() => return false,
+                Ok(Pass::More) => {}
+                Ok(Pass::Done) => break,
+                Err(error) => {
+                    let position = self.state.order_position();
+                    tracing::warn!(%error, position, "cannot read restored events, so those from this global position on count as not final");
+                    break;
+                }
+            }
+        }
+        true
+    }
+}
+
 impl Reign {
     /// Logs new changes of the members, and compares clocks with the regions that there are now.
     pub(super) fn follow_changes(&mut self, lead: &mut Lead) {
@@ -71,6 +102,14 @@ impl Reign {
         let unix_ms = lead.watch.stamping_ms(time_ms, self.sequencer.last_stamp());
         let state = Arc::clone(&lead.state);
         let command = state.region(|region| {
+            if region.is_restoring() {
+                let kept = if is_all_final(region) {
+                    region.frontier().clone()
+                } else {
+                    state.order().cut
+                };
+                return self.sequencer.restore(unix_ms, region, kept);
+            }
             let is_proposed = region.membership().is_proposed();
             let is_late = self.votes.is_late(is_proposed, Instant::now(), || lead.seeds.next_u64());
             match self.sequencer.vote(unix_ms, region) {
