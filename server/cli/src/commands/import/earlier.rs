@@ -144,18 +144,15 @@ impl Earlier {
         let mut moved = 0;
         let mut entries = file.open()?;
         while !left.is_empty()
-            && let Some(mut entry) = entries.next().transpose()?
+            && let Some(entry) = entries.next().transpose()?
         {
             if entry.id.is_some() || entry.source.is_some() || self.lines.contains_key(&entry.line)
             {
                 continue;
             }
-            let former = content_in_first_release(&entry);
-            own::carry(&mut entry);
-            label(&mut entry);
-            let wanted = content(&entry.stream, &entry.kind, &entry.payload, &entry.metadata);
             let find = |hash| left.range((hash, [0; 16])..=(hash, [0xff; 16])).next().copied();
-            if let Some(found) = find(wanted).or_else(|| find(former)) {
+            let found = find(content_today(entry.clone()));
+            if let Some(found) = found.or_else(|| find(content_in_first_release(&entry))) {
                 left.remove(&found);
                 self.lines.insert(entry.line, EventId(found.1));
                 moved += 1;
@@ -163,6 +160,13 @@ impl Earlier {
         }
         Ok(moved)
     }
+}
+
+/// Hashes a line as this release stores it.
+fn content_today(mut entry: Entry) -> Content {
+    own::carry(&mut entry);
+    label(&mut entry);
+    content(&entry.stream, &entry.kind, &entry.payload, &entry.metadata)
 }
 
 /// Hashes a line as release 0.1 has stored it, with other keys for its time and region.
