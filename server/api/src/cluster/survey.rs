@@ -69,3 +69,28 @@ fn release_of(node: &NodeStatus, status: &StatusResponse, within: Duration) -> N
     };
     Node { region: status.region.clone(), node: node.node, version: version.to_owned(), reads }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_knows_its_own_release_although_its_older_leader_does_not() {
+        let answers = ["eu", "us"].map(|region| {
+            let nodes = [1, 2].map(|node| NodeStatus { node, ..Default::default() }).into();
+            let status = StatusResponse {
+                region: region.into(),
+                node: 1,
+                leader: 1,
+                nodes,
+                ..Default::default()
+            };
+            (RegionName::new(region).unwrap(), Ok(status))
+        });
+        let own = Node { region: "eu".into(), node: 2, version: "0.3.0".into(), reads: 3 };
+        let UpgradeResponse { nodes, mut obstacles, .. } = sum_up(&answers, &own, Duration::ZERO);
+        assert_eq!(nodes[1], own);
+        obstacles.retain(|obstacle| obstacle.starts_with("node 2"));
+        assert_eq!(obstacles, ["node 2 of us has not reported its release"]);
+    }
+}
