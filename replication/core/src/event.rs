@@ -281,6 +281,7 @@ impl<'a> EventRef<'a> {
     }
 
     /// Returns true if compaction has left only the stream and the id. The payload is then the event's fingerprint.
+    /// In a system stream, the type and the metadata stay too.
     pub fn is_stub(&self) -> bool {
         self.encoded[0] & IS_STUB != 0
     }
@@ -302,8 +303,13 @@ impl<'a> EventRef<'a> {
         stub.put_byte(self.encoded[0] | IS_STUB);
         self.id.iter().for_each(|id| stub.put(&id.0));
         stub.put_slice_with_len(self.stream.as_bytes());
-        // No type, and no metadata.
-        stub.put(&[0, 0]);
+        if self.stream.starts_with('$') {
+            stub.put_slice_with_len(self.kind.as_bytes());
+            stub.put(self.metadata);
+        } else {
+            // No type, and no metadata.
+            stub.put(&[0, 0]);
+        }
         stub.put_u128(print.0);
         out.put_slice_with_len(&stub);
     }

@@ -51,6 +51,10 @@ impl Feature {
     pub const FRACTIONS: Self = Self::new(3, "a fraction, exponent or huge number in a statement");
     /// A new key stream for each write of an encrypted hard state.
     pub const SALTED_HARD_STATE: Self = Self::new(3, "a salted hard state");
+    /// Sealed segments that are compressed.
+    pub const COMPRESSED_SEGMENTS: Self = Self::new(3, "a compressed segment");
+    /// Prepares and staged batches that lose their payload once their transaction is over.
+    pub const SPENT_COPIES: Self = Self::new(3, "a transaction without its copies");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -2,7 +2,7 @@
 //!
 //! The stream `$prepared-NAME/REGION` has a *prepare* at each even revision, and its *decision* right after it. A
 //! commit is one append with the events and the decision. Only the named region writes the stream, so its revisions
-//! are the same everywhere, and an expected revision lets just one decision in. There is no other state.
+//! are the same everywhere, and an expected revision lets just one decision in.
 //!
 //! Source: docs/adr/0021-two-phases.md.
 
@@ -16,6 +16,21 @@ pub const PREPARED: &str = "TransactionPrepared";
 pub const COMMITTED: &str = "TransactionCommitted";
 /// Type of the decision that the events are never written.
 pub const ABORTED: &str = "TransactionAborted";
+/// Beginning of the streams `ID/REGION` with the ledgers of Kafka's transactional ids.
+pub const TRANSACTION_PREFIX: &str = "$kafka.transaction-";
+/// Beginning of the streams `ID/REGION` with the staged batches of Kafka's transactional ids.
+pub const STAGED_PREFIX: &str = "$kafka.staged-";
+
+/// Returns true if a stream is one of prepares or of staged batches.
+pub fn holds_copies(stream: &str) -> bool {
+    is_copy(stream, PREPARED)
+}
+
+/// Returns true if an event is a prepare or a staged batch: its payload is a copy of other events.
+#[inline]
+pub fn is_copy(stream: &str, kind: &str) -> bool {
+    stream.starts_with(STAGED_PREFIX) || (stream.starts_with(PREFIX) && kind == PREPARED)
+}
 
 /// Returns the stream in which a region prepares under a name.
 pub fn stream_of(name: &str, region: &RegionName) -> String {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, Request};
+pub use crate::prepared::{STAGED_PREFIX, TRANSACTION_PREFIX};
 use crate::refusal::Invalid;
 use crate::submission::{Expectation, Expected, Submission};
 
@@ -28,10 +29,6 @@ const ID_BYTES: usize = 255;
 
 /// Beginning of the streams `NAME/REGION` with the ledgers of groups.
 pub const GROUP_PREFIX: &str = "$kafka.group-";
-/// Beginning of the streams `ID/REGION` with the ledgers of transactional ids.
-pub const TRANSACTION_PREFIX: &str = "$kafka.transaction-";
-/// Beginning of the streams `ID/REGION` with the staged batches of transactional ids.
-pub const STAGED_PREFIX: &str = "$kafka.staged-";
 /// Key of the metadata that names the stream of a staged batch.
 pub const STAGED_STREAM: &str = "stream";
 

@@ -260,7 +260,8 @@ impl Transaction {
         *self.producer.insert(next.unwrap_or(Producer { id: self.nonce, epoch: 0 }))
     }
 
-    fn abort(&mut self) {
+    /// Gives up the batches that are not copied yet, and the offsets.
+    pub fn abort(&mut self) {
         if !planted::is(Bug::KafkaAbortedIsCopied) {
             self.staged.start = self.staged.end;
         }

@@ -1,10 +1,11 @@
 //! The table of deleted events. It may have a row for each of millions of streams, so rows are small and copies share
 //! them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use super::Scope;
+use super::rows::{Row, Rows, covers, raise};
+use super::{Copies, Scope};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::category;
@@ -14,20 +15,17 @@ use crate::planted::{self, Bug};
 
 /// Page of the categories. Each bucket of streams has a page before it.
 const CATEGORIES: usize = BUCKETS;
+/// Number of the encoded page with the copies. Its length is `u64::MAX`, so release 0.2.0 refuses the table.
+const COPIES: u16 = u16::MAX;
 
 /// Events that are deleted. Clones are cheap, and do not change with the original.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deleted {
     /// Columns of the rows. New ones are added at the end.
     origins: Vec<Origin>,
-    pages: BTreeMap<usize, Arc<BTreeMap<Box<str>, Row>>>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Row {
-    /// The cut. Columns that are missing are 0.
-    seqs: Vec<Seq>,
-    pub(super) is_tombstoned: bool,
+    /// No stream has a row that adds nothing to the row of its category.
+    pages: BTreeMap<usize, Rows>,
+    pub(super) copies: Copies,
 }
 
 /// Part by which the cut of a scope has grown.
@@ -35,15 +33,24 @@ pub(super) struct Row {
 pub struct Growth<'a> {
     /// Streams that the cut is about.
     pub scope: Scope,
-    origins: &'a [Origin],
-    from: &'a [Seq],
-    to: &'a [Seq],
+    origins: Cow<'a, [Origin]>,
+    from: Cow<'a, [Seq]>,
+    to: Cow<'a, [Seq]>,
 }
 
 impl Growth<'_> {
+    fn between((scope, from, to): (Scope, Context, Context)) -> Self {
+        Self {
+            scope,
+            origins: to.iter().map(|(origin, _)| origin.clone()).collect(),
+            from: to.iter().map(|(origin, _)| from.seq(origin)).collect(),
+            to: to.iter().map(|(_, seq)| seq).collect(),
+        }
+    }
+
     /// Returns true if the part overlaps a part of the log. `seqs` returns the numbers of an origin there.
     pub fn overlaps(&self, seqs: impl Fn(&Origin) -> std::ops::Range<Seq>) -> bool {
-        self.origins.iter().zip(self.to).enumerate().any(|(nth, (origin, to))| {
+        self.origins.iter().zip(&*self.to).enumerate().any(|(nth, (origin, to))| {
             let from = self.from.get(nth).copied().unwrap_or_default();
             let there = seqs(origin);
             there.start.max(from.next()) < there.end.min(to.next())
@@ -55,6 +62,16 @@ impl Deleted {
     /// Returns true if nothing was ever deleted.
     pub fn is_empty(&self) -> bool {
         self.pages.is_empty()
+    }
+
+    /// Returns true if compaction has nothing to look for: no deleted event, and no spent copy.
+    pub fn frees_nothing(&self) -> bool {
+        self.is_empty() && !self.copies.may_be_spent()
+    }
+
+    /// Returns the copies that transactions have left. They lose only their payload, so they do not count as deleted.
+    pub fn copies(&self) -> &Copies {
+        &self.copies
     }
 
     /// Returns true if this event of `stream` is deleted.
@@ -78,24 +95,53 @@ impl Deleted {
         !self.is_empty() && self.row(bucket_of(stream), stream).is_some_and(|row| row.is_tombstoned)
     }
 
-    /// Returns the cuts that have grown since `earlier`, which is an older copy of this table.
+    /// Returns what compaction can free since `earlier`, which is an older copy of this table. Skips what both share.
     pub fn since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = Growth<'a>> {
-        self.pages.iter().flat_map(move |(page, rows)| {
-            rows.iter().filter_map(move |(name, row)| {
+        let cuts = self.pages.iter().flat_map(move |(page, rows)| {
+            let known = earlier.pages.get(page);
+            let changed = rows.select(&|part| !known.is_some_and(|known| known.shares(part)));
+            changed.into_iter().filter_map(move |(name, row)| {
                 let from = earlier.row(*page, name).map_or(&[][..], |row| &row.seqs);
-                let kind = if *page == CATEGORIES { Scope::Category } else { Scope::Stream };
-                (from != row.seqs).then(|| Growth {
-                    scope: kind(name.to_string()),
-                    origins: &self.origins,
-                    from,
-                    to: &row.seqs,
-                })
+                self.growth(*page, name, from.into(), row)
             })
+        });
+        cuts.chain(self.copies.since(&earlier.copies).into_iter().map(Growth::between))
+    }
+
+    /// Returns what compaction can free beyond `cut`. Skips the rows of older deletions.
+    pub fn beyond<'a>(&'a self, cut: &Context) -> impl Iterator<Item = Growth<'a>> + use<'a> {
+        let from = self.columns(cut);
+        let mut found = Vec::from_iter(self.copies.beyond(cut).into_iter().map(Growth::between));
+        for (page, rows) in &self.pages {
+            for (name, row) in rows.select(&|part| !part.are_within(&from)) {
+                found.extend(self.growth(*page, name, from.clone().into(), row));
+            }
+        }
+        found.into_iter()
+    }
+
+    fn growth<'a>(
+        &'a self,
+        page: usize,
+        name: &str,
+        from: Cow<'a, [Seq]>,
+        row: &'a Row,
+    ) -> Option<Growth<'a>> {
+        let kind = if page == CATEGORIES { Scope::Category } else { Scope::Stream };
+        (!covers(&from, &row.seqs)).then(|| Growth {
+            scope: kind(name.to_owned()),
+            origins: Cow::from(&self.origins),
+            from,
+            to: Cow::from(&row.seqs),
         })
     }
 
+    fn columns(&self, cut: &Context) -> Vec<Seq> {
+        self.origins.iter().map(|origin| cut.seq(origin)).collect()
+    }
+
     fn row(&self, page: usize, name: &str) -> Option<&Row> {
-        self.pages.get(&page)?.get(name)
+        self.pages.get(&page)?.find(name)
     }
 
     fn rows(&self, stream: &str) -> impl Iterator<Item = &Row> {
@@ -114,12 +160,12 @@ impl Deleted {
     #[cfg(test)]
     pub(crate) fn of_one_stream(stream: &str, cut: &Context) -> Self {
         let mut deleted = Self::default();
-        deleted.widen(&Scope::Stream(stream.to_owned()), cut);
+        deleted.widen(&Scope::Stream(stream.to_owned()), cut, false);
         deleted
     }
 
-    /// Adds `cut` to the cut of a scope, and returns its row.
-    pub(super) fn widen(&mut self, scope: &Scope, cut: &Context) -> &mut Row {
+    /// Adds `cut` to the cut of a scope.
+    pub(super) fn widen(&mut self, scope: &Scope, cut: &Context, is_tombstoned: bool) {
         for (origin, _) in cut.iter() {
             if !self.origins.contains(origin) {
                 self.origins.push(origin.clone());
@@ -129,33 +175,53 @@ impl Deleted {
             Scope::Category(name) => (CATEGORIES, name),
             Scope::Stream(name) => (bucket_of(name), name),
         };
-        let row = Arc::make_mut(self.pages.entry(page).or_default())
-            .entry(name.as_str().into())
-            .or_default();
-        if planted::is(Bug::LastDeletionCounts) {
-            row.seqs.clear();
+        let mut row = Row { seqs: self.columns(cut), is_tombstoned };
+        if let Some(known) = self.row(page, name) {
+            row.is_tombstoned |= known.is_tombstoned;
+            if !planted::is(Bug::LastDeletionCounts) {
+                raise(&mut row.seqs, &known.seqs);
+            }
         }
-        row.seqs.resize(self.origins.len(), Seq(0));
-        for (seq, origin) in row.seqs.iter_mut().zip(&self.origins) {
-            *seq = cut.seq(origin).max(*seq);
+        self.set(page, name, row);
+    }
+
+    fn set(&mut self, page: usize, name: &str, row: Row) {
+        if page == CATEGORIES {
+            // The streams of a category are its bare name, and the names that go on with '-'.
+            let [after, first, end] = ['\0', '-', '.'].map(|next| format!("{name}{next}"));
+            for (page, rows) in self.pages.range_mut(..CATEGORIES) {
+                rows.remove_within(&first..&end, &row.seqs);
+                if *page == bucket_of(name) {
+                    rows.remove_within(name..&after, &row.seqs);
+                }
+            }
+            self.pages.retain(|_, rows| !rows.is_empty());
+        } else if self.row(CATEGORIES, category(name)).is_some_and(|all| row.is_within(&all.seqs)) {
+            return;
         }
-        row
+        self.pages.entry(page).or_default().set(name, row);
     }
 
     /// Appends the whole table.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.origins.len() as u64);
         self.origins.iter().for_each(|origin| origin.encode(out));
-        out.put_varint(self.pages.len() as u64);
+        out.put_varint(self.pages.len() as u64 + u64::from(!self.copies.is_empty()));
         for (page, rows) in &self.pages {
+            let rows = rows.select(&|_| true);
             out.put_u16(*page as u16);
             out.put_varint(rows.len() as u64);
-            for (name, row) in &**rows {
+            for (name, row) in rows {
                 out.put_slice_with_len(name.as_bytes());
                 out.put_byte(row.is_tombstoned.into());
                 out.put_varint(row.seqs.len() as u64);
                 row.seqs.iter().for_each(|seq| out.put_varint(seq.0));
             }
+        }
+        if !self.copies.is_empty() {
+            out.put_u16(COPIES);
+            out.put_varint(u64::MAX);
+            self.copies.encode(out);
         }
     }
 
@@ -163,16 +229,21 @@ impl Deleted {
     pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let origins = (0..reader.count("origins of deletions", Origin::ENCODED_MIN)?)
             .map(|_| Origin::decode(reader));
-        let mut deleted =
-            Self { origins: origins.collect::<Result<_, _>>()?, pages: BTreeMap::new() };
+        let mut deleted = Self { origins: origins.collect::<Result<_, _>>()?, ..Self::default() };
         for _ in 0..reader.count("pages of deletions", 3)? {
-            let rows = Arc::make_mut(deleted.pages.entry(reader.u16("page")?.into()).or_default());
+            let page = reader.u16("page")?;
+            if page == COPIES {
+                reader.varint("length of a page")?;
+                deleted.copies = Copies::decode(reader)?;
+                continue;
+            }
             for _ in 0..reader.count("deletions", 3)? {
                 let name = reader.text("name")?;
                 let is_tombstoned = reader.byte("tombstone")? != 0;
                 let seqs = (0..reader.count("cut", 1)?).map(|_| reader.varint("seq").map(Seq));
-                rows.insert(
-                    name.as_str().into(),
+                deleted.set(
+                    page.into(),
+                    &name,
                     Row { seqs: seqs.collect::<Result<_, _>>()?, is_tombstoned },
                 );
             }

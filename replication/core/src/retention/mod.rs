@@ -13,11 +13,14 @@
 //!
 //! Source: docs/adr/0024-deleting.md.
 
+mod copies;
 mod deleted;
 mod record;
+mod rows;
 #[cfg(test)]
 mod tests;
 
+pub use copies::Copies;
 pub use deleted::{Deleted, Growth};
 pub use record::{CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
 
@@ -26,6 +29,7 @@ use std::sync::Arc;
 use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::EventRef;
+use crate::format::Format;
 use crate::id::{Dot, Origin, Seq};
 use crate::lww::LwwMap;
 use crate::planted::{self, Bug};
@@ -64,12 +68,14 @@ pub fn may_become_stub(event: &EventRef<'_>) -> bool {
 }
 
 impl Bundle {
-    /// Returns the bundle with stubs in place of its deleted events, and the bytes that these events had. Returns `None`
+    /// Returns the bundle with stubs in place of its deleted events and spent copies, and the bytes that these events had. Returns `None`
     /// if there are no such events. Applying either bundle gives the same state. Calls `give_way` between events.
     pub fn compacted(&self, deleted: &Deleted, give_way: &dyn Fn()) -> Option<(Self, usize)> {
         let goes = |event: &EventRef<'_>| {
             give_way();
-            may_become_stub(event) && deleted.has(event.stream, self.origin(), event.seq)
+            may_become_stub(event)
+                && (deleted.has(event.stream, self.origin(), event.seq)
+                    || deleted.copies.is_spent(event.stream, event.kind, self.origin(), event.seq))
         };
         self.with_stubs(goes)
     }
@@ -114,8 +120,8 @@ impl Retention {
                 .for_each(|(origin, seq)| held.advance(origin, seq.plus(100)));
         }
         if !event.stream.starts_with('$') {
-            self.deleted.widen(&Scope::Stream(event.stream.to_owned()), &held).is_tombstoned |=
-                event.kind == TOMBSTONED;
+            let scope = Scope::Stream(event.stream.to_owned());
+            self.deleted.widen(&scope, &held, event.kind == TOMBSTONED);
             return;
         }
         match Record::read(event.stream, event.kind, event.payload) {
@@ -126,11 +132,27 @@ impl Retention {
             }
             Ok(Record::Deleted { not_before, cuts }) if not_before <= bundle.stamp() => {
                 for (scope, cut) in cuts {
-                    self.deleted.widen(&scope, &cut.meet(&held));
+                    self.deleted.widen(&scope, &cut.meet(&held), false);
                 }
             }
             Ok(Record::Deleted { .. }) | Err(_) => {}
         }
+    }
+
+    /// Takes in an event that may begin or end a transaction.
+    pub(crate) fn take_of_transaction(
+        &mut self,
+        bundle: &Bundle,
+        event: &EventRef<'_>,
+        format: Format,
+    ) {
+        self.deleted.copies.take(bundle, event);
+        self.deleted.copies.follow(format);
+    }
+
+    /// Notes a new format of the log.
+    pub(crate) fn finalize(&mut self, format: Format) {
+        self.deleted.copies.follow(format);
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {

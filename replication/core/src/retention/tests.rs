@@ -132,14 +132,8 @@ fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
     assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
     let mut compacted = born("eu");
     accept(&mut compacted, &Command::decode(bytes).unwrap());
-    assert!(
-        Region::decode_checkpoint(recorded(
-            "checkpoint-9-retention",
-            &compacted.encode_checkpoint()
-        ))
-        .unwrap()
-            == whole
-    );
+    assert!(compacted == whole);
+    crate::recorded::check_checkpoints("-retention", &compacted);
 
     let sent = command.bundles()[0].bundle.encoded();
     assert_eq!(Bundle::decode(sent.clone()).unwrap().events()[1].payload, "stays");
@@ -147,5 +141,29 @@ fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
         let mut flipped = sent.to_vec();
         flipped[at] ^= 1;
         assert!(Bundle::decode(flipped.into()).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn the_cut_of_a_category_replaces_the_cuts_that_it_covers_in_any_order() {
+    let stream = |name: &str, seq, is_closed| (Scope::Stream(name.into()), seq, is_closed);
+    let mut steps = [
+        stream("cart", 5, false),
+        stream("cart-1", 5, false),
+        stream("cart-2", 6, false),
+        stream("cart-3", 1, true),
+        stream("cart+-1", 1, false),
+        stream("carts-1", 1, false),
+        (Scope::Category("cart".into()), 5, false),
+    ];
+    let wanted = std::collections::BTreeSet::from_iter(steps[2..].iter().map(|one| one.0.clone()));
+    for _ in 0..steps.len() {
+        steps.rotate_left(1);
+        let mut deleted = Deleted::default();
+        for (scope, seq, is_closed) in &steps {
+            deleted.widen(scope, &cut(&[("eu", *seq)]), *is_closed);
+        }
+        assert_eq!(wanted, deleted.beyond(&cut(&[])).map(|one| one.scope).collect());
+        assert!(deleted.has("cart-1", &origin("eu"), Seq(5)) && deleted.is_tombstoned("cart-3"));
     }
 }

@@ -2,6 +2,7 @@
 
 use anabranch_client::event;
 
+use crate::deleting::is_in_log;
 use crate::groups::client;
 use crate::lifecycle::{agree, at, try_at};
 use crate::page::shows_what_happens;
@@ -48,4 +49,34 @@ async fn events_for_a_stream_with_a_home_are_prepared_there() {
     in_eu.commit(&ticket).await.unwrap();
     let written = in_eu.read_stream("deed-1").collect().await.unwrap();
     assert_eq!(written[0].dot.origin.region.as_str(), "us");
+}
+
+#[tokio::test]
+async fn prepares_are_compacted_where_nothing_was_ever_deleted() {
+    let (_dir, mut regions) = two_regions();
+    for region in &mut regions {
+        region.stop();
+        region.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+        region.start();
+    }
+    let [eu, us] = &regions;
+    agree(us);
+    let in_eu = client("eu", eu);
+    let prepare = async |name: &str| {
+        let large = event("Summed").payload(format!("<{name}>").repeat(20_000));
+        in_eu.prepare(name, [("sum-1", large)]).await.unwrap()
+    };
+    let tickets = [prepare("slow").await, prepare("fast").await, prepare("last").await];
+    for (ticket, text) in [(&tickets[1], "<fast>"), (&tickets[0], "<slow>")] {
+        agree(us);
+        assert!(is_in_log(us, text));
+        in_eu.abort(ticket).await.unwrap();
+        eventually("the copy is gone", || regions.iter().all(|one| !is_in_log(one, text)));
+        client("us", us).abort(ticket).await.unwrap();
+    }
+    client("us", us).commit(&tickets[2]).await.unwrap();
+    agree(us);
+    let all = client("us", us).read_all().collect().await.unwrap();
+    let with_payload = all.iter().filter(|one| !one.payload.is_empty());
+    assert_eq!(Vec::from_iter(with_payload.map(|one| &one.kind)), ["Summed"]);
 }

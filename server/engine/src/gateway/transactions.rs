@@ -115,7 +115,10 @@ impl Gateway {
         let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
             || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
         if !may_end_any {
-            let events = events_of(shard, &prepare)?;
+            let events = match &before {
+                Some(before) if prepare.event.is_stub() => written_with(before),
+                _ => events_of(shard, &prepare)?,
+            };
             // This refusal names no stream of another user's transaction.
             if events.iter().any(|event| !call.pass.may_on(Verb::Append, &event.stream)) {
                 call.pass.check(&Verb::Append.on(Streams::ALL))?;
@@ -129,14 +132,14 @@ impl Gateway {
         };
         seen.merge(&shard.state().frontier());
         if let Some(before) = before {
-            let refusal = || {
-                Refusal::NotNow(Invalid::new(
-                    "ticket",
-                    format!("this transaction of {stream} is {opposite}"),
-                    0,
-                    0,
-                ))
-            };
+            // After compaction, nothing tells who may know of an aborted transaction.
+            let name = prepared::parts(&stream).map_or("", |(name, _)| name);
+            let is_named = may_end_any
+                || !prepare.event.is_stub()
+                || call.pass.sees_transaction(shard, name, &prepare)?;
+            let of = if is_named { format!(" of {stream}") } else { String::new() };
+            let problem = format!("this transaction{of} is {opposite}");
+            let refusal = || Refusal::NotNow(Invalid::new("ticket", problem, 0, 0));
             return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
         }
         let events = match decision {
@@ -183,6 +186,9 @@ fn unreadable(error: StoreError) -> Refusal {
 
 /// Returns the events of a prepare, to check permissions.
 fn events_of(shard: &Shard, prepare: &PlacedEvent) -> Result<Vec<Event>, Refusal> {
+    if prepare.event.is_stub() {
+        return Ok(Vec::new());
+    }
     match packed(shard, prepare) {
         // The events are erased with their subject, and can never be committed.
         Err(Refusal::NotNow(_)) => Ok(Vec::new()),
@@ -190,8 +196,23 @@ fn events_of(shard: &Shard, prepare: &PlacedEvent) -> Result<Vec<Event>, Refusal
     }
 }
 
+/// Returns the events that a decision has appended, with their streams only.
+fn written_with(decision: &PlacedEvent) -> Vec<Event> {
+    let mut requests = decision.source.bundle().look();
+    requests.retain(|one| one.events.last().is_some_and(|last| last.seq == decision.seq()));
+    let events = requests.iter().flat_map(|request| &request.events);
+    let written = events.filter(|event| !event.is_of_the_store());
+    written.map(|event| Event::bare(event.stream.to_owned(), "", Bytes::new())).collect()
+}
+
 /// Returns the plain payload of a prepare.
 fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
+    // A node that catches up can get the stub before the decision.
+    if prepare.event.is_stub() {
+        return Err(Refusal::no_leader(
+            "the transaction is decided, but this node lacks the decision",
+        ));
+    }
     match plain(shard.state().keys(), &prepare.event).map_err(unreadable)? {
         Plain::AsStored => Ok(prepare.event.payload.clone()),
         Plain::Decrypted(payload) => Ok(payload),

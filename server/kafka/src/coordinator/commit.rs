@@ -159,6 +159,13 @@ impl Coordinator {
                 };
                 let copied =
                     copy_page(&writer, id, &mut ledger.state, staged.clone(), &served, since).await;
+                // Only a log that was restored to a time before the end of the transaction lacks its batches.
+                if let Err(Trouble::Compacted) = copied {
+                    ledger.state.abort();
+                    self.end_commit(gateway, id, ledger).await?;
+                    tracing::error!(transactional_id = id, "{}", Trouble::Compacted);
+                    return copied;
+                }
                 // The retry keys of copies are forgotten one day, and a ledger that is behind would then cause a search.
                 let has_more = ledger.state.commit().is_some_and(|left| {
                     !left.staged.is_empty() && (left.staged != staged || left.served != served)
@@ -176,14 +183,21 @@ impl Coordinator {
                 kept.map_err(|_| Trouble::GroupAway(name))?;
             }
             ledger.state.finish();
-            let events = vec![Event::bare(
-                stream_of_kind(COMMIT_PREFIX, id, &ledger.state),
-                "CommitEnded",
-                Bytes::new(),
-            )];
-            ledger.store(gateway, Along { events, ..Along::default() }).await?;
-            self.committing.lock().remove(id);
+            self.end_commit(gateway, id, ledger).await?;
         }
+        Ok(())
+    }
+
+    async fn end_commit(
+        &self,
+        gateway: &Gateway,
+        id: &str,
+        ledger: &mut Ledger<Transaction>,
+    ) -> Result<(), Trouble> {
+        let stream = stream_of_kind(COMMIT_PREFIX, id, &ledger.state);
+        let events = vec![Event::bare(stream, "CommitEnded", Bytes::new())];
+        ledger.store(gateway, Along { events, ..Along::default() }).await?;
+        self.committing.lock().remove(id);
         Ok(())
     }
 
@@ -334,6 +348,9 @@ fn read_page(
     let mut bytes = 0;
     for revision in staged.clone() {
         let found = store.read_applied(staging, revision, Direction::Forward, 1, 1)?.pop();
+        if found.as_ref().is_some_and(|one| one.event.is_stub()) {
+            return Err(Trouble::Compacted);
+        }
         let batch = found.and_then(|one| {
             let (_, stream) =
                 one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM)?;

@@ -58,6 +58,8 @@ enum Trouble {
     TooLarge,
     #[error("{0} holds events that no coordinator has written")]
     Damaged(String),
+    #[error("the staged records are compacted, so the rest of the transaction is aborted")]
+    Compacted,
     #[error("the group {0} cannot be told of the commit")]
     GroupAway(String),
     #[error(transparent)]

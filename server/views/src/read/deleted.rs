@@ -1,9 +1,12 @@
 //! Deleted events, which every read passes over. The store still has their places, and often their bytes.
 
 use anabranch_core::event::category;
+use anabranch_core::prepared::{self, STAGED_PREFIX, is_copy};
 use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::PlacedEvent;
+use bytes::Bytes;
+use memchr::memmem;
 
 use super::view::View;
 
@@ -11,12 +14,14 @@ use super::view::View;
 ///
 /// Events of bounded counters are never deleted: regions keep their rights, and an export must be able to explain them.
 pub fn is_deleted(view: &impl View, one: &PlacedEvent) -> bool {
-    one.event.is_stub() || is_cut(view, one.origin(), one.seq(), &one.event.stream, &one.event.kind)
+    (one.event.is_stub() && !is_copy(&one.event.stream, &one.event.kind))
+        || is_cut(view, one.origin(), one.seq(), &one.event.stream, &one.event.kind)
 }
 
 /// Does the same as [`is_deleted`], for an event that is only looked at.
 pub fn is_deleted_in(view: &impl View, bundle: &Bundle, event: &EventRef<'_>) -> bool {
-    event.is_stub() || is_cut(view, bundle.origin(), event.seq, event.stream, event.kind)
+    (event.is_stub() && !is_copy(event.stream, event.kind))
+        || is_cut(view, bundle.origin(), event.seq, event.stream, event.kind)
 }
 
 /// Does the same as [`is_deleted`], for an event that is not a stub.
@@ -29,16 +34,45 @@ pub fn is_cut(view: &impl View, origin: &Origin, seq: Seq, stream: &str, kind: &
     })
 }
 
-/// Returns true if any event of the bundle is deleted.
+/// Removes the payload of a prepare or a staged batch whose transaction is over.
+#[inline]
+pub(super) fn without_spent_payload(view: &impl View, mut one: PlacedEvent) -> PlacedEvent {
+    let event = &one.event;
+    let is_spent = || {
+        view.region(|region| {
+            let copies = region.retention().deleted().copies();
+            copies.is_spent(&event.stream, &event.kind, one.origin(), event.seq)
+        })
+    };
+    if is_copy(&event.stream, &event.kind) && (event.is_stub() || is_spent()) {
+        one.event.payload = Bytes::new();
+    }
+    one
+}
+
+/// Returns true if any event of the bundle is deleted, or is a spent copy.
 pub(super) fn has_deleted(view: &impl View, bundle: &Bundle) -> bool {
-    if bundle.is_compacted() || view.region(|region| region.retention().deleted().is_empty()) {
-        return bundle.is_compacted();
+    if bundle.is_compacted() {
+        return true;
+    }
+    let (has_cuts, has_copies) = view.region(|region| {
+        let deleted = region.retention().deleted();
+        (!deleted.is_empty(), deleted.copies().may_be_spent())
+    });
+    // A search is much cheaper than decoding the events.
+    let names = |prefix: &str| memmem::find(bundle.encoded(), prefix.as_bytes()).is_some();
+    let may_have = has_cuts || (has_copies && (names(prepared::PREFIX) || names(STAGED_PREFIX)));
+    if !may_have {
+        return false;
     }
     let requests = bundle.look();
     let mut events = requests.iter().flat_map(|request| &request.events);
     view.region(|region| {
-        events
-            .any(|event| region.retention().deleted().has(event.stream, bundle.origin(), event.seq))
+        let deleted = region.retention().deleted();
+        events.any(|event| {
+            deleted.has(event.stream, bundle.origin(), event.seq)
+                || deleted.copies().is_spent(event.stream, event.kind, bundle.origin(), event.seq)
+        })
     })
 }
 

@@ -3,6 +3,7 @@
 //! Each payload has a word between `<~` and `~>`. A way returns all that it got as text, and the test compares the words.
 //! Add a new way to [`Way`], and a new reason to hide an event to [`STREAMS`].
 
+mod copies;
 mod counts;
 mod sockets;
 mod ways;
@@ -201,6 +202,16 @@ async fn archive(node: &mut Node, folder: PathBuf) {
     start_again(node);
 }
 
+/// Returns true if a file below a path has this text.
+fn is_in(path: &Path, wanted: &str) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| is_in(&entry.path(), wanted)),
+        Err(_) => {
+            String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains(wanted)
+        }
+    }
+}
+
 fn restore(node: &mut Node, dir: &Path) {
     let [place, keys] = ["backup", "keys"].map(|name| dir.join(name).display().to_string());
     let keys = if has_keys(node) { format!(" --keys {keys}") } else { String::new() };
@@ -226,6 +237,7 @@ async fn stored_runs_show_the_same_events() {
 
 async fn check_each_stage(master_key_command: &[&str]) {
     let (dir, mut node) = installation(master_key_command).await;
+    let decided = copies::write(&node).await;
     write_and_hide(&node).await;
     let check = async |node: &Node, stage: &str| {
         let faults = faults(node, stage).await;
@@ -234,6 +246,8 @@ async fn check_each_stage(master_key_command: &[&str]) {
     check(&node, "as written").await;
     archive(&mut node, dir.path().join("archive")).await;
     check(&node, "compacted and archived").await;
+    eventually("the copies are compacted", || !is_in(&dir.path().join("archive"), copies::WORD));
+    decided.check(&node).await;
     restore(&mut node, dir.path());
     check(&node, "restored").await;
 

@@ -115,14 +115,14 @@ pub fn produce(socket: &mut Socket, topic: &str, within_ms: i32, batch: &[u8]) -
     Ok(ask(socket, PRODUCE, &request)?.slice(4 * 4 + 2 + topic.len()..).get_i16())
 }
 
-fn put_partition(request: &mut Vec<u8>, topic: &str, partition: i32) {
+pub fn put_partition(request: &mut Vec<u8>, topic: &str, partition: i32) {
     request.put_i32(1);
     request.put_i16(topic.len() as i16);
     request.put_slice(topic.as_bytes());
     request.extend([1, partition].map(i32::to_be_bytes).concat());
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+pub fn sized(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
 }
 

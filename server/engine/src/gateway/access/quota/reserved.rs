@@ -89,6 +89,7 @@ fn named_by(
         return Ok(named.map(|(_, stream)| stream.to_string()).collect());
     }
     Ok(match plain(state.keys(), event)? {
+        Plain::AsStored if event.is_stub() => Vec::new(),
         Plain::AsStored => streams_in(event.payload.clone()),
         Plain::Decrypted(payload) => streams_in(payload),
         Plain::Forgotten => Vec::new(),
