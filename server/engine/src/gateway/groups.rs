@@ -6,7 +6,7 @@ mod failures;
 mod receipts;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
@@ -18,7 +18,7 @@ use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Dot, Refusal, RegionName};
 use anabranch_log::store::StoreError;
-use anabranch_views::read::groups::{Scanned, scan};
+use anabranch_views::read::groups::{Scanned, Search};
 use anabranch_views::retention::ParkedEvents;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -58,6 +58,7 @@ struct Running {
     dispatch: Mutex<Dispatch>,
     /// Held by the one request that reads the log for all.
     reading: tokio::sync::Mutex<()>,
+    search: OnceLock<Search>,
     parked: tokio::sync::Mutex<ParkedEvents>,
 }
 
@@ -208,6 +209,7 @@ impl Gateway {
                     began: now,
                     dispatch,
                     reading: Default::default(),
+                    search: OnceLock::new(),
                     parked: Default::default(),
                 })
             });
@@ -344,9 +346,11 @@ impl Claim<'_> {
         let wanted =
             wanted.filter(|(read, _)| !state.region(|region| read.covers(region.frontier())));
         let Some((read, settings)) = wanted else { return Ok(true) };
+        let running = Arc::clone(&self.running);
         let (found, Scanned { read, is_end }) = blocking(move || {
             let mut found = Vec::new();
-            let step = scan(&*state, &settings, read, |bundle, event| {
+            let search = running.search.get_or_init(|| Search::of(&settings));
+            let step = search.scan(&*state, read, |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 found.push(Found::new(dot, event.stream, event.encoded.len()));
             });

@@ -1,85 +1,29 @@
 //! Reads for consumer groups. They may wait for the disk, unless their bundles are [`AtHand`].
 
+mod search;
+
+pub use search::{Scanned, Search};
+
 use std::collections::BTreeMap;
 
 use anabranch_core::groups::{Group, Settings};
-use anabranch_core::{Bundle, Context, Dot, EventRef, RegionName, Seq, Stamp};
-use anabranch_log::index::{Direction, Wanted};
+use anabranch_core::{Bundle, Context, Dot, EventRef, RegionName, Stamp};
 use anabranch_log::store::{BundleRef, BundleSlice, PlacedEvent, Store, StoreError};
 
-use super::deleted::{first_kept_in, is_deleted_in};
-use super::place::{Snapshot, cut_at, first_at_time, first_uncovered};
+use super::place::{Snapshot, cut_at, first_at_time};
 use super::view::View;
-
-/// Number of events that one step looks at, and bytes of events for the group at which it ends earlier.
-const STEP_EVENTS: u64 = 2_048;
-const STEP_BYTES: usize = 4 * 1024 * 1024;
 
 /// Largest number of events in the bundles that are [`AtHand`]. Decoding more would take too long.
 const AT_HAND_EVENTS: usize = 4_096;
 
-/// One step through the log.
-pub struct Scanned {
-    /// All events that were looked at, in this step or before.
-    pub read: Context,
-    /// True if the step has reached the end of the log.
-    pub is_end: bool,
-}
-
-/// Shows `visitor` the next events for a group after those in `read`, in the order of the log.
+/// Does one step of a new [`Search`].
 pub fn scan(
     view: &impl View,
     settings: &Settings,
-    mut read: Context,
-    mut visitor: impl FnMut(&Bundle, &EventRef<'_>),
+    read: Context,
+    visitor: impl FnMut(&Bundle, &EventRef<'_>),
 ) -> Result<Scanned, StoreError> {
-    let snapshot = Snapshot::of(view);
-    let first = first_uncovered(view.store(), &snapshot, &read)?;
-    let mut next = first_candidate(view, settings, first)?.min(snapshot.position);
-    if next > first {
-        read.merge(&cut_at(view.store(), &snapshot, next)?);
-    }
-    // The log may hold more than the region has taken in.
-    let end = snapshot.position.min(next + STEP_EVENTS);
-    let mut bytes = 0;
-    while next < end && bytes < STEP_BYTES {
-        let most = (end - next) as usize;
-        let slices =
-            view.store().read_positions(next, Direction::Forward, most, STEP_BYTES - bytes)?;
-        let Some(last) = slices.last() else { break };
-        next = last.positions().end;
-        for slice in &slices {
-            let (bundle, seqs) = (slice.bundle(), slice.seqs());
-            let new = seqs.start.max(read.seq(bundle.origin()).next())..seqs.end;
-            for event in bundle.look().iter().flat_map(|request| &request.events) {
-                if new.contains(&event.seq)
-                    && is_for(settings, event)
-                    && !is_deleted_in(view, bundle, event)
-                {
-                    bytes += event.encoded.len();
-                    visitor(bundle, event);
-                }
-            }
-            read.advance(bundle.origin(), Seq(seqs.end.0 - 1));
-        }
-    }
-    Ok(Scanned { read, is_end: next == snapshot.position })
-}
-
-fn is_for(settings: &Settings, event: &EventRef<'_>) -> bool {
-    let types = &settings.types;
-    settings.has(event.stream) && (types.is_empty() || types.iter().any(|kind| kind == event.kind))
-}
-
-/// Returns the first position from `from` on at which the index allows an event for the group.
-fn first_candidate(view: &impl View, settings: &Settings, from: u64) -> Result<u64, StoreError> {
-    let Settings { category, types, .. } = settings;
-    if !category.is_empty() {
-        let from = from.max(first_kept_in(view, category));
-        return view.store().next_candidate(from, &[Wanted::Category(category)]);
-    }
-    let kinds: Vec<_> = types.iter().map(|kind| Wanted::Kind(kind)).collect();
-    if kinds.is_empty() { Ok(from) } else { view.store().next_candidate(from, &kinds) }
+    Search::of(settings).scan(view, read, visitor)
 }
 
 /// Returns the events before the first one that is stamped at or after `unix_ms`.
@@ -193,8 +137,9 @@ impl Lag {
             let others = region.frontier().iter().filter(|(origin, _)| !counts(&origin.region));
             others.map(|(origin, seq)| (origin.clone(), seq)).collect()
         });
+        let search = Search::of(group.settings());
         for _ in 0..steps {
-            let step = scan(view, group.settings(), group.skip(&read), |bundle, event| {
+            let step = search.scan(view, group.skip(&read), |bundle, event| {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 if counts(&dot.origin.region) && !group.has_passed(&dot) {
                     lag.events += 1;
@@ -267,6 +212,32 @@ mod tests {
                 assert!(!wanted.is_empty());
                 assert_eq!(steps(&sites[0], &settings, read.clone()).concat(), wanted);
             }
+        }
+    }
+
+    #[test]
+    fn one_step_finds_rare_events_however_many_lie_between() {
+        let site = Site::new("eu", &["eu"], 1_000);
+        for ms in [1_000, 2_000, 3_000] {
+            site.append(ms, vec![vec![event("order-10", "Placed", 1); 3_000]]);
+            site.append(ms + 1, vec![vec![event("rare-1", "Rare", 1)]]);
+        }
+        let subscription = |by_stream: bool, prefixes: &[&str], regex: &str| {
+            let filter =
+                serde_json::json!({"by_stream": by_stream, "prefixes": prefixes, "regex": regex});
+            let foreign = serde_json::json!({"source": "$all", "filter": filter}).to_string();
+            Settings { foreign, ..settings("", &[]) }
+        };
+        for settings in [
+            settings("rare", &[]),
+            settings("", &["Rare"]),
+            Settings { stream_prefixes: vec!["ra".into()], ..settings("", &[]) },
+            subscription(false, &["Ra"], ""),
+            subscription(false, &[], "are$"),
+            subscription(true, &[], "^rare-.*"),
+        ] {
+            let steps = steps(&site, &settings, Context::new());
+            assert_eq!(Vec::from_iter(steps.iter().map(Vec::len)), [3], "{settings:?}");
         }
     }
 

@@ -201,3 +201,26 @@ async fn consumers_that_do_not_settle_leave_room_for_other_reads() {
     }
     assert_eq!(arrived, streams.map(|stream| (named(stream), 0)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_that_a_subscription_passes_over_are_not_settled_one_by_one() {
+    let (_dir, region) = one_region();
+    let client = crate::groups::client("eu", &region);
+    client.append("cart-10", vec![anabranch_client::event("Noise"); 200]).await.unwrap();
+    client.append("cart-1", anabranch_client::event("Rare")).await.unwrap();
+    let mut of_stream = Subscription::create(&region, "cart-1", 1).await;
+    let mut of_type = Subscription(of_stream.0.clone(), "$all");
+    let types = Some(wire::filter::Expression { regex: "^(?!Noise)".into(), prefixes: Vec::new() });
+    let filter = Some(wire::Filter { types, ..Default::default() });
+    let options = Some(wire::configure_request::Options {
+        all: Some(wire::AllStart { start: Some(wire::Empty {}), filter, ..Default::default() }),
+        group: "g".to_owned(),
+        ..Default::default()
+    });
+    of_type.0.create(wire::ConfigureRequest { options }).await.unwrap();
+    let mut consumers = [of_stream.join(10).await, of_type.join(10).await];
+    for consumer in &mut consumers {
+        assert_eq!(consumer.take().await.0.stream, named("cart-1"));
+    }
+    assert_eq!(at(&region, "read --all").matches("GroupSettled").count(), 0);
+}

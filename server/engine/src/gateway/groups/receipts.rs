@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anabranch_base::admission::Account;
 use anabranch_core::groups::{self, Receipt, Record, Why};
 use anabranch_core::{Context, Dot, Event, Refusal, Seq};
-use anabranch_views::read::groups::scan;
+use anabranch_views::read::groups::Search;
 
 use super::era_of;
 use crate::gateway::Gateway;
@@ -82,6 +82,7 @@ impl Gateway {
 /// Returns the events whose receipts would also pass an event that the group has yet to handle. Waits for the disk.
 fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Vec<Dot>, Refusal> {
     let group = state.region(|region| region.groups().named(name).cloned())?;
+    let search = Search::of(group.settings());
     let frontier = state.frontier();
     let mut read = Context::new();
     let mut found = Vec::new();
@@ -92,13 +93,14 @@ fn skipping(state: &ShardState, name: &str, mut open: Vec<Receipt>) -> Result<Ve
             read.advance(origin, first.map_or(end, |first| Seq(first.0.saturating_sub(1))));
         }
         let mut waiting = BTreeSet::new();
-        let step = scan(state, group.settings(), group.skip(&read), |bundle, event| {
-            let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
-            waiting.extend((!group.has_passed(&dot)).then_some(dot));
-        })
-        .map_err(|error| {
-            Refusal::no_leader(format!("this node cannot read the events: {error}"))
-        })?;
+        let step = search
+            .scan(state, group.skip(&read), |bundle, event| {
+                let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
+                waiting.extend((!group.has_passed(&dot)).then_some(dot));
+            })
+            .map_err(|error| {
+                Refusal::no_leader(format!("this node cannot read the events: {error}"))
+            })?;
         let skips = |one: &mut Receipt| {
             let first = Dot { seq: one.from, ..one.dot.clone() };
             waiting.range(first..one.dot.clone()).next().is_some()

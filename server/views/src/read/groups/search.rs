@@ -1,0 +1,136 @@
+//! Finds the events of a consumer group by the index.
+//!
+//! The settings of a persistent subscription select more events than it wants. Its exact terms apply here too, so
+//! that no one has to settle the others one by one.
+
+use std::sync::Arc;
+
+use anabranch_core::groups::Settings;
+use anabranch_core::retention::TOMBSTONED;
+use anabranch_core::{Bundle, Context, EventRef, Seq};
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
+use serde::Deserialize;
+
+use crate::read::deleted::{first_kept_in, is_deleted_in};
+use crate::read::filter::Selection;
+use crate::read::place::{Snapshot, cut_at, first_uncovered};
+use crate::read::sieve::Sieve;
+use crate::read::{Filter, Target, View, names};
+
+/// Number of events that one step reads, and bytes of events for the group at which it ends earlier.
+const STEP_EVENTS: usize = 2_048;
+const STEP_BYTES: usize = 4 * 1024 * 1024;
+/// Number of events that each look-up counts as, at least.
+const LOOK_UP_EVENTS: usize = 16;
+
+/// One step through the log.
+pub struct Scanned {
+    /// All events that were looked at, in this step or before.
+    pub read: Context,
+    /// True if the step has reached the end of the log.
+    pub is_end: bool,
+}
+
+/// Part of the JSON in [`Settings::foreign`].
+#[derive(Default, Deserialize)]
+struct Terms {
+    source: String,
+    filter: names::Wanted,
+}
+
+/// Search for the events of a group.
+pub struct Search {
+    settings: Settings,
+    selection: Selection,
+    names: Arc<names::Filter>,
+    /// True if the stream that has the bare name of the category is left out.
+    needs_id: bool,
+}
+
+impl Search {
+    /// Prepares the search. With a pattern, that may take some milliseconds.
+    pub fn of(settings: &Settings) -> Self {
+        let Terms { source, filter } = serde_json::from_str(&settings.foreign).unwrap_or_default();
+        let names = Arc::new(names::Filter::new(filter).unwrap_or_default());
+        let mut filter = Filter { types: settings.types.clone(), ..names.coarse() };
+        if !settings.stream_prefixes.is_empty() {
+            filter.stream_prefixes.clone_from(&settings.stream_prefixes);
+        }
+        let needs_id = source.starts_with("$ce-");
+        let target = if !source.is_empty() && !source.starts_with('$') {
+            Target::Stream(source)
+        } else if settings.category.is_empty() {
+            Target::All
+        } else {
+            Target::Category(settings.category.clone())
+        };
+        Self {
+            settings: settings.clone(),
+            selection: Selection::new(target, filter),
+            names,
+            needs_id,
+        }
+    }
+
+    /// Shows `visitor` the next events for the group after those in `read`, in the order of the log.
+    pub fn scan(
+        &self,
+        view: &impl View,
+        mut read: Context,
+        mut visitor: impl FnMut(&Bundle, &EventRef<'_>),
+    ) -> Result<Scanned, StoreError> {
+        let store = view.store();
+        let snapshot = Snapshot::of(view);
+        // `read` has all events before this position.
+        let mut covered = first_uncovered(store, &snapshot, &read)?;
+        let category = &self.settings.category;
+        let kept = if category.is_empty() { 0 } else { first_kept_in(view, category) };
+        // The log may hold more than the region has taken in.
+        let mut sieve = Sieve::new(covered.max(kept)..snapshot.position, Direction::Forward);
+        let mut left = STEP_EVENTS;
+        let mut bytes = 0;
+        while !sieve.open.is_empty() && left > 0 && bytes < STEP_BYTES {
+            let left_at_most = left.saturating_sub(LOOK_UP_EVENTS);
+            for mut slice in sieve.read(store, &self.selection, left, STEP_BYTES - bytes)? {
+                slice.range.end = slice.range.start + slice.len().min(left);
+                left -= slice.len();
+                let bundle = slice.bundle();
+                let seqs = slice.seqs();
+                let new = seqs.start.max(read.seq(bundle.origin()).next())..seqs.end;
+                for event in bundle.look().iter().flat_map(|request| &request.events) {
+                    if new.contains(&event.seq)
+                        && self.has(event)
+                        && !is_deleted_in(view, bundle, event)
+                    {
+                        bytes += event.encoded.len();
+                        visitor(bundle, event);
+                    }
+                }
+                read.advance(bundle.origin(), Seq(seqs.end.0 - 1));
+                sieve.open.start = slice.positions().end;
+                if covered == slice.positions().start {
+                    covered = sieve.open.start;
+                }
+            }
+            left = left.min(left_at_most);
+        }
+        if covered < sieve.open.start {
+            read.merge(&cut_at(store, &snapshot, sieve.open.start)?);
+        }
+        Ok(Scanned { read, is_end: sieve.open.is_empty() })
+    }
+
+    fn has(&self, &EventRef { stream, kind, .. }: &EventRef<'_>) -> bool {
+        let Settings { types, category, .. } = &self.settings;
+        let is_of_source = match &self.selection.target {
+            Target::Stream(only) => only == stream,
+            Target::Category(_) | Target::All => !self.needs_id || stream != category,
+        };
+        // The member decides about a tombstone, which has another type there, and reports a pattern that fails.
+        is_of_source
+            && self.settings.has(stream)
+            && (types.is_empty() || types.iter().any(|wanted| wanted == kind))
+            && (kind == TOMBSTONED || self.names.passes(stream, kind).unwrap_or(true))
+    }
+}
