@@ -77,6 +77,6 @@ async fn prepares_are_compacted_where_nothing_was_ever_deleted() {
     client("us", us).commit(&tickets[2]).await.unwrap();
     agree(us);
     let all = client("us", us).read_all().collect().await.unwrap();
-    let with_payload = all.iter().filter(|one| !one.payload.is_empty());
+    let with_payload = all.iter().filter(|one| one.stream != "probe" && !one.payload.is_empty());
     assert_eq!(Vec::from_iter(with_payload.map(|one| &one.kind)), ["Summed"]);
 }

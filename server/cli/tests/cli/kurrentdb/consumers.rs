@@ -210,7 +210,8 @@ async fn events_that_a_subscription_passes_over_are_not_settled_one_by_one() {
     client.append("cart-1", anabranch_client::event("Rare")).await.unwrap();
     let mut of_stream = Subscription::create(&region, "cart-1", 1).await;
     let mut of_type = Subscription(of_stream.0.clone(), "$all");
-    let types = Some(wire::filter::Expression { regex: "^(?!Noise)".into(), prefixes: Vec::new() });
+    let types =
+        Some(wire::filter::Expression { regex: "^(?!Noise|Probed)".into(), prefixes: Vec::new() });
     let filter = Some(wire::Filter { types, ..Default::default() });
     let options = Some(wire::configure_request::Options {
         all: Some(wire::AllStart { start: Some(wire::Empty {}), filter, ..Default::default() }),
