@@ -21,7 +21,7 @@ const PROBES: Load =
 /// Number of probes in a row in which the log does not shrink, after which the work counts as done.
 const QUIET_PROBES: usize = 10;
 /// Settings of the log. With segments this small, a log that is being compacted shrinks within [`QUIET_PROBES`].
-const LOG: &str = "[log]\ncompact-every = \"500ms\"\nsegment-size = \"8MiB\"";
+const LOG: &str = "[log]\ncompress = false\ncompact-every = \"500ms\"\nsegment-size = \"8MiB\"";
 /// Number of parts that are deleted one after the other. A shared machine changes its speed within minutes, so times
 /// with and without compaction must take turns.
 const PARTS: u64 = 5;

@@ -1,5 +1,7 @@
 //! Processor time and memory of processes.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -49,6 +51,44 @@ pub fn resident(process: &str) -> anyhow::Result<u64> {
 /// As [`used_by`].
 pub fn anonymous(process: &str) -> anyhow::Result<u64> {
     of_status(&of(process, "status")?, "RssAnon")
+}
+
+/// Returns the largest number of bytes that a process has held in memory.
+///
+/// # Errors
+/// As [`used_by`].
+pub fn peak(process: &str) -> anyhow::Result<u64> {
+    of_status(&of(process, "status")?, "VmHWM")
+}
+
+/// Processor time of a process in nanoseconds, from the scheduler's counts for each thread.
+pub(crate) struct Stopwatch {
+    process: String,
+    threads: BTreeMap<PathBuf, u64>,
+    in_ticks: Duration,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(process: String) -> anyhow::Result<Self> {
+        let of_thread = |thread: std::fs::DirEntry| {
+            let counts = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            Some((thread.path(), counts.split(' ').next()?.parse().ok()?))
+        };
+        let threads = std::fs::read_dir(format!("/proc/{process}/task"))?.flatten();
+        let threads: BTreeMap<_, _> = threads.filter_map(of_thread).collect();
+        anyhow::ensure!(!threads.is_empty(), "this kernel has no /proc/{process}/schedstat");
+        Ok(Self { in_ticks: used_by(&process)?, process, threads })
+    }
+
+    /// Returns the time since the start.
+    pub(crate) fn elapsed(&self) -> anyhow::Result<Duration> {
+        let now = Self::start(self.process.clone())?;
+        let before = |thread| self.threads.get(thread).copied().unwrap_or(0);
+        let each = now.threads.iter().map(|(thread, ns)| ns.saturating_sub(before(thread)));
+        // Only the ticks include threads that have ended. User and system time are each rounded.
+        let least = (now.in_ticks - self.in_ticks).saturating_sub(2 * TICK);
+        Ok(Duration::from_nanos(each.sum()).max(least))
+    }
 }
 
 fn of_status(status: &str, name: &str) -> anyhow::Result<u64> {

@@ -223,7 +223,7 @@ pub(crate) async fn operate(nodes: &Processes, words: &[&str]) -> anyhow::Result
 }
 
 /// Runs `anabranch` with the configuration of a node until it succeeds.
-async fn repeat(nodes: &Processes, place: Place, words: &[&str]) -> anyhow::Result<()> {
+pub(crate) async fn repeat(nodes: &Processes, place: Place, words: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(nodes.binary());
     command.args(words).kill_on_drop(true);
     command.env("ANABRANCH_CONFIG", nodes.data(place)?.with_extension("toml"));

@@ -1,8 +1,9 @@
 //! Disk space that a folder uses.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
@@ -26,6 +27,24 @@ pub fn allocated(folder: &Path) -> anyhow::Result<u64> {
         };
     }
     Ok(bytes)
+}
+
+/// Returns the files below `folder`, with their lengths.
+///
+/// # Errors
+/// As [`allocated`].
+pub fn files(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, u64>> {
+    let mut all = BTreeMap::new();
+    for entry in std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
+        let path = entry?.path();
+        match path.metadata() {
+            Ok(is) if is.is_dir() => all.extend(files(&path)?),
+            Ok(is) => all.extend([(path, is.len())]),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

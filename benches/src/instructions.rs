@@ -16,7 +16,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 
 use crate::load::SETTLES_WITHIN;
-use crate::processes::Place;
+use crate::processes::{Launch, Place};
 use crate::replay::read;
 use crate::target::{Target, scratch};
 use crate::watchers;
@@ -38,6 +38,9 @@ pub struct InstructionsArgs {
     /// Number of events to write and to read, in batches of 1,000
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1_000..))]
     pub events: u64,
+    /// Binary of the node [default: the one beside this program]
+    #[arg(long)]
+    pub binary: Option<PathBuf>,
     /// Folder for the data [default: the system's temporary folder]
     #[arg(long)]
     pub data: Option<PathBuf>,
@@ -75,7 +78,8 @@ impl Taken {
 /// valgrind is not installed, or writing to the node or reading from it fails.
 pub async fn run(args: &InstructionsArgs) -> anyhow::Result<Instructions> {
     let folder = scratch(args.data.as_deref())?;
-    let mut target = Target::start(1, 1, &folder.path().join("nodes"))?;
+    let launch = Launch { binary: args.binary.clone(), ..Launch::default() };
+    let mut target = Target::launch(1, 1, &folder.path().join("nodes"), launch)?;
     target.ready().await?;
     // The first start of the node is not counted, and is faster without callgrind.
     let processes = target.processes()?;

@@ -16,6 +16,7 @@ pub mod disasters;
 pub mod disk;
 pub mod floors;
 pub mod groups;
+pub mod growth;
 pub mod instructions;
 pub mod lag;
 pub mod load;

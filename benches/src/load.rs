@@ -24,7 +24,7 @@ pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone, Args)]
 pub struct LoadArgs {
     /// Number of regions to start
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=3))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=5))]
     pub regions: u16,
     /// Number of nodes in each region
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]

@@ -1,8 +1,8 @@
 //! Load generator. Its commands are listed by `cargo run --release -p anabranch-bench -- --help`.
 
 use anabranch_bench::{
-    absence, ageing, aggregates, backup, compare, disasters, floors, groups, instructions, load,
-    overload, security, served, subscribers, suite,
+    absence, ageing, aggregates, backup, compare, disasters, floors, groups, growth, instructions,
+    load, overload, security, served, subscribers, suite,
 };
 use clap::{Parser, Subcommand};
 
@@ -36,6 +36,8 @@ enum What {
     Backup(backup::BackupArgs),
     /// Measures retention, compaction and the archive.
     Ageing(ageing::AgeingArgs),
+    /// Measures how costs follow the size and the age of a store.
+    Growth(growth::GrowthArgs),
     /// Measures the cost of TLS, of a user with permissions, and of encryption at rest.
     Security(security::SecurityArgs),
     /// Measures consumer groups: their rate beside NATS and Redis, idle groups, and the death of the leader.
@@ -75,6 +77,7 @@ fn main() -> anyhow::Result<()> {
             What::Disasters(args) => disasters::run(&args).await,
             What::Seal(args) => absence::seal(&args).await,
             What::Ageing(args) => ageing::run(&args).await,
+            What::Growth(args) => growth::run(&args).await,
             What::Security(args) => security::run(&args).await,
             What::Away(args) => absence::away(&args).await,
             What::Backup(args) => backup::run(&args).await,

@@ -9,8 +9,9 @@ use anabranch_cli::demo::cluster::Endpoints;
 use anabranch_core::RegionName;
 use anabranch_harness::cluster::find_or_build;
 use anabranch_harness::proxy::Links;
-use anabranch_local::process::logged;
-use anabranch_local::{Plan, Process};
+use anabranch_local::process::{Signal, logged};
+use anabranch_local::{Plan, Process, short_toml};
+use anabranch_server::config::{Config, Member};
 use anyhow::{Context as _, ensure};
 
 use crate::cpu;
@@ -19,6 +20,23 @@ use crate::cpu;
 pub const FIRST_PORT: u16 = 17_100;
 /// Distance between the ports of two regions.
 const REGION_PORTS: u16 = 10;
+
+/// Binary, settings and ports of the nodes.
+#[derive(Debug, Clone)]
+pub struct Launch {
+    /// Binary to run. The default is the one beside this program, which is built if necessary.
+    pub binary: Option<PathBuf>,
+    /// Settings that all nodes share. Access control is always off.
+    pub common: Config,
+    /// First port of the API.
+    pub first_port: u16,
+}
+
+impl Default for Launch {
+    fn default() -> Self {
+        Self { binary: None, common: Config::default(), first_port: FIRST_PORT }
+    }
+}
 
 /// Running nodes. Dropping the value kills them.
 pub struct Processes {
@@ -46,22 +64,20 @@ pub struct Place {
 }
 
 impl Processes {
-    /// Starts `nodes` nodes in each region below `folder`. Runs the binary beside this program, and builds it
-    /// if necessary.
+    /// Starts `nodes` nodes in each region below `folder`.
     ///
     /// # Errors
     /// A file or process cannot be created.
     pub fn start(
         regions: &[RegionName],
         nodes: u16,
-        shards: u16,
         folder: &Path,
-        first_port: u16,
+        Launch { binary, common, first_port }: Launch,
     ) -> anyhow::Result<Self> {
-        let binary = find_or_build(None)?;
+        let binary = find_or_build(binary.as_deref())?;
         fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
         let mut plan = Box::new(Plan::new("bench", folder));
-        plan.common.shards = shards;
+        plan.common = Config { cluster: plan.common.cluster, access: plan.common.access, ..common };
         for (at, name) in regions.iter().enumerate() {
             plan.add(name.as_str(), (0..nodes.into()).map(|node| addresses(first_port, at, node)));
         }
@@ -81,6 +97,25 @@ impl Processes {
         self.plan.common.guest = true;
         self.start_region(name)?;
         Ok(self.plan.members(at).iter().map(|node| node.gossip.clone()).collect())
+    }
+
+    /// Starts one more node for the first region, and names it in the configuration of the first node. It waits for
+    /// `anabranch members`. Returns its process and the address of its API.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub fn start_joiner(&self) -> anyhow::Result<(Process, String)> {
+        let mut config = Config::read(&self.plan.file(0, 0))?;
+        let place = config.nodes.len();
+        let [api, raft, gossip] = addresses(self.first_port, 0, place).map(|it| it.to_string());
+        let address = format!("http://{api}");
+        let id = place as u64 + 1;
+        config.nodes.push(Member { id, api, raft, gossip });
+        fs::write(self.plan.file(0, 0), short_toml(&config)?)?;
+        let file = self.plan.file(0, place);
+        let config = Config { node: id, join: true, data_dir: file.with_extension(""), ..config };
+        fs::write(file, short_toml(&config)?)?;
+        Ok((start(&self.binary, &config.data_dir)?, address))
     }
 
     /// Starts the next region of the plan.
@@ -144,6 +179,18 @@ impl Processes {
         let mut process = self.nodes[at].process.take().context("the node has ended")?;
         ensure!(process.0.try_wait()?.is_none(), "the node at {place:?} had ended by itself");
         process.kill().await.with_context(|| format!("kill the node at {place:?}"))
+    }
+    /// Stops a node in an orderly way, and waits until it has ended.
+    ///
+    /// # Errors
+    /// There is no such node, or it fails.
+    pub async fn stop(&mut self, place: Place) -> anyhow::Result<()> {
+        let at = self.at(place)?;
+        let mut process = self.nodes[at].process.take().context("the node has ended")?;
+        process.signal(Signal::TERM)?;
+        let status = process.ended().await?;
+        ensure!(status.success(), "the node at {place:?} ended with {status}");
+        Ok(())
     }
     /// Starts a killed node with the data on its disk.
     ///

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anabranch_cli::demo::cluster::{Cluster, Endpoints, Plan};
-use anabranch_cli::demo::wan::{DEFAULT_REGIONS, Map};
+use anabranch_cli::demo::wan::Map;
 use anabranch_client::Client;
 use anabranch_core::RegionName;
 use anyhow::{Context as _, bail, ensure};
@@ -15,8 +15,9 @@ use tokio::time::Instant;
 use tonic::transport::Uri;
 
 use crate::cpu;
-use crate::processes::{self, Place, Processes};
+use crate::processes::{self, Launch, Place, Processes};
 
+const REGIONS: [&str; 5] = ["eu", "us", "asia", "africa", "oceania"];
 /// First port for nodes in this process. A demo may run at the same time.
 const FIRST_PORT: u16 = 18_100;
 /// Longest time until a started region accepts its first write.
@@ -78,7 +79,7 @@ impl std::fmt::Display for CpuUs {
 }
 
 fn names(regions: usize) -> anyhow::Result<Vec<RegionName>> {
-    let names = DEFAULT_REGIONS.get(..regions).context("1 to 3 regions can be started")?;
+    let names = REGIONS.get(..regions).context("1 to 5 regions can be started")?;
     Ok(names.iter().map(|name| RegionName::new(name)).collect::<Result<_, _>>()?)
 }
 
@@ -101,7 +102,7 @@ impl Target {
         folder: &Path,
         first_port: u16,
     ) -> anyhow::Result<Self> {
-        Processes::start(&names(regions)?, nodes, 1, folder, first_port).map(Self::of)
+        Self::launch(regions, nodes, folder, Launch { first_port, ..Launch::default() })
     }
 
     /// Does the same as [`start`](Self::start), with several shards.
@@ -114,12 +115,23 @@ impl Target {
         shards: u16,
         folder: &Path,
     ) -> anyhow::Result<Self> {
-        Processes::start(&names(regions)?, nodes, shards, folder, processes::FIRST_PORT)
-            .map(Self::of)
+        let mut launch = Launch::default();
+        launch.common.shards = shards;
+        Self::launch(regions, nodes, folder, launch)
     }
 
-    fn of(processes: Processes) -> Self {
-        Self { endpoints: processes.endpoints().to_vec(), nodes: Nodes::Apart(processes) }
+    /// Does the same as [`start`](Self::start), with another binary or other settings.
+    ///
+    /// # Errors
+    /// The nodes do not start.
+    pub fn launch(
+        regions: usize,
+        nodes: u16,
+        folder: &Path,
+        launch: Launch,
+    ) -> anyhow::Result<Self> {
+        let processes = Processes::start(&names(regions)?, nodes, folder, launch)?;
+        Ok(Self { endpoints: processes.endpoints().to_vec(), nodes: Nodes::Apart(processes) })
     }
 
     /// Starts the nodes in this process.

@@ -50,7 +50,8 @@ pub(super) async fn measure(args: &FloorsArgs) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for _ in 0..args.rounds {
         let of = stream(history.stream_of(events - 1));
-        let value = start(&mut target, &of).await?.as_secs_f64();
+        target.processes()?.kill(NODE).await?;
+        let value = start_and_read(&mut target, &of).await?.as_secs_f64();
         figures.push(Figure { row: "start", value, note: words.clone() });
         target.settled(events, SETTLES_WITHIN).await?;
     }
@@ -154,9 +155,8 @@ async fn writer(
     }
 }
 
-/// Kills the node, starts it, and reads until it answers with an event of `stream`.
-async fn start(target: &mut Target, stream: &str) -> anyhow::Result<Duration> {
-    target.processes()?.kill(NODE).await?;
+/// Starts the node again, and reads until it answers with an event of `stream`.
+pub(crate) async fn start_and_read(target: &mut Target, stream: &str) -> anyhow::Result<Duration> {
     let began = Instant::now();
     target.processes()?.start_again(NODE)?;
     loop {

@@ -4,7 +4,7 @@
 //! the floors. Each of the other files here measures some of them.
 
 mod append;
-mod big;
+pub(crate) mod big;
 mod catch_up;
 mod history;
 mod lag;
