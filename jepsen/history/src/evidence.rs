@@ -26,6 +26,9 @@ pub struct Seen {
     pub id: EventId,
     /// Stream of the event.
     pub stream: String,
+    /// Type of the event.
+    #[serde(default)]
+    pub kind: String,
     /// Revision of the event in its stream, in the region that was read.
     pub revision: u64,
     /// Stamp of the event.
@@ -56,8 +59,8 @@ impl From<Event> for Seen {
         let place = match event.place {
             Place::Regional(place) | Place::Global(place) => place,
         };
-        let Event { dot, stream, revision, stamp, .. } = event;
-        Self { dot, id, stream, revision, stamp, place, mark, intact, says }
+        let Event { dot, stream, kind, revision, stamp, .. } = event;
+        Self { dot, id, stream, kind, revision, stamp, place, mark, intact, says }
     }
 }
 
@@ -274,15 +277,26 @@ pub struct Selection {
     pub order: Order,
     /// True if the read went from the end to the start.
     pub backwards: bool,
+    /// Types that were asked for. Empty for all types.
+    #[serde(default)]
+    pub types: Vec<String>,
+    /// Position at which the read began, and its limit. `None` for the whole part.
+    #[serde(default)]
+    pub page: Option<(u64, usize)>,
     /// Events in the answer.
     #[serde(with = "text::list")]
     pub shown: Vec<Dot>,
+    /// Positions of these events, if they were recorded.
+    #[serde(default)]
+    pub places: Vec<u64>,
 }
 
 /// Part of a region's events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Part {
+    /// Events of all streams.
+    All,
     /// Events of this stream.
     Stream(String),
     /// Events of all streams in this category.
@@ -295,6 +309,7 @@ impl Part {
     /// Returns true if this part includes the events of `stream`.
     pub fn holds(&self, stream: &str) -> bool {
         match self {
+            Self::All => true,
             Self::Stream(name) => stream == name,
             Self::Category(name) => category(stream) == name,
             Self::Prefix(start) => stream.starts_with(start.as_str()),

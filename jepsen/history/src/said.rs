@@ -32,7 +32,9 @@ pub const OF_GROUP: &str = "Group";
 pub const SUNK: &str = "Sunk";
 /// Type of a sink's report of a decision. The payload has the region and the time of the prepare, and the decision.
 pub const TOLD: &str = "Told";
-const OF_SINKS: [&str; 5] = [SUNK, TOLD, PREPARED, COMMITTED, ABORTED];
+/// Type of a sink's report of a prepare. The payload has the region and the time of the prepare, and its event's payload.
+pub const OFFERED: &str = "Offered";
+const OF_SINKS: [&str; 6] = [SUNK, OFFERED, TOLD, PREPARED, COMMITTED, ABORTED];
 
 /// Types of the events by which regions decide which of them are members.
 const VOTES: [&str; 5] =

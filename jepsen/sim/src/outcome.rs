@@ -53,7 +53,8 @@ impl Outcome {
         });
         let facts = findings.verdicts.iter().map(|v| (v.name.to_owned(), v.facts));
         let mut reached: BTreeMap<String, u64> = BTreeMap::new();
-        for (what, times) in findings.verdicts.iter().flat_map(|verdict| &verdict.reached) {
+        let of_laws = findings.verdicts.iter().flat_map(|verdict| &verdict.reached);
+        for (what, times) in of_laws.chain(&findings.reached) {
             *reached.entry((*what).to_owned()).or_default() += times;
         }
         let struck = findings.struck.iter().map(|(kind, times)| (kind.slug(), *times));

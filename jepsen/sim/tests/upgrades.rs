@@ -47,11 +47,11 @@ enum Call {
 }
 
 impl Call {
-    fn append(stream: &str, kind: &str, payload: &'static str) -> Self {
+    fn append(stream: &str, kind: &str, payload: &str) -> Self {
         Self::Append(NewEvent {
             stream: stream.into(),
             r#type: kind.into(),
-            payload: payload.into(),
+            payload: payload.to_owned().into(),
             ..Default::default()
         })
     }
@@ -94,6 +94,7 @@ impl Trial {
             near: Duration::from_millis(1),
             far: vec![vec![Duration::from_millis(40); 3]; 3],
             sync: Duration::from_millis(1),
+            is_cramped: true,
             ..Shape::draw(1)
         };
         let mut cluster = Cluster::new(seed, shape, false, Journal::new(true)).unwrap();
@@ -121,6 +122,10 @@ impl Trial {
 
     fn all(&self, holds: impl Fn(&Region) -> bool) -> bool {
         self.nodes.iter().all(|at| self.look(*at, &holds).iter().min() == Some(&true))
+    }
+
+    fn has_compressed(&self) -> bool {
+        self.cluster.seats().any(|seat| seat.storage.compressed() > 0)
     }
 
     fn is_finalized_somewhere(&self) -> bool {
@@ -180,7 +185,9 @@ impl Trial {
     fn append(&mut self) {
         let at = *self.nodes.choose(&mut self.random).unwrap();
         let stream = format!("shop-{}", self.cluster.elapsed().as_millis());
-        if self.call(at, Call::append(&stream, "Sold", "{}")).is_ok() {
+        // Each event fills a segment.
+        let payload = format!("{{{}}}", " ".repeat(16 << 10));
+        if self.call(at, Call::append(&stream, "Sold", &payload)).is_ok() {
             self.acknowledged.push(stream);
         }
     }
@@ -245,6 +252,7 @@ fn an_upgrade_is_finalized_under_faults() {
         trial.restart(silent, NEW);
         trial.wait(SETTLE);
         assert!(!trial.is_finalized_somewhere());
+        assert!(!trial.has_compressed(), "law: an old node could not read a segment");
 
         // The call is cut off half-way, and two nodes go back just too late.
         drop(trial.send(FIRST, Call::Finalize));
@@ -264,6 +272,7 @@ fn an_upgrade_is_finalized_under_faults() {
         trial.until("all hold the definition", |trial| {
             trial.all(|log| log.stream(DEFINITIONS).is_some())
         });
+        assert!(trial.has_compressed() || trial.cluster.shape().encrypts);
         assert!(!trial.acknowledged.is_empty());
         for stream in trial.acknowledged.clone() {
             let holds = |log: &Region| log.stream(&stream).is_some();

@@ -42,6 +42,8 @@ impl Trial {
         let way = Duration::from_millis(20);
         let shape = Shape {
             shards: None,
+            is_cramped: false,
+            throttle_after: None,
             archives: false,
             deletes: false,
             forgets: false,

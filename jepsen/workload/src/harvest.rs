@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusResponse;
 use anabranch_client::{
-    Client, Context as Frontier, Filter, Order, Origin, Read, ReadError, Run, Stamp,
+    Client, Context as Frontier, Filter, From, Order, Origin, Read, ReadError, Run, Stamp,
 };
 use anabranch_core::event::category;
 use anabranch_core::{Incarnation, RegionName, ShardId};
@@ -420,24 +420,54 @@ async fn select_in(
     let streams: BTreeSet<&str> = read.regional.iter().map(|seen| &*seen.stream).collect();
     let streams: Vec<&str> = streams.into_iter().collect();
     let mut selections = Vec::new();
-    for part in parts(&mut random, &streams) {
-        let order = if random.random_bool(0.7) { Order::Regional } else { Order::Global };
+    let whole = parts(&mut random, &streams).into_iter().map(|part| (part, Vec::new(), None));
+    for (part, types, page) in whole.chain(narrow_parts(&mut random, read)) {
+        let order = if random.random_bool(0.6) { Order::Regional } else { Order::Global };
         let backwards = random.random_bool(0.4);
+        let all = if order == Order::Global { &read.global } else { &read.regional };
+        let page = page.and_then(|limit| Some((all.choose(&mut random)?.place, limit)));
+        let filter = Filter::new().types(&types);
         let read = match &part {
-            Part::Stream(name) => client.read_stream(name),
-            Part::Category(name) => client.read_category(name),
-            Part::Prefix(start) => {
-                client.read_all().filter(Filter::new().stream_prefixes([start.clone()]))
-            }
+            Part::All => client.read_all().filter(filter),
+            Part::Stream(name) => client.read_stream(name).filter(filter),
+            Part::Category(name) => client.read_category(name).filter(filter),
+            Part::Prefix(start) => client.read_all().filter(filter.stream_prefixes([start])),
         };
-        let read = read.order(order);
-        let read = if backwards { read.backwards() } else { read };
-        let reading = || format!("read {part:?} of {region} in {order:?} order");
+        let mut read = if backwards { read.backwards() } else { read }.order(order);
+        if let Some((from, limit)) = page {
+            read = read.from(From::Position(from)).limit(limit as u64);
+        }
+        let reading = || format!("read {part:?} {types:?} {page:?} of {region} in {order:?} order");
         let shown = events(read).await.with_context(reading)?;
-        let shown = shown.into_iter().map(|seen| seen.dot).collect();
-        selections.push(Selection { region: region.clone(), part, order, backwards, shown });
+        let (shown, places) = shown.into_iter().map(|seen| (seen.dot, seen.place)).unzip();
+        let region = region.clone();
+        selections.push(Selection { region, part, order, backwards, types, page, shown, places });
     }
     Ok(selections)
+}
+
+/// Chooses parts with up to two types, and mostly with the limit of a page. Rare types and categories are as likely as
+/// common ones.
+fn narrow_parts(
+    random: &mut impl Rng,
+    read: &RegionRead,
+) -> Vec<(Part, Vec<String>, Option<usize>)> {
+    let sorts = read.regional.iter().map(|seen| ((category(&seen.stream), &seen.kind), seen));
+    let examples: Vec<&Seen> = sorts.collect::<BTreeMap<_, _>>().into_values().collect();
+    let draw = |nth| {
+        let two = [examples.choose(random)?, examples.choose(random)?];
+        let stream = &two[0].stream;
+        let part = match nth % 4 {
+            0 => Part::All,
+            1 => Part::Stream(stream.clone()),
+            2 => Part::Category(category(stream).to_owned()),
+            _ => Part::Prefix(stream.chars().take(random.random_range(1..=8)).collect()),
+        };
+        let types = two.iter().take(nth % 3).map(|seen| seen.kind.clone()).collect();
+        Some((part, types, random.random_bool(0.7).then(|| random.random_range(1..30))))
+    };
+    // These are all pairs of a kind of part and a number of types, except for everything.
+    (1..12_usize).filter_map(draw).collect()
 }
 
 /// Chooses parts of these streams to read.

@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use anabranch_client::event;
+use anabranch_client::wire::Transaction;
 use anabranch_core::prepared::{ABORTED, COMMITTED};
-use anabranch_history::said::{SUNK, TOLD};
+use anabranch_history::said::{OFFERED, SUNK, TOLD};
 use rand::Rng;
+use rand::seq::IndexedRandom;
 
 use crate::home::Home;
 
@@ -15,17 +17,27 @@ use crate::home::Home;
 pub(crate) async fn run(mut home: Home, nth: u32) {
     let client = home.client("sink", nth, false);
     let mut rng = home.rng("sink", nth);
+    let mut tried: Vec<Transaction> = Vec::new();
     while !home.stopped() {
-        let _ = client
-            .prepare("sink", [("sunk", event(SUNK).payload(rng.random::<u64>().to_string()))])
-            .await;
-        let open = client.in_doubt("").await.unwrap_or_default();
+        let number = rng.random::<u64>();
+        let ticket =
+            client.prepare("sink", [("sunk", event(SUNK).payload(number.to_string()))]).await;
+        let mut open = client.in_doubt("").await.unwrap_or_default();
+        if let Some(own) =
+            ticket.ok().and_then(|ticket| open.iter().find(|one| one.ticket == ticket))
+        {
+            let report = format!("{} {} {number}", own.region, own.unix_ms);
+            let _ = client.append("told", event(OFFERED).payload(report)).await;
+        }
+        // An old transaction must keep its decision after its prepare is compacted.
+        open.extend(tried.choose(&mut rng).cloned());
         home.pause(Duration::from_millis(rng.random_range(0..2_000))).await;
         let Some(one) =
             open.get(rng.random_range(0..open.len().max(1))).filter(|_| !home.stopped())
         else {
             continue;
         };
+        tried.push(one.clone());
         let (decision, result) = if rng.random_bool(0.7) {
             (COMMITTED, client.commit(&one.ticket).await)
         } else {

@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use anabranch_client::{
-    Client, Code, Cursor, Dot, Event, From, Message, Order, Place, Read, ReadError, Subscribe,
-    Subscription,
+    Client, Code, Cursor, Dot, Event, Filter, From, Message, Order, Place, Read, ReadError,
+    Subscribe, Subscription,
 };
+use anabranch_history::content::KIND;
 use anabranch_history::evidence::Subscribed;
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -192,7 +193,14 @@ impl Subscriber {
         let subscribe: Subscribe = match &self.following.category {
             None => client.subscribe_all(),
             Some(name) if name.contains('-') => client.subscribe_stream(name),
-            Some(name) => client.subscribe_category(name),
+            // These give the same events, but a node finds them in different ways.
+            Some(name) => match self.home.plan.seed % 4 {
+                0 => client
+                    .subscribe_all()
+                    .filter(Filter::new().stream_prefixes([format!("{name}-")])),
+                1 => client.subscribe_category(name).filter(Filter::new().types([KIND])),
+                _ => client.subscribe_category(name),
+            },
         };
         Ok(subscribe.order(self.following.order).from(from).heartbeat(HEARTBEAT).start())
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anabranch_local::ports::free_address;
 use anabranch_local::{Plan, short_toml};
-use anabranch_server::config::{Config, Peer, Route, Size};
+use anabranch_server::config::{Config, Peer, Route, Size, Span};
 use anyhow::Context;
 
 use super::{NODES, NodeAt, REGIONS, all_places, node_name};
@@ -95,7 +95,10 @@ impl Papers {
         let mut plan = Plan::new("harness", folder);
         // Segments are small, so that even a short run fills more than one.
         plan.common.log.segment_size = Size::mib(1);
-        plan.common.log.cache_size = Size::mib(16);
+        plan.common.log.cache_size = Some(Size::mib(16));
+        // Segments are compressed, and heads go to the disk, while faults strike.
+        plan.common.log.compact_every = Span::millis(1_000);
+        plan.common.log.heads_cache_size = Some(Size(64 << 10));
         for (region, name) in REGIONS.iter().enumerate() {
             let nodes = (0..NODES).map(|node| layout.node((region, node)));
             plan.add(name, nodes.map(|node| [node.inside.api, node.inside.raft, node.gossip]));

@@ -1,14 +1,14 @@
-//! Law 11, for reads: a read of a stream, a category or a prefix returns the same events as a read of
+//! Law 11, for reads: a read of a stream, a category, a prefix or some types returns the same events as a read of
 //! everything.
 //!
 //! Source: DESIGN.md law 11 and section 10. Indexes, filters and skipped segments may change how fast an
 //! answer comes, but never the answer. The check compares each partial read at the end of the run with the
 //! full read of the same region, in order.
 //!
-//! It cannot see: streams that were not chosen, and reads from the middle (`walks.rs`, `cursor.rs`). Events
+//! It cannot see: streams that were not chosen, and reads from a cursor (`walks.rs`, `cursor.rs`). Events
 //! that arrived after the full read are ignored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anabranch_client::{Dot, Order};
 
@@ -20,30 +20,44 @@ use crate::evidence::{Seen, Selection};
 pub fn check(case: &Case<'_>) -> Verdict {
     let mut verdict =
         Verdict::new("selections", "partial reads show the same events as a full read");
-    let mut held: BTreeMap<(&str, bool), BTreeSet<&Dot>> = BTreeMap::new();
+    let mut held: BTreeMap<(&str, bool), BTreeMap<&Dot, u64>> = BTreeMap::new();
     for selection in &case.evidence.selections {
-        let Selection { region, part, order, backwards, shown } = selection;
+        let Selection { region, part, order, backwards, types, page, shown, places } = selection;
         let Some(read) = case.evidence.regions.get(region) else { continue };
         let whole: &[Seen] = match order {
             Order::Regional => &read.regional,
             Order::Global => &read.global,
         };
-        let mut wanted: Vec<&Dot> =
-            whole.iter().filter(|seen| part.holds(&seen.stream)).map(|seen| &seen.dot).collect();
+        let is_wanted = |seen: &&Seen| {
+            let is_ahead =
+                |(from, _)| if *backwards { seen.place <= from } else { seen.place >= from };
+            part.holds(&seen.stream)
+                && (types.is_empty() || types.contains(&seen.kind))
+                && page.is_none_or(is_ahead)
+        };
+        let mut wanted: Vec<&Dot> = whole.iter().filter(is_wanted).map(|seen| &seen.dot).collect();
         if *backwards {
             wanted.reverse();
         }
+        wanted.truncate(page.map_or(usize::MAX, |(_, limit)| limit));
+        verdict.reach("a read by type", u64::from(!types.is_empty() && !wanted.is_empty()));
         let all = held
             .entry((region, *order == Order::Global))
-            .or_insert_with(|| whole.iter().map(|seen| &seen.dot).collect());
-        let known: Vec<&Dot> = shown.iter().filter(|dot| all.contains(dot)).collect();
+            .or_insert_with(|| whole.iter().map(|seen| (&seen.dot, seen.place)).collect());
+        let moved =
+            shown.iter().zip(places).find(|(dot, at)| all.get(dot).is_some_and(|it| it != *at));
+        verdict.check(moved.is_none(), || {
+            format!("{region} returns {moved:?} of {part:?} at a wrong {order:?} position")
+        });
+        let known: Vec<&Dot> = shown.iter().filter(|dot| all.contains_key(dot)).collect();
         verdict.check(known == wanted, || {
             let odd = (0..).find(|at| known.get(*at) != wanted.get(*at)).expect("they differ");
             let known_there = known.get(odd);
             let wanted_there = wanted.get(odd);
             let words = format!(
                 "{region} returns {} events of {part:?} in {order:?} order (backwards: \
-                 {backwards}), but a full read has {}: event {odd} is {known_there:?}, should be \
+                 {backwards}, types: {types:?}, page: {page:?}), \
+                 but a full read has {}: event {odd} is {known_there:?}, should be \
                  {wanted_there:?}",
                 known.len(),
                 wanted.len(),
@@ -59,6 +73,7 @@ pub fn check(case: &Case<'_>) -> Verdict {
 mod tests {
     use super::*;
     use crate::checks::testing::{judge, sound};
+    use crate::content::KIND;
     use crate::evidence::Part;
 
     #[test]
@@ -91,6 +106,27 @@ mod tests {
         later.seq.0 += 100;
         evidence.selections[0].shown.push(later);
         assert!(judge(check, &evidence).holds());
+    }
+
+    #[test]
+    fn a_type_a_start_or_a_limit_that_was_ignored_is_found() {
+        let broken = |kind: &str, page| {
+            let mut evidence = sound();
+            evidence.selections[0].types = vec![kind.to_owned()];
+            evidence.selections[0].page = Some(page);
+            judge(check, &evidence).broken
+        };
+        assert_eq!(broken(KIND, (0, 100)), 0);
+        assert_eq!(broken("Other", (0, 100)), 1);
+        assert_eq!(broken(KIND, (100, 100)), 1);
+        assert_eq!(broken(KIND, (0, 1)), 1);
+    }
+
+    #[test]
+    fn a_wrong_position_is_found() {
+        let mut evidence = sound();
+        evidence.selections[0].places = vec![100];
+        assert_eq!(judge(check, &evidence).broken, 1);
     }
 
     #[test]

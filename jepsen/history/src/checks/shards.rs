@@ -57,6 +57,8 @@ pub struct Slice {
     pub is_backwards: bool,
     /// Number of events that it asked for.
     pub limit: usize,
+    /// Category that it asked for, if not all.
+    pub category: Option<&'static str>,
     /// The events.
     pub events: Vec<Seen>,
 }
@@ -156,15 +158,16 @@ fn check_order(verdict: &mut Verdict, region: &str, end: &End) {
         "late events among shards",
         order.iter().zip(places).filter(|(one, place)| one.stamp != **place).count() as u64,
     );
-    for Slice { from, is_backwards, limit, events } in &end.slices {
+    for Slice { from, is_backwards, limit, category, events } in &end.slices {
+        let is_wanted = |one: &&Seen| category.is_none_or(|name| one.category == name);
         let at = (*from as usize).min(order.len());
         let is_right = if *is_backwards {
-            order.iter().take(at + 1).rev().take(*limit).eq(events)
+            order.iter().take(at + 1).rev().filter(is_wanted).take(*limit).eq(events)
         } else {
-            order[at..].iter().take(*limit).eq(events)
+            order[at..].iter().filter(is_wanted).take(*limit).eq(events)
         };
         verdict.check(is_right, || {
-            format!("a read of {region} from position {from} differs from the whole order")
+            format!("a read of {category:?} in {region} from {from} differs from the whole order")
         });
     }
 }

@@ -97,6 +97,9 @@ fn selections(order: &[Seen]) -> Vec<Selection> {
         part,
         order,
         backwards: *shown == backwards,
+        types: Vec::new(),
+        page: None,
+        places: Vec::new(),
         shown: shown.clone(),
     };
     vec![
@@ -130,6 +133,7 @@ fn op(nth: u32, region: &str, stream: &str, before: &[Seen]) -> (Op, Vec<Seen>) 
         dot: Dot { origin: origin.clone(), seq: Seq(first + event) },
         id: asked.id,
         stream: stream.into(),
+        kind: crate::content::KIND.into(),
         revision: revision + event,
         stamp,
         place: position + event,

@@ -1,5 +1,5 @@
 //! Law of transactions: each prepare has at most one decision, and clients are told that one. Prepared events appear
-//! with the commit, and in no other way.
+//! with the commit, and in no other way. A prepare keeps its payload while it is in doubt.
 //!
 //! Source: docs/transactions.md; ADR 0021.
 //!
@@ -11,7 +11,8 @@ use anabranch_core::prepared::{ABORTED, COMMITTED, PREPARED};
 
 use super::{Broken, Verdict};
 use crate::case::{Case, Log};
-use crate::said::{SUNK, Said, TOLD};
+use crate::evidence::Seen;
+use crate::said::{OFFERED, SUNK, Said, TOLD};
 
 /// Follows the transactions through the log of every region.
 pub fn check(case: &Case<'_>) -> Verdict {
@@ -29,6 +30,13 @@ fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
     let said = |at: usize, kind: &str| {
         log.events().get(at)?.says.as_ref().filter(|said| said.kind == kind)
     };
+    let name =
+        |prepare: &Seen| format!("{} {}", prepare.dot.origin.region, prepare.stamp.unix_ms());
+    // A decided prepare may have lost its payload, so sinks report which prepare had which event.
+    let offers =
+        (0..log.events().len()).filter_map(|at| said(at, OFFERED)?.payload.rsplit_once(' '));
+    let offered: BTreeMap<_, _> = offers.map(|(prepare, output)| (output, prepare)).collect();
+    let mut outputs = BTreeSet::new();
     let mut open = BTreeMap::new();
     let mut decided = BTreeSet::new();
     for (at, seen) in log.events().iter().enumerate() {
@@ -40,18 +48,27 @@ fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
             ),
             COMMITTED | ABORTED => {
                 let prepare = open.remove(&seen.stream);
-                decided.extend(prepare.map(|(first, _)| {
-                    format!("{} {} {kind}", first.dot.origin.region, first.stamp.unix_ms())
-                }));
-                let has_output = |events: &str| {
-                    said(at - 1, SUNK).is_some_and(|output| events.ends_with(&output.payload))
+                decided.extend(prepare.map(|(first, _)| format!("{} {kind}", name(first))));
+                let is_spent = prepare.is_some_and(|(_, events)| events.is_empty());
+                verdict.reach("a decided prepare without its payload", is_spent.into());
+                let has_output = |first: &Seen, events: &str| {
+                    said(at - 1, SUNK).is_some_and(|Said { payload, .. }| {
+                        (is_spent || events.ends_with(payload))
+                            && offered.get(payload.as_str()).is_none_or(|by| *by == name(first))
+                    })
                 };
                 (
-                    prepare.is_some_and(|(_, events)| kind == ABORTED || has_output(events)),
+                    prepare.is_some_and(|(first, events)| {
+                        kind == ABORTED || has_output(first, events)
+                    }),
                     "without an open prepare, or without its event",
                 )
             }
-            SUNK => (said(at + 1, COMMITTED).is_some(), "without a commit"),
+            SUNK => (
+                said(at + 1, COMMITTED).is_some()
+                    && payload.parse::<u64>().is_ok_and(|number| outputs.insert(number)),
+                "without a commit, altered or again",
+            ),
             TOLD => (decided.contains(payload), "but no such decision before it"),
             _ => continue,
         };
@@ -60,22 +77,28 @@ fn check_log(verdict: &mut Verdict, log: &Log<'_>) {
                 .dot(&seen.dot)
         });
     }
+    for (seen, events) in open.into_values() {
+        verdict.check(!events.is_empty(), || {
+            format!("{} shows {} without its payload, although it is in doubt", log.name, seen.dot)
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::checks::testing::{judge, sound};
-    use crate::evidence::Seen;
 
+    /// Judges events of these types. A payload may follow after a colon.
     fn holds(kinds: &[&str]) -> bool {
         let mut evidence = sound();
         let log = &mut evidence.regions.get_mut("eu").unwrap().regional;
         let any = log[2].clone();
         let payload = format!("{} {} {COMMITTED}", any.dot.origin.region, any.stamp.unix_ms());
-        log.extend(kinds.iter().map(|&kind| Seen {
-            says: Some(Said { kind: kind.to_owned(), payload: payload.clone() }),
-            ..any.clone()
+        log.extend(kinds.iter().map(|&kind| {
+            let usual = if kind == TOLD { payload.as_str() } else { "7" };
+            let (kind, payload) = kind.split_once(':').unwrap_or((kind, usual));
+            Seen { says: Some(Said { kind: kind.into(), payload: payload.into() }), ..any.clone() }
         }));
         judge(check, &evidence).holds()
     }
@@ -83,11 +106,17 @@ mod tests {
     #[test]
     fn a_second_decision_a_stray_event_and_a_wrong_answer_are_found() {
         assert!(holds(&[PREPARED, ABORTED, PREPARED, SUNK, COMMITTED, TOLD]));
+        let spent = &*format!("{PREPARED}:");
+        assert!(holds(&[spent, SUNK, COMMITTED]));
         for wrong in [
             &[PREPARED, PREPARED][..],
             &[PREPARED, ABORTED, ABORTED],
             &[PREPARED, COMMITTED],
             &[PREPARED, SUNK],
+            &[spent],
+            &[spent, "Sunk:", COMMITTED],
+            &[spent, SUNK, COMMITTED, "Offered:mars 1 7"],
+            &[spent, SUNK, COMMITTED, spent, SUNK, COMMITTED],
             &[PREPARED, ABORTED, TOLD],
         ] {
             assert!(!holds(wrong), "{wrong:?}");

@@ -96,7 +96,16 @@ impl Store {
             }
             let region = region.to_owned();
             let part = Part::Stream(stream.clone());
-            self.evidence.selections.push(Selection { region, part, order, backwards, shown });
+            self.evidence.selections.push(Selection {
+                region,
+                part,
+                order,
+                backwards,
+                types: Vec::new(),
+                page: None,
+                places: Vec::new(),
+                shown,
+            });
         }
     }
 
@@ -171,6 +180,7 @@ fn shown(log: &[Bundle]) -> Vec<Seen> {
                 dot: dot(bundle.region, bundle.first + nth),
                 id,
                 stream: asked.stream.clone(),
+                kind: anabranch_history::content::KIND.into(),
                 revision: *revision,
                 stamp: Stamp(bundle.stamp),
                 place: seen.len() as u64,

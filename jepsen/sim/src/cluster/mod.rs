@@ -1,5 +1,6 @@
 //! Whole cluster in one thread: hosts, links, disks and clocks, and the faults that can be done to them.
 
+mod cramped;
 mod seat;
 mod shape;
 mod sites;
@@ -80,8 +81,17 @@ impl Cluster {
                 let storage = storage(seed, at, shape.sync, Arc::clone(&archive));
                 let weather = weather.clone();
                 let journal = journal.clone();
-                let encrypts = shape.encrypts;
-                Arc::new(Seat::new(SeatParts { at, ip, storage, seed, weather, journal, encrypts }))
+                let Shape { encrypts, is_cramped, .. } = shape;
+                Arc::new(Seat::new(SeatParts {
+                    at,
+                    ip,
+                    storage,
+                    seed,
+                    weather,
+                    journal,
+                    encrypts,
+                    is_cramped,
+                }))
             };
             let spare = usize::from(with_spare && shape.spare() == Some(region));
             let of_region: Vec<_> = (0..nodes + spare).map(seat).collect();
@@ -143,6 +153,7 @@ impl Cluster {
                     .then(|| address(self.seats[region][node].ip, KAFKA_PORT)),
                 ..Listen::default()
             },
+            throttle_after: self.shape.throttle_after.map(Span),
             nodes: members,
             guest: self.shape.guests.contains(&region),
             join: node >= self.shape.nodes[region],

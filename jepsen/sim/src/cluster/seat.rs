@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use super::cramped;
 use super::shape::NodeAt;
 use crate::journal::Journal;
 use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds, udp};
@@ -66,6 +67,7 @@ pub struct Seat {
     weather: Weather,
     journal: Journal,
     encrypts: bool,
+    is_cramped: bool,
     sitting: Mutex<Sitting>,
 }
 
@@ -99,12 +101,14 @@ pub struct SeatParts {
     pub journal: Journal,
     /// True if the node encrypts its disk.
     pub encrypts: bool,
+    /// True if the node has tiny segments and caches.
+    pub is_cramped: bool,
 }
 
 impl Seat {
     /// Creates a seat without a process.
     pub fn new(parts: SeatParts) -> Self {
-        let SeatParts { at, ip, storage, seed, weather, journal, encrypts } = parts;
+        let SeatParts { at, ip, storage, seed, weather, journal, encrypts, is_cramped } = parts;
         let gate = storage.gate.clone();
         let clock = SimClock::new();
         let sitting = Mutex::default();
@@ -123,6 +127,7 @@ impl Seat {
             weather,
             journal,
             encrypts,
+            is_cramped,
             sitting,
         }
     }
@@ -277,9 +282,13 @@ impl Seat {
     /// Begins a life, and returns its configuration and its number. `None` if nothing may run here.
     pub fn begin(&self) -> Option<(ValidConfig, u32)> {
         let mut sitting = self.sitting.lock();
-        let config = sitting.config.clone().filter(|_| !sitting.dormant)?;
+        let mut config = sitting.config.clone().filter(|_| !sitting.dormant)?;
         sitting.lives += 1;
         sitting.ended = None;
+        if self.is_cramped {
+            let purpose = format!("sizes of {}, life {}", self.at, sitting.lives);
+            config = config.with_log(cramped::draw(seeds::rng(self.seed, &purpose)));
+        }
         let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
         let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());
         Some((config.with_disk_keys(keys.collect()), sitting.lives))

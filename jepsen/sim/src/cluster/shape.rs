@@ -24,6 +24,8 @@ pub const GUARDED_FROM: u64 = 2_000_000;
 pub const KAFKA_FROM: u64 = 3_000_000;
 /// First seed of the runs with one to four shards.
 pub const SHARDED_FROM: u64 = 4_000_000;
+/// First seed of the runs with five regions. All are cramped, and two in three have `throttle-after`.
+pub const WIDE_FROM: u64 = 5_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -61,6 +63,10 @@ pub struct Shape {
     pub speaks_kafka: bool,
     /// Number of shards, in the runs that are about shards.
     pub shards: Option<u16>,
+    /// True if nodes have tiny segments and caches, which change at each start.
+    pub is_cramped: bool,
+    /// Lag of another region at which appends are slowed down.
+    pub throttle_after: Option<Duration>,
 }
 
 impl Shape {
@@ -68,6 +74,8 @@ impl Shape {
     pub fn draw(seed: u64) -> Self {
         let mut random = seeds::rng(seed, "shape");
         let regions = *[2, 2, 2, 2, 3, 3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
+        let is_wide = seed >= WIDE_FROM;
+        let regions = if is_wide { 5 } else { regions };
         let mut nodes: Vec<usize> = (0..regions).map(|_| draw_nodes(&mut random)).collect();
         let most = if seed < LEAN_FROM { NODES_MAX } else { LEAN_NODES_MAX.max(regions + 2) };
         while nodes.iter().sum::<usize>() > most {
@@ -93,7 +101,12 @@ impl Shape {
             encrypts: seed >= LEAN_FROM && seed % 7 == 3,
             is_guarded: (GUARDED_FROM..KAFKA_FROM).contains(&seed),
             speaks_kafka,
-            shards: (seed >= SHARDED_FROM).then_some(1 + (seed % 4) as u16),
+            shards: (SHARDED_FROM..WIDE_FROM).contains(&seed).then_some(1 + (seed % 4) as u16),
+            is_cramped: is_wide
+                || (seed >= LEAN_FROM && seeds::rng(seed, "cramped").random_bool(0.4)),
+            throttle_after: [None, Some(0), Some(300)][(seed % 3) as usize]
+                .filter(|_| is_wide)
+                .map(Duration::from_millis),
             tick: Duration::from_millis(tick),
             near: Duration::from_millis(1),
             far,
@@ -156,7 +169,11 @@ impl fmt::Display for Shape {
         let tick = self.tick;
         let sync = self.sync;
         let shards = self.shards.map(|shards| format!(" and {shards} shards")).unwrap_or_default();
-        write!(f, "{regions} regions of {nodes} nodes{shards}, steps of {tick:?}, sync {sync:?}")
+        write!(f, "{regions} regions of {nodes} nodes{shards}, steps of {tick:?}, sync {sync:?}")?;
+        if let Some(lag) = self.throttle_after {
+            write!(f, ", throttled after {lag:?}")?;
+        }
+        f.write_str(if self.is_cramped { ", cramped" } else { "" })
     }
 }
 

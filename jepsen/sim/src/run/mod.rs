@@ -5,6 +5,7 @@ mod hosts;
 mod kafka;
 mod observe;
 mod sharded;
+mod wear;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
 use crate::panics;
 use crate::world::EPOCH_MS;
 use hosts::{Judging, Shared, Stage};
+use wear::Wear;
 
 /// Interval at which the nodes are observed.
 const OBSERVE_EVERY: Duration = Duration::from_millis(1_000);
@@ -61,6 +63,8 @@ pub struct Findings {
 
     /// Number of times that each kind of fault really occurred.
     pub struck: BTreeMap<Kind, u32>,
+    /// Number of times that the nodes reached each situation of a large store.
+    pub reached: BTreeMap<&'static str, u64>,
     /// Evidence for the checks.
     pub evidence: Evidence,
     /// Time when the faults were over.
@@ -146,6 +150,7 @@ struct Run {
     settings: Settings,
     cluster: Cluster,
     nemesis: Nemesis,
+    wear: Wear,
     ledger: Arc<Ledger>,
     stage: watch::Sender<Stage>,
     shared: Shared,
@@ -202,6 +207,7 @@ impl Run {
             settings: settings.clone(),
             cluster,
             nemesis: Nemesis::new(plan, overload),
+            wear: Wear::new(settings.seed),
             ledger,
             stage,
             shared,
@@ -216,6 +222,12 @@ impl Run {
         if self.cluster.elapsed() >= self.observed + OBSERVE_EVERY {
             self.observed = self.cluster.elapsed();
             observe::all(&self.cluster, &self.ledger);
+            self.wear.observe(&self.cluster);
+            let Settings { choice, lasts, .. } = &self.settings;
+            let is_wanted = choice.only.is_empty() && !choice.plain && self.observed < *lasts;
+            if is_wanted && self.cluster.shape().is_cramped {
+                self.wear.damage(&mut self.cluster, self.nemesis.plan());
+            }
         }
         Ok(ended)
     }
@@ -401,6 +413,7 @@ impl Run {
             shape: self.cluster.shape().clone(),
             plan: self.nemesis.plan().clone(),
             struck: self.nemesis.struck().clone(),
+            reached: self.wear.reached(&self.cluster),
             evidence,
             healed: self.healed,
             verdicts,

@@ -6,7 +6,8 @@ mod rules;
 use std::time::Duration;
 
 use anabranch_client::{
-    AppendError, Appended, Client, Event, Expect, From, HandOver, Order, ReadError, Stamp, event,
+    AppendError, Appended, Client, Event, Expect, Filter, From, HandOver, Order, ReadError, Stamp,
+    event,
 };
 use anabranch_core::event::category;
 use anabranch_history::checks::shards::{self, CARTS, End, INVOICES, Lived, Outcome, Seen, Slice};
@@ -325,15 +326,22 @@ impl Actor {
             end.rules
                 .push(rules::in_force(all.iter().filter(|one| one.dot.origin.shard.0 == shard)));
         }
-        for is_backwards in [false, true, false, true] {
+        for nth in 0..8 {
+            let is_backwards = nth % 2 == 1;
+            let (category, read) = match nth / 2 {
+                0 => (Some(ACCOUNTS), client.read_category(ACCOUNTS).order(Order::Global)),
+                1 => (Some(INVOICES), global().filter(Filter::new().types(["Billed"]))),
+                _ => (None, global()),
+            };
             let from = self.random.random_range(0..=end.held);
             let limit = self.random.random_range(1..200);
-            let read = global().from(From::Position(from)).limit(limit as u64);
+            let read = read.from(From::Position(from)).limit(limit as u64);
             let events = if is_backwards { read.backwards() } else { read }.collect().await?;
             end.slices.push(Slice {
                 from,
                 is_backwards,
                 limit,
+                category,
                 events: events.iter().map(seen).collect(),
             });
         }

@@ -1,12 +1,14 @@
 //! Disk and states of a node, which outlive its processes, and the task that drives the log.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_core::shard::SHARDS_MAX;
 use anabranch_log::Writer;
 use anabranch_log::archive::{Archive, MemoryArchive};
+use anabranch_log::compressed::is_compressed;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::derived::{Checkpoints, FileCheckpoints, OpenError, Opened};
 use anabranch_log::disk::{Disk, MemoryDisk};
@@ -78,6 +80,23 @@ impl SimStorage {
                 .expect("files in the list can be removed");
         }
         self.states.clear();
+    }
+
+    /// Returns the files with this ending in one folder of each shard.
+    pub fn files(&self, folder: &str, ending: &str) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for shard in 0..SHARDS_MAX {
+            let folder = PathBuf::from(format!("shard-{shard}/{folder}"));
+            let names = self.disk.list(&folder).unwrap_or_default().into_iter();
+            files.extend(names.filter(|name| name.ends_with(ending)).map(|name| folder.join(name)));
+        }
+        files
+    }
+
+    /// Returns the number of compressed segments. On an encrypted disk, none can be recognised.
+    pub fn compressed(&self) -> usize {
+        let segments = self.files("log", ".seg").into_iter();
+        segments.filter(|file| self.disk.content(file).is_some_and(|it| is_compressed(&it))).count()
     }
 
     /// Resets the disk to the contents of another disk, and deletes all states.

@@ -60,6 +60,7 @@ impl Trial {
             tick: Duration::from_millis(5),
             near: Duration::from_millis(1),
             sync: Duration::from_millis(1),
+            is_cramped: seed.is_multiple_of(2),
             ..Shape::draw(1)
         };
         let mut cluster = Cluster::new(seed, shape, false, Journal::new(true)).unwrap();

@@ -1,0 +1,112 @@
+//! Damages derived files during a run, and counts how often the run has reached the code for large stores.
+//!
+//! The damage is not in the plan of faults: it stops no node, and no client may notice it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anabranch_log::disk::Disk;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+
+use crate::cluster::{Cluster, NodeAt, Seat};
+use crate::nemesis::{Kind, Plan};
+use crate::world::seeds;
+
+/// Folder within a shard's, ending of the files, and the name under which their damage is counted.
+const DERIVED: [(&str, &str, &str); 3] = [
+    ("index", ".idx", "a damaged index file"),
+    ("index", ".sum", "a damaged summary of the index"),
+    ("heads", ".heads", "a damaged file of heads"),
+];
+/// Chance in each turn that a file of one kind is damaged, on a node that runs and on one that is down.
+const WHILE_UP: f64 = 0.05;
+const WHILE_DOWN: f64 = 0.3;
+const DELAYED: &str = "an append that waited for another region";
+
+pub struct Wear {
+    random: SmallRng,
+    /// Highest count of each situation, by node and life.
+    counts: BTreeMap<(&'static str, NodeAt, u32), u64>,
+}
+
+impl Wear {
+    pub fn new(seed: u64) -> Self {
+        Self { random: seeds::rng(seed, "wear"), counts: BTreeMap::new() }
+    }
+
+    /// Flips bits. On a node that is down, also cuts files short and deletes them.
+    pub fn damage(&mut self, cluster: &mut Cluster, plan: &Plan) {
+        // A node must stop if it can read neither a head nor the events behind it.
+        let may_lack_events = cluster.shape().archives
+            || plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
+        let kinds = DERIVED.iter().filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
+        for seat in cluster.seats().cloned().collect::<Vec<_>>() {
+            let is_up = cluster.runs(seat.at);
+            for &(folder, ending, what) in kinds.clone() {
+                let count = self.counts.entry((what, seat.at, 0)).or_default();
+                if self.random.random_bool(if is_up { WHILE_UP } else { WHILE_DOWN })
+                    && let Some(done) =
+                        spoil(&seat, &seat.storage.files(folder, ending), is_up, &mut self.random)
+                {
+                    cluster.journal().note(format!("{}: {done}", seat.at));
+                    *count += 1;
+                }
+            }
+        }
+    }
+
+    /// Reads the counts of all running nodes.
+    pub fn observe(&mut self, cluster: &Cluster) {
+        for seat in cluster.seats() {
+            let of_node = seat.with(|node| {
+                let shard = node.shards().values().next()?;
+                let heads = shard.state().head_counts();
+                Some([
+                    ("a block of heads read from the disk", heads.blocks_read),
+                    ("a merge of files of heads", heads.merges),
+                    ("a repair of a file of heads", heads.repairs),
+                    ("a summary of the index", shard.state().store().index().summaries() as u64),
+                    (DELAYED, shard.throttle().delayed()),
+                ])
+            });
+            for (what, count) in of_node.flatten().into_iter().flatten() {
+                if what != DELAYED || cluster.shape().throttle_after.is_some() {
+                    let most = self.counts.entry((what, seat.at, seat.lives())).or_default();
+                    *most = count.max(*most);
+                }
+            }
+        }
+    }
+
+    /// Returns how often the run has reached each situation.
+    pub fn reached(&self, cluster: &Cluster) -> BTreeMap<&'static str, u64> {
+        let compressed = cluster.seats().map(|seat| seat.storage.compressed() as u64).sum();
+        let mut reached = BTreeMap::from([("a compressed segment", compressed)]);
+        for ((what, ..), count) in &self.counts {
+            *reached.entry(*what).or_default() += count;
+        }
+        reached
+    }
+}
+
+/// Damages one of the files, if there is one, and says how.
+fn spoil(seat: &Seat, files: &[PathBuf], is_up: bool, random: &mut SmallRng) -> Option<String> {
+    let disk = &seat.storage.disk;
+    let file = files.choose(random)?;
+    let content = disk.content(file).filter(|content| !content.is_empty())?;
+    let bit = random.random_range(0..content.len() * 8);
+    let how = match if is_up { 0 } else { random.random_range(0..3) } {
+        0 => {
+            disk.flip_bit(file, bit as u64);
+            format!("has bit {bit} flipped")
+        }
+        1 => {
+            disk.set_content(file, &content[..bit / 8]);
+            format!("is cut to {} bytes", bit / 8)
+        }
+        _ => disk.remove(file).ok().map(|()| "is deleted".to_owned())?,
+    };
+    Some(format!("{} {how}", file.display()))
+}
