@@ -21,8 +21,8 @@ use crate::read::{Filter, Target, View, names};
 /// Number of events that one step reads, and bytes of events for the group at which it ends earlier.
 const STEP_EVENTS: usize = 2_048;
 const STEP_BYTES: usize = 4 * 1024 * 1024;
-/// Number of events that each look-up counts as, at least.
-const LOOK_UP_EVENTS: usize = 16;
+/// Largest number of ranges of the log that one step reads or skips.
+const STEP_RANGES: usize = 128;
 
 /// One step through the log.
 pub struct Scanned {
@@ -90,8 +90,10 @@ impl Search {
         let mut sieve = Sieve::new(covered.max(kept)..snapshot.position, Direction::Forward);
         let mut left = STEP_EVENTS;
         let mut bytes = 0;
-        while !sieve.open.is_empty() && left > 0 && bytes < STEP_BYTES {
-            let left_at_most = left.saturating_sub(LOOK_UP_EVENTS);
+        for _ in 0..STEP_RANGES {
+            if sieve.open.is_empty() || left == 0 || bytes >= STEP_BYTES {
+                break;
+            }
             for mut slice in sieve.read(store, &self.selection, left, STEP_BYTES - bytes)? {
                 slice.range.end = slice.range.start + slice.len().min(left);
                 left -= slice.len();
@@ -113,7 +115,6 @@ impl Search {
                     covered = sieve.open.start;
                 }
             }
-            left = left.min(left_at_most);
         }
         if covered < sieve.open.start {
             read.merge(&cut_at(store, &snapshot, sieve.open.start)?);
