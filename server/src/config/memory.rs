@@ -33,6 +33,27 @@ pub(crate) struct Sizes {
     imports: Size,
 }
 
+/// Value of a part's key, its percentage, and its floor and ceiling in MiB.
+type Part = (Option<Size>, u64, u64, u64);
+
+/// Divides `bytes`. Parts with a key take what it says, those below their floor take that, and the others share the rest.
+fn divide(bytes: u64, mut parts: [Part; 8]) -> [Size; 8] {
+    loop {
+        let given: u64 = parts.iter().filter_map(|(key, ..)| key.map(|size| size.0)).sum();
+        let open = parts.iter().filter(|(key, ..)| key.is_none());
+        let weights: u64 = open.map(|(_, weight, ..)| *weight).sum();
+        let share = |weight: u64| bytes.saturating_sub(given) / MIB * weight / weights;
+        let is_short =
+            |(key, weight, floor, _): &&mut Part| key.is_none() && share(*weight) < *floor;
+        let Some((key, _, floor, _)) = parts.iter_mut().find(is_short) else {
+            return parts.map(|(key, weight, _, ceiling)| {
+                key.unwrap_or_else(|| Size::mib(share(weight).min(ceiling)))
+            });
+        };
+        *key = Some(Size::mib(*floor));
+    }
+}
+
 /// Returns the smallest memory of a node: the fixed parts, and the floors of the others.
 fn least(shards: u16) -> Size {
     Size::mib(112 + 144 * u64::from(shards))
@@ -81,7 +102,6 @@ impl ValidConfig {
         let of_archive = if self.archive.is_some() { OF_ARCHIVE } else { 0 };
         let fixed = OF_PROCESS + shards * (REMEMBERED_BYTES as u64 + of_archive);
         let log = &self.log;
-        // Each part has the value of its key, its percentage, and its floor and ceiling in MiB.
         let parts = [
             (self.admission, 16, 32, 256),
             (None, 12, 8, u64::MAX),
@@ -92,14 +112,7 @@ impl ValidConfig {
             (None, 3, 4 * shards, 32 * shards),
             (None, 4, 2 * origins, 16 * origins),
         ];
-        // Parts with a key take what it says, and the others share the rest.
-        let given: u64 = parts.iter().filter_map(|(key, ..)| key.map(|size| size.0)).sum();
-        let left = (total.0.saturating_sub(fixed) / 100 * DIVIDED).saturating_sub(given) / MIB;
-        let open = parts.iter().filter(|(key, ..)| key.is_none());
-        let weights: u64 = open.map(|(_, weight, ..)| *weight).sum();
-        let sizes = parts.map(|(key, weight, floor, ceiling)| {
-            key.unwrap_or_else(|| Size::mib((left * weight / weights).clamp(floor, ceiling)))
-        });
+        let sizes = divide(total.0.saturating_sub(fixed) / 100 * DIVIDED, parts);
         let needed = Size(fixed + sizes.iter().map(|size| size.0).sum::<u64>());
         let [admission, views, records, queues, heads, index, commands, imports] = sizes;
         Sizes { total, needed, admission, views, records, queues, heads, index, commands, imports }
