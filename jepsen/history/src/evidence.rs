@@ -27,7 +27,7 @@ pub struct Seen {
     /// Stream of the event.
     pub stream: String,
     /// Type of the event.
-    #[serde(default)]
+    #[serde(default, rename = "type")]
     pub kind: String,
     /// Revision of the event in its stream, in the region that was read.
     pub revision: u64,
