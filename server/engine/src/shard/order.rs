@@ -3,6 +3,8 @@
 //! Only the marks are stored. They can be made again at any time, since the order follows from the origins'
 //! events.
 
+mod thin;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::state::ShardState;
+use thin::thin;
 
 /// Bytes of bundles that one read takes from an origin.
 const READ_BYTES: usize = 1024 * 1024;
@@ -69,11 +72,13 @@ pub(super) struct OrderBoard {
 
 struct Followed {
     view: OrderView,
-    marks: Vec<Mark>,
+    /// Shared with a checkpoint while it is encoded.
+    marks: Arc<Vec<Mark>>,
 }
 
 impl OrderBoard {
-    pub(super) fn new(marks: Vec<Mark>) -> Self {
+    pub(super) fn new(mut marks: Vec<Mark>) -> Self {
+        thin(&mut marks);
         let view = match marks.last() {
             Some(mark) => {
                 OrderView { position: mark.position, cut: mark.cut.clone(), chain: mark.chain }
@@ -81,7 +86,7 @@ impl OrderBoard {
             None => OrderView { position: 0, cut: Context::new(), chain: Chain::START },
         };
         let moved = watch::Sender::new(view.position);
-        Self { board: RwLock::new(Followed { view, marks }), moved }
+        Self { board: RwLock::new(Followed { view, marks: Arc::new(marks) }), moved }
     }
     pub(super) fn view(&self) -> OrderView {
         self.board.read().view.clone()
@@ -92,8 +97,8 @@ impl OrderBoard {
     pub(super) fn moved(&self) -> watch::Receiver<u64> {
         self.moved.subscribe()
     }
-    pub(super) fn marks(&self) -> Vec<Mark> {
-        self.board.read().marks.clone()
+    pub(super) fn marks(&self) -> Arc<Vec<Mark>> {
+        Arc::clone(&self.board.read().marks)
     }
     pub(super) fn last_mark(&self) -> Option<Mark> {
         self.board.read().marks.last().cloned()
@@ -103,18 +108,17 @@ impl OrderBoard {
         let end = board.marks.partition_point(|mark| mark.position <= position);
         board.marks[..end].last().cloned()
     }
-    pub(super) fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
-        let board = self.board.read();
-        let end = board.marks.partition_point(|mark| mark.stamp < stamp);
-        board.marks[..end].last().cloned()
-    }
 
     fn publish(&self, view: OrderView, marks: &[Mark]) {
         let position = view.position;
         let mut board = self.board.write();
         assert!(board.view.position <= position, "the global order never goes back");
         board.view = view;
-        board.marks.extend_from_slice(marks);
+        if !marks.is_empty() {
+            let all = Arc::make_mut(&mut board.marks);
+            all.extend_from_slice(marks);
+            thin(all);
+        }
         drop(board);
         self.moved.send_replace(position);
     }
