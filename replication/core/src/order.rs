@@ -61,13 +61,16 @@ impl Finality {
     /// Returns what is final in the order over all shards, given by their numbers. An event is final there if it is final
     /// in its own shard, and no shard can bring an earlier one.
     pub fn across(shards: Vec<Arc<Finality>>) -> Self {
-        let reach = shards
-            .iter()
-            .map(|shard| shard.parts().map(|part| part.watermark).max().unwrap_or_default());
+        let reach = shards.iter().map(|shard| shard.reach());
         let watermark = if planted::is(Bug::ShardsNotAwaited) { reach.max() } else { reach.min() };
         let mut frontier = Context::new();
         shards.iter().for_each(|shard| frontier.merge(&shard.frontier));
         Self { watermark: watermark.unwrap_or_default(), frontier, shards, ..Self::default() }
+    }
+
+    /// Returns a place beyond which no event of one shard is final.
+    pub fn reach(&self) -> Stamp {
+        self.parts().map(|part| part.watermark).max().unwrap_or_default()
     }
 
     /// Returns all events that the region held at that point.

@@ -1,20 +1,26 @@
 //! The filter: the events of a target that a reader wants.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Permissions, Verb};
 use anabranch_core::event::category;
-use anabranch_log::index::Wanted;
-use anabranch_log::store::PlacedEvent;
+use anabranch_core::{Context, Origin, Seq};
+use anabranch_log::index::{Candidates, Direction, Wanted};
+use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::spec::Target;
+use super::view::View;
 
 /// A filter of events. An event must match one entry of each list; an empty list matches every event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Types of events.
     pub types: Vec<String>,
+    /// Test that the type must pass too.
+    pub type_test: Option<NameTest>,
     /// Beginnings of stream names.
     pub stream_prefixes: Vec<String>,
     /// Times of events, in milliseconds since 1970. An event's own time counts, or else that of its stamp.
@@ -23,17 +29,64 @@ pub struct Filter {
     pub reader: Option<Arc<Permissions>>,
 }
 
-impl Filter {
-    fn matches(&self, placed: &PlacedEvent) -> bool {
-        let event = &placed.event;
-        let time = || event.happened().unix_ms.unwrap_or(placed.stamp().unix_ms());
-        let one_of = |list: &[String], fits: &dyn Fn(&String) -> bool| {
-            list.is_empty() || list.iter().any(fits)
-        };
-        one_of(&self.types, &|kind| **kind == *event.kind)
-            && one_of(&self.stream_prefixes, &|prefix| event.stream.starts_with(prefix.as_str()))
-            && self.times.as_ref().is_none_or(|times| times.contains(&time()))
-            && self.reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, &event.stream))
+/// A test of names. It must always give the same answer for a name.
+#[derive(Clone)]
+pub struct NameTest(Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl NameTest {
+    /// Wraps a test. It runs in the reader's turn, so it may be slow.
+    pub fn new(test: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(test))
+    }
+    /// Returns true if the name passes.
+    pub fn passes(&self, name: &str) -> bool {
+        self.0(name)
+    }
+}
+
+impl fmt::Debug for NameTest {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("NameTest")
+    }
+}
+
+impl PartialEq for NameTest {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for NameTest {}
+
+/// An owned [`Wanted`].
+#[derive(Debug, Clone)]
+pub(super) enum Name {
+    Stream(String),
+    Category(String),
+    Kind(String),
+    Categories(NameTest),
+    Kinds(NameTest),
+}
+
+impl Name {
+    /// Returns the categories of the streams that begin with one of `prefixes`.
+    fn of_prefixes(prefixes: &[String]) -> Vec<Self> {
+        let (whole, parts): (Vec<_>, Vec<_>) =
+            prefixes.iter().cloned().partition(|prefix| category(prefix) != prefix);
+        let whole: BTreeSet<_> = whole.iter().map(|prefix| category(prefix).to_owned()).collect();
+        let test = (!parts.is_empty())
+            .then(|| NameTest::new(move |name| parts.iter().any(|part| name.starts_with(part))));
+        whole.into_iter().map(Self::Category).chain(test.map(Self::Categories)).collect()
+    }
+
+    fn wanted(&self) -> Wanted<'_> {
+        match self {
+            Self::Stream(name) => Wanted::Stream(name),
+            Self::Category(name) => Wanted::Category(name),
+            Self::Kind(name) => Wanted::Kind(name),
+            Self::Categories(test) => Wanted::Categories(&*test.0),
+            Self::Kinds(test) => Wanted::Kinds(&*test.0),
+        }
     }
 }
 
@@ -41,27 +94,106 @@ impl Filter {
 #[derive(Debug, Clone)]
 pub(super) struct Selection {
     pub(super) target: Target,
-    pub(super) filter: Filter,
+    filter: Filter,
+    conditions: Vec<Vec<Name>>,
 }
 
 impl Selection {
-    pub(super) fn matches(&self, placed: &PlacedEvent) -> bool {
-        let event = &placed.event;
-        let targeted = match &self.target {
-            Target::Stream(stream) => **stream == *event.stream,
-            Target::Category(name) => *name == category(&event.stream),
-            Target::All => true,
+    pub(super) fn new(target: Target, filter: Filter) -> Self {
+        let streams = match &target {
+            Target::Stream(name) => vec![Name::Stream(name.clone())],
+            Target::Category(name) => vec![Name::Category(name.clone())],
+            Target::All => Name::of_prefixes(&filter.stream_prefixes),
         };
-        targeted && self.filter.matches(placed)
+        let types = filter.types.iter().cloned().map(Name::Kind).collect();
+        let tested = filter.type_test.iter().cloned().map(Name::Kinds).collect();
+        let mut conditions = vec![streams, types, tested];
+        conditions.retain(|names| !names.is_empty());
+        Self { target, filter, conditions }
     }
 
-    /// Returns the names of which a segment must hold at least one. Returns none if every segment is of
-    /// interest.
-    pub(super) fn wanted(&self) -> Vec<Wanted<'_>> {
-        match &self.target {
-            Target::Stream(stream) => vec![Wanted::Stream(stream)],
-            Target::Category(name) => vec![Wanted::Category(name)],
-            Target::All => self.filter.types.iter().map(|kind| Wanted::Kind(kind)).collect(),
+    /// Returns lists of names. A selected event has a name of each list.
+    pub(super) fn conditions(&self) -> &[Vec<Name>] {
+        &self.conditions
+    }
+
+    pub(super) fn matches(&self, placed: &PlacedEvent) -> bool {
+        let event = &placed.event;
+        let time = || event.happened().unix_ms.unwrap_or(placed.stamp().unix_ms());
+        let Filter { times, reader, .. } = &self.filter;
+        (self.conditions.is_empty() || self.has_names(&event.stream, &event.kind))
+            && times.as_ref().is_none_or(|times| times.contains(&time()))
+            && reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, &event.stream))
+    }
+
+    fn has_names(&self, stream: &str, kind: &str) -> bool {
+        let Filter { types, type_test, stream_prefixes: prefixes, .. } = &self.filter;
+        let targeted = match &self.target {
+            Target::Stream(name) => name == stream,
+            Target::Category(name) => name == category(stream),
+            Target::All => true,
+        };
+        targeted
+            && (types.is_empty() || types.iter().any(|wanted| wanted == kind))
+            && (prefixes.is_empty() || prefixes.iter().any(|prefix| stream.starts_with(prefix)))
+            && type_test.as_ref().is_none_or(|test| test.passes(kind))
+    }
+
+    /// Returns a cut in which all events of the target are deleted.
+    pub(super) fn deleted(&self, view: &impl View) -> Context {
+        view.region(|region| match &self.target {
+            // Events of bounded counters outlive a deletion.
+            Target::Stream(name) if !region.has_aggregates(category(name)) => {
+                region.retention().deleted().of_stream(name)
+            }
+            Target::Category(name) if !region.has_aggregates(name) => {
+                region.retention().deleted().of_category(name)
+            }
+            _ => Context::new(),
+        })
+    }
+
+    /// Returns the events of a slice whose stream and type match, oldest first.
+    pub(super) fn pick(&self, slice: &BundleSlice) -> impl DoubleEndedIterator<Item = PlacedEvent> {
+        let seqs = slice.seqs();
+        let events = slice.bundle().look().into_iter().flat_map(|request| request.events);
+        events
+            .filter(move |event| seqs.contains(&event.seq))
+            .filter(|event| self.conditions.is_empty() || self.has_names(event.stream, event.kind))
+            .map(|event| slice.source.keep(&event))
+    }
+
+    /// Does the same as [`Store::candidates`].
+    pub(super) fn candidates(
+        &self,
+        store: &Store,
+        positions: Range<u64>,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Candidates, StoreError> {
+        if self.conditions.is_empty() {
+            return Ok(Candidates { runs: vec![positions], rest: 0..0 });
         }
+        self.ask(|all_of| store.candidates(all_of, positions, direction, limit))
+    }
+
+    /// Does the same as [`Store::origin_candidates`].
+    pub(super) fn of_origin(
+        &self,
+        store: &Store,
+        origin: &Origin,
+        seqs: Range<Seq>,
+        direction: Direction,
+    ) -> Result<Range<Seq>, StoreError> {
+        if self.conditions.is_empty() || seqs.is_empty() {
+            return Ok(seqs);
+        }
+        self.ask(|all_of| store.origin_candidates(all_of, origin, seqs, direction))
+    }
+
+    fn ask<T>(&self, ask: impl FnOnce(&[&[Wanted<'_>]]) -> T) -> T {
+        let lists: Vec<Vec<_>> =
+            self.conditions.iter().map(|names| names.iter().map(Name::wanted).collect()).collect();
+        ask(&Vec::from_iter(lists.iter().map(Vec::as_slice)))
     }
 }

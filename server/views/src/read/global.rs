@@ -7,12 +7,13 @@ use anabranch_core::order::{Finality, Merge, Mergeable, Next};
 use anabranch_core::{Context, Origin, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 
+use super::cuts::Cuts;
 use super::span::Span;
 use super::view::View;
 use super::walk::{Batch, Coverage, Step, Walk};
 
 /// Events that are looked at in one step.
-const STEP_EVENTS: usize = 2048;
+pub(super) const STEP_EVENTS: usize = 2048;
 /// Bytes of bundles that are read ahead for each origin.
 const READ_BYTES: usize = 256 * 1024;
 
@@ -66,7 +67,7 @@ fn mergeable(slice: BundleSlice) -> Mergeable<BundleSlice> {
 }
 
 /// Returns the events of a bundle that are still to come, with their global positions.
-pub(super) fn placed(next: &Next<BundleSlice>) -> VecDeque<(PlacedEvent, u64)> {
+fn placed(next: &Next<BundleSlice>) -> VecDeque<(PlacedEvent, u64)> {
     let first = next.first;
     let events = next.bundle.item.events().filter(|event| event.seq() >= first);
     events.zip(next.position..).collect()
@@ -81,8 +82,22 @@ pub(super) enum Begin {
     Position(u64),
     /// The first event with this stamp or a later one.
     Stamp(Stamp),
-    /// The first event that is not final yet when the walk begins.
-    End,
+}
+
+impl Begin {
+    /// Returns the cut before that event, but none outside of `low` and `high`.
+    pub(super) fn cut(
+        self,
+        cuts: &Cuts<'_, impl View>,
+        low: &Context,
+        high: &Context,
+    ) -> Result<Context, StoreError> {
+        match self {
+            Self::Here => Ok(low.clone()),
+            Self::Position(position) => cuts.at_position(low, high, position),
+            Self::Stamp(stamp) => cuts.at_stamp(low, high, stamp),
+        }
+    }
 }
 
 /// A walk forwards in global order.
@@ -118,7 +133,6 @@ impl Ordered {
             Begin::Here => true,
             Begin::Position(first) => first <= position,
             Begin::Stamp(first) => first <= event.stamp(),
-            Begin::End => false,
         };
         if begun {
             self.begin = Begin::Here;
@@ -158,9 +172,6 @@ impl<V: View> Walk<Span<V>> for Ordered {
         }
         self.has_ended = true;
         self.blocked = finality.frontier().events() > self.order.position();
-        if self.begin == Begin::End {
-            self.begin = Begin::Here;
-        }
         Ok(Step::End)
     }
 

@@ -8,8 +8,13 @@
 //! a cursor from any region continue here, whether the reader walks by position, by revision or in global
 //! order. The walk begins at or before the first event that is not covered ([`place`]), and passes over
 //! events that it meets a second time.
+//!
+//! A read of some streams, categories or types skips other events by the index ([`sieve`], [`stretch`]), and sleeps
+//! while only those are written ([`listen`]).
 
 mod abroad;
+mod bells;
+mod cuts;
 mod deleted;
 mod error;
 mod filter;
@@ -17,13 +22,19 @@ mod global;
 mod global_back;
 pub mod groups;
 mod interleave;
+mod listen;
+pub mod names;
 mod place;
 mod reader;
 mod regional;
 mod runs;
+mod sieve;
+mod sifted;
+mod sleep;
 mod span;
 mod spec;
 mod stream;
+mod stretch;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -38,9 +49,12 @@ pub use reader::oldest;
 pub use stream::revisions;
 
 pub use abroad::cut_abroad;
+pub(crate) use bells::Bells;
+pub use cuts::position_covered;
 pub use deleted::{is_cut, is_deleted, is_deleted_in};
 pub use error::ReadError;
-pub use filter::Filter;
+pub use filter::{Filter, NameTest};
+pub use listen::Listeners;
 pub use reader::{Content, Frame, Reader};
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};

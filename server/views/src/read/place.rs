@@ -3,11 +3,13 @@
 //! In the log, the events of each origin are in the order of their seqs. So the cut at a position is found by
 //! a binary search among the bundles of each origin. The events in between are not read.
 
+use std::ops::RangeInclusive;
+
 use anabranch_core::order::Finality;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Origin, Seq, Stamp};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{Store, StoreError};
+use anabranch_log::store::{BundleSlice, Store, StoreError};
 
 use super::span::Span;
 use super::view::View;
@@ -33,9 +35,23 @@ impl Snapshot {
 /// A bundle as the index knows it.
 pub(super) struct BundleAt {
     entry: u64,
-    first: Seq,
+    pub(super) first: Seq,
     pub(super) last: Seq,
     pub(super) stamp: Stamp,
+    pub(super) bytes: usize,
+}
+
+impl BundleAt {
+    pub(super) fn of(slice: &BundleSlice) -> Self {
+        let bundle = slice.bundle();
+        Self {
+            entry: slice.source.entry,
+            first: bundle.first(),
+            last: bundle.last(),
+            stamp: bundle.stamp(),
+            bytes: bundle.encoded().len(),
+        }
+    }
 }
 
 /// Returns the bundle of `origin` that holds `seq`.
@@ -50,16 +66,25 @@ pub(super) fn bundle_at(
             first: place.first,
             last: place.last,
             stamp: place.stamp,
+            bytes: place.bytes as usize,
         }));
     }
     // Reading the log repairs a damaged index file, or returns the reason why it cannot.
     let slices = store.read_origin(origin, seq, 1)?;
-    Ok(slices.first().map(|slice| BundleAt {
-        entry: slice.source.entry,
-        first: slice.bundle().first(),
-        last: slice.bundle().last(),
-        stamp: slice.bundle().stamp(),
-    }))
+    Ok(slices.first().map(BundleAt::of))
+}
+
+/// Does the same for an event that is known to be applied.
+pub(super) fn held_bundle(
+    store: &Store,
+    origin: &Origin,
+    seq: Seq,
+) -> Result<BundleAt, StoreError> {
+    bundle_at(store, origin, seq)?.ok_or_else(|| unindexed(origin, seq))
+}
+
+pub(super) fn unindexed(origin: &Origin, seq: Seq) -> StoreError {
+    StoreError::Unindexed { stream: format!("$all of {origin}"), revision: seq.0 }
 }
 
 /// Returns the last seq of `origin`, up to `held`, whose bundle passes the test `before`. The test must hold
@@ -92,6 +117,34 @@ pub(super) fn last_between(
         }
     }
     Ok(Seq(low.min(held.0)))
+}
+
+/// Does the same for a result among `seqs`. Takes few look-ups if it is near the end at which `direction` begins.
+pub(super) fn last_near(
+    store: &Store,
+    origin: &Origin,
+    seqs: RangeInclusive<Seq>,
+    direction: Direction,
+    before: &dyn Fn(&BundleAt) -> bool,
+) -> Result<Seq, StoreError> {
+    let (mut low, mut high) = seqs.into_inner();
+    let is_forward = direction == Direction::Forward;
+    let mut stride = 1;
+    while low.plus(stride) < high {
+        let probe = if is_forward { low.plus(stride) } else { Seq(high.0 + 1 - stride) };
+        let bundle = held_bundle(store, origin, probe)?;
+        let is_before = before(&bundle);
+        if is_before {
+            low = bundle.last.min(high);
+        } else {
+            high = Seq(bundle.first.0 - 1).max(low);
+        }
+        if is_before != is_forward {
+            break;
+        }
+        stride *= 8;
+    }
+    last_between(store, origin, low, high, before)
 }
 
 /// Returns the cut with exactly the events before `position`, but no more than `snapshot` holds.

@@ -7,23 +7,29 @@ use anabranch_base::admission::{Account, Held};
 use anabranch_base::env::blocking;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Cursor, ReadOrder, SessionToken, Stamp};
+use anabranch_log::index;
 use anabranch_log::store::StoreError;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
+use super::cuts::Cuts;
 use super::deleted::first_kept;
 use super::error::ReadError;
 use super::filter::Selection;
 use super::global::{Begin, Ordered};
-use super::global_back::{Before, OrderedBack};
+use super::global_back::OrderedBack;
 use super::interleave::{Alone, Interleaved};
+use super::listen::Listening;
 use super::place::{
     Snapshot, cut_at, first_at_time, first_revision_from, first_uncovered, order_prefix,
 };
 use super::regional::{Scan, ScanBack};
 use super::runs::{Lane, RunOrder, RunScan};
+use super::sifted::Sifted;
+use super::sleep::{Passed, passed, sleep};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
 use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions, visit};
+use super::stretch::Stretch;
 use super::view::{NotCovered, View, await_covered};
 use super::walk::{Batch, Coverage, Delivered, Run, Step, Walk};
 use crate::moved::Moved;
@@ -75,6 +81,11 @@ pub struct Reader<V: View> {
     spec: Spec,
     tuning: Tuning,
     applied: Moved<V::Applied>,
+    listening: Listening,
+    /// True if the last step has reached the end.
+    has_ended: bool,
+    /// Progress of the cursor while the walk stood still.
+    passed: Option<Passed>,
     /// Walk through the events. None while a step is running.
     walk: Option<Box<dyn Walk<Span<V>>>>,
     token: Context,
@@ -144,11 +155,16 @@ impl<V: View> Reader<V> {
         let spoke = Instant::now();
         let account = None;
         let held = None;
+        let listening =
+            if spec.follow { Listening::to(&selection(&spec)) } else { Listening::default() };
         Ok(Self {
             span,
             spec,
             tuning,
             applied,
+            listening,
+            has_ended: false,
+            passed: None,
             walk,
             token,
             left,
@@ -187,15 +203,23 @@ impl<V: View> Reader<V> {
         if self.phase == Phase::Done {
             return Ok(None);
         }
-        if self.phase == Phase::CaughtUp && self.behind() > self.tuning.behind_events {
+        let is_asleep = self.has_ended && (self.passed.is_some() || self.listening.is_quiet());
+        if self.phase == Phase::CaughtUp && !is_asleep && self.behind() > self.tuning.behind_events
+        {
             self.phase = Phase::CatchingUp;
             return Ok(Some(self.frame(Content::FellBehind)));
         }
         loop {
-            // Marked as seen before the step, so that the wait below ends for every event that the step
-            // misses.
+            if self.phase == Phase::CaughtUp && self.has_ended && !self.await_step().await? {
+                return Ok(Some(self.heartbeat()));
+            }
+            // Marked as seen before the step, so that the next wait ends for every event that the step misses.
             self.applied.mark_seen();
             let (step, batch) = self.step().await?;
+            self.has_ended = step == Step::End;
+            if self.has_ended {
+                self.passed = None;
+            }
             if !batch.events.is_empty() {
                 return Ok(Some(self.batch(batch.events)));
             }
@@ -203,26 +227,30 @@ impl<V: View> Reader<V> {
                 return Ok(Some(self.runs(batch.runs)));
             }
             match step {
-                Step::More if self.heartbeat_due() => return Ok(Some(self.heartbeat())),
-                Step::More => tokio::task::consume_budget().await,
                 Step::End if !self.spec.follow => return Ok(self.finish()),
                 Step::End if self.phase == Phase::CatchingUp => {
                     self.phase = Phase::CaughtUp;
                     return Ok(Some(self.frame(Content::CaughtUp)));
                 }
-                Step::End => {
-                    let due = self.spoke + self.spec.heartbeat;
-                    tokio::select! {
-                        biased;
-                        moved = self.applied.changed() => moved.map_err(|_| ReadError::Closed)?,
-                        () = sleep_until(due) => return Ok(Some(self.heartbeat())),
-                    }
-                    if self.heartbeat_due() {
-                        return Ok(Some(self.heartbeat()));
-                    }
-                }
+                _ if self.heartbeat_due() => return Ok(Some(self.heartbeat())),
+                _ => tokio::task::consume_budget().await,
             }
         }
+    }
+
+    /// Waits until a step is needed. Returns false if a heartbeat is due, and needs none.
+    async fn await_step(&mut self) -> Result<bool, ReadError> {
+        let awaited = self.walk.as_ref().and_then(|walk| walk.awaited());
+        let due = self.spoke + self.spec.heartbeat;
+        let is_woken =
+            sleep(&self.span, &mut self.listening, &mut self.applied, awaited, due).await?;
+        if is_woken || !self.applied.has_changed() {
+            return Ok(is_woken);
+        }
+        let passed = passed(&self.span, &self.listening, self.spec.order);
+        let Some(passed) = passed.filter(|_| awaited.is_none()) else { return Ok(true) };
+        self.passed = Some(passed);
+        Ok(false)
     }
 
     async fn step(&mut self) -> Result<(Step, Batch), ReadError> {
@@ -237,13 +265,15 @@ impl<V: View> Reader<V> {
         let events_max = frame.min(room.unwrap_or(usize::MAX)).max(1);
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
         let span = Arc::clone(&self.span);
-        let (walk, held, result) = blocking(move || {
+        let mut listening = std::mem::take(&mut self.listening);
+        let (walk, listening, held, result) = blocking(move || {
+            listening.renew(&span);
             let result = walk.step(&span, &mut batch);
             let held = turn.map(|turn| turn.end(batch.bytes()));
-            (walk, held, result.map(|step| (step, batch)))
+            (walk, listening, held, result.map(|step| (step, batch)))
         })
         .await;
-        (self.walk, self.held) = (Some(walk), held);
+        (self.walk, self.listening, self.held) = (Some(walk), listening, held);
         Ok(result?)
     }
 
@@ -292,7 +322,9 @@ impl<V: View> Reader<V> {
 
     fn heartbeat(&mut self) -> Frame {
         let walk = self.walk.as_ref().expect("no step is under way");
-        let blocked = self.span.iter().filter(|_| walk.blocked(&self.span));
+        let is_blocked =
+            self.passed.as_ref().map_or(walk.blocked(&self.span), |passed| passed.is_blocked);
+        let blocked = self.span.iter().filter(|_| is_blocked);
         let regions: BTreeSet<_> = blocked.flat_map(V::waited_for).collect();
         let blocked_by = regions.iter().map(ToString::to_string).collect();
         self.frame(Content::Heartbeat { blocked_by })
@@ -300,8 +332,11 @@ impl<V: View> Reader<V> {
 
     fn frame(&mut self, content: Content) -> Frame {
         self.spoke = Instant::now();
-        let covered = self.covered().cloned();
-        if let Some(covered) = &covered {
+        let mut covered = self.covered().cloned();
+        if let Some(covered) = &mut covered {
+            if let Some(passed) = &self.passed {
+                covered.merge(&passed.cut);
+            }
             self.token.merge(covered);
             self.told.clone_from(covered);
         }
@@ -342,15 +377,7 @@ type Opened<V> = Result<Box<dyn Walk<V>>, StoreError>;
 fn open<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
     match (spec.order, spec.direction, span.one()) {
         (ReadOrder::Global, Direction::Forwards, _) => open_ordered(span, spec),
-        (ReadOrder::Global, Direction::Backwards, _) => {
-            let before = match spec.from {
-                From::Start => Before::Position(0),
-                From::Position(newest) => Before::Position(newest.saturating_add(1)),
-                From::UnixMs(time) => Before::Stamp(Stamp::from_unix_ms(time.saturating_add(1))),
-                From::End | From::Revision(_) | From::Cursor(_) => Before::End,
-            };
-            Ok(Box::new(OrderedBack::new(before, span.finality(), selection(spec))))
-        }
+        (ReadOrder::Global, Direction::Backwards, _) => open_ordered_back(span, spec),
         (ReadOrder::Regional, ..) if spec.sends_runs() => open_runs(span, spec),
         (ReadOrder::Regional, _, Some(view)) => Ok(Box::new(Alone(open_regional(view, spec)?))),
         // The walk through one shard carries the other shards' parts of a cursor along, and never changes them.
@@ -362,7 +389,7 @@ fn open<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
 }
 
 fn selection(spec: &Spec) -> Selection {
-    Selection { target: spec.target.clone(), filter: spec.filter.clone() }
+    Selection::new(spec.target.clone(), spec.filter.clone())
 }
 
 fn open_regional<V: View>(view: &V, spec: &Spec) -> Opened<V> {
@@ -374,7 +401,7 @@ fn open_regional<V: View>(view: &V, spec: &Spec) -> Opened<V> {
             open_stream_back(view, spec, stream, selection)
         }
         (Direction::Backwards, _) => {
-            Ok(Box::new(ScanBack::new(position_end(view, &spec.from)?, selection)))
+            Ok(Box::new(ScanBack::new(view, position_end(view, &spec.from)?, selection)))
         }
     }
 }
@@ -490,23 +517,49 @@ fn position_end(view: &impl View, from: &From) -> Result<u64, StoreError> {
 
 fn open_ordered<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
     let finality = span.finality();
-    let (cut, begin, covered) = match &spec.from {
-        From::Cursor(cursor) => {
-            let cut = order_prefix(span, &finality, &cursor.context)?;
-            (cut, Begin::Here, Some(cursor.context.clone()))
-        }
-        From::Start | From::Revision(_) => (Context::new(), Begin::Here, None),
-        From::End => (span.seek(&finality, u64::MAX)?, Begin::End, None),
-        From::Position(first) => (span.seek(&finality, *first)?, Begin::Position(*first), None),
-        From::UnixMs(time) => {
-            let stamp = Stamp::from_unix_ms(*time);
-            (span.seek_before(&finality, stamp)?, Begin::Stamp(stamp), None)
+    let cuts = Cuts { span, finality: &finality };
+    let start = Context::new();
+    let begin = match spec.from {
+        From::Position(first) => Begin::Position(first),
+        From::UnixMs(time) => Begin::Stamp(Stamp::from_unix_ms(time)),
+        From::Start | From::End | From::Revision(_) | From::Cursor(_) => Begin::Here,
+    };
+    let cut = match &spec.from {
+        From::Cursor(cursor) => order_prefix(span, &finality, &cursor.context)?,
+        From::Start | From::Revision(_) => start,
+        From::End => cuts.final_end(&start)?,
+        From::Position(_) | From::UnixMs(_) => {
+            begin.cut(&cuts, &start, &cuts.final_end(&start)?)?
         }
     };
-    let covered = covered.unwrap_or_else(|| cut.clone());
+    let covered = match &spec.from {
+        From::Cursor(cursor) => cursor.context.clone(),
+        _ => cut.clone(),
+    };
     let bound = (!spec.follow).then_some(finality);
     if spec.sends_runs() {
         return Ok(Box::new(RunOrder::new(cut, begin, bound, covered)));
     }
-    Ok(Box::new(Ordered::new(cut, begin, bound, Coverage { covered, selection: selection(spec) })))
+    let coverage = Coverage::new(covered, selection(spec));
+    if coverage.selection.conditions().is_empty() {
+        return Ok(Box::new(Ordered::new(cut, begin, bound, coverage)));
+    }
+    Ok(Box::new(Sifted::new(cut, begin, bound, coverage)))
+}
+
+fn open_ordered_back<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
+    let finality = span.finality();
+    let cuts = Cuts { span, finality: &finality };
+    let start = Context::new();
+    let end = cuts.final_end(&start)?;
+    let end = match spec.from {
+        From::Start => Context::new(),
+        From::Position(newest) => cuts.at_position(&start, &end, newest.saturating_add(1))?,
+        From::UnixMs(time) => {
+            cuts.at_stamp(&start, &end, Stamp::from_unix_ms(time.saturating_add(1)))?
+        }
+        From::End | From::Revision(_) | From::Cursor(_) => end,
+    };
+    let stretch = Stretch::between(span, finality, &start..&end, index::Direction::Backward)?;
+    Ok(Box::new(OrderedBack { stretch, selection: selection(spec) }))
 }

@@ -1,5 +1,7 @@
 //! Reads in regional order by position: of a category, or of all events.
 
+use std::sync::Arc;
+
 use anabranch_core::Context;
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
@@ -7,7 +9,9 @@ use anabranch_log::store::StoreError;
 use super::deleted::first_kept_in;
 use super::filter::Selection;
 use super::place::{Snapshot, cut_at};
+use super::sieve::Sieve;
 use super::spec::Target;
+use super::stretch::LOOK_UP_EVENTS;
 use super::view::View;
 use super::walk::{Batch, Coverage, Step, Walk, pass_back};
 
@@ -19,7 +23,7 @@ pub(super) type End = Option<u64>;
 
 /// A walk forwards by position.
 pub(super) struct Scan {
-    next: u64,
+    sieve: Sieve,
     /// Position before which events are passed over.
     first_wanted: u64,
     /// Position before which all events of the category are deleted, once it is looked up.
@@ -37,105 +41,103 @@ impl Scan {
         covered: Context,
         selection: Selection,
     ) -> Self {
-        Self { next, first_wanted, kept: None, end, coverage: Coverage { covered, selection } }
+        let sieve = Sieve::new(next..next, Direction::Forward);
+        Self { sieve, first_wanted, kept: None, end, coverage: Coverage::new(covered, selection) }
     }
 
-    /// Skips segments without events of interest. Returns true if there were any.
-    fn skip<V: View>(&mut self, view: &V, end: u64) -> Result<bool, StoreError> {
-        let wanted = self.coverage.selection.wanted();
-        if wanted.is_empty() {
-            return Ok(false);
+    /// Walks on. Returns the number of events that it has covered one by one.
+    fn walk(&mut self, view: &impl View, batch: &mut Batch) -> Result<u64, StoreError> {
+        let mut looked_at = 0;
+        let mut passed = 0;
+        let selection = Arc::clone(&self.coverage.selection);
+        while !self.sieve.open.is_empty() && looked_at < SCAN_EVENTS {
+            let events = batch.room().max(looked_at).max(1);
+            let slices = self.sieve.read(view.store(), &selection, events, batch.bytes_max())?;
+            looked_at += if slices.is_empty() { LOOK_UP_EVENTS } else { 0 };
+            for slice in &slices {
+                for event in selection.pick(slice) {
+                    let wanted = event.position >= self.first_wanted;
+                    if let Some(next) = self.coverage.pass(view, event, None, wanted, batch) {
+                        self.sieve.open.start = next.position;
+                        return Ok(passed);
+                    }
+                    passed += 1;
+                }
+                self.sieve.open.start = slice.positions().end;
+                looked_at += slice.len();
+            }
         }
-        let kept = match (self.kept, &self.coverage.selection.target) {
-            (None, Target::Category(name)) => *self.kept.insert(first_kept_in(view, name)),
-            (kept, _) => kept.unwrap_or_default(),
-        };
-        let candidate = view.store().next_candidate(self.next.max(kept), &wanted)?.min(end);
-        if candidate <= self.next {
-            return Ok(false);
-        }
-        let cut = cut_at(view.store(), &Snapshot::of(view), candidate)?;
-        self.coverage.covered.merge(&cut);
-        self.next = candidate;
-        Ok(true)
+        Ok(passed)
     }
 }
 
 impl<V: View> Walk<V> for Scan {
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
-        let held = view.region(|region| region.position());
-        let end = self.end.map_or(held, |end| end.min(held));
-        let mut looked_at = 0;
-        while self.next < end && looked_at < SCAN_EVENTS {
-            if self.skip(view, end)? {
-                return Ok(Step::More);
-            }
-            let events = batch.room().max(looked_at).max(1);
-            let bytes = batch.bytes_max();
-            let slices =
-                view.store().read_positions(self.next, Direction::Forward, events, bytes)?;
-            if slices.is_empty() {
-                return Ok(Step::More);
-            }
-            for event in slices.iter().flat_map(|slice| slice.events()) {
-                if event.position >= end {
-                    break;
-                }
-                let position = event.position;
-                let wanted = event.position >= self.first_wanted;
-                if self.coverage.pass(view, event, None, wanted, batch).is_some() {
-                    return Ok(Step::More);
-                }
-                self.next = position + 1;
-                looked_at += 1;
-            }
+        let snapshot = Snapshot::of(view);
+        let end = self.end.map_or(snapshot.position, |end| end.min(snapshot.position));
+        let start = self.sieve.open.start;
+        let kept = *self.kept.get_or_insert_with(|| first_kept(view, &self.coverage.selection));
+        self.sieve.open = start.max(kept.min(end))..end;
+        let passed = self.walk(view, batch)?;
+        let next = self.sieve.open.start;
+        if start + passed < next {
+            self.coverage.covered.merge(&cut_at(view.store(), &snapshot, next)?);
         }
-        Ok(if self.next < end { Step::More } else { Step::End })
+        Ok(if next < end { Step::More } else { Step::End })
     }
 
     fn covered(&self) -> Option<&Context> {
         Some(&self.coverage.covered)
     }
     fn behind(&self, view: &V) -> u64 {
-        view.region(|region| region.position()).saturating_sub(self.next)
+        view.region(|region| region.position()).saturating_sub(self.sieve.open.start)
+    }
+}
+
+/// Returns a position before which all selected events are deleted.
+fn first_kept(view: &impl View, selection: &Selection) -> u64 {
+    match &selection.target {
+        Target::Category(name) if !selection.deleted(view).is_empty() => first_kept_in(view, name),
+        _ => 0,
     }
 }
 
 /// A walk backwards by position.
 pub(super) struct ScanBack {
-    /// Position after the next event.
-    end: u64,
+    sieve: Sieve,
     selection: Selection,
 }
 
 impl ScanBack {
     /// Reads the events before `end`.
-    pub(super) fn new(end: u64, selection: Selection) -> Self {
-        Self { end, selection }
+    pub(super) fn new(view: &impl View, end: u64, selection: Selection) -> Self {
+        Self {
+            sieve: Sieve::new(first_kept(view, &selection)..end, Direction::Backward),
+            selection,
+        }
     }
 }
 
 impl<V: View> Walk<V> for ScanBack {
     fn step(&mut self, view: &V, batch: &mut Batch) -> Result<Step, StoreError> {
         let mut looked_at = 0;
-        while looked_at < SCAN_EVENTS {
-            let Some(newest) = self.end.checked_sub(1) else { return Ok(Step::End) };
+        while !self.sieve.open.is_empty() && looked_at < SCAN_EVENTS {
             let events = batch.room().max(looked_at).max(1);
-            let bytes = batch.bytes_max();
-            let slices = view.store().read_positions(newest, Direction::Backward, events, bytes)?;
-            if slices.is_empty() {
-                return Ok(Step::End);
-            }
-            for event in slices.iter().flat_map(|slice| slice.events().rev()) {
-                let position = event.position;
-                if pass_back(view, &self.selection, event, None, batch).is_some() {
-                    return Ok(Step::More);
+            let slices =
+                self.sieve.read(view.store(), &self.selection, events, batch.bytes_max())?;
+            looked_at += if slices.is_empty() { LOOK_UP_EVENTS } else { 0 };
+            for slice in &slices {
+                for event in self.selection.pick(slice).rev() {
+                    if let Some(next) = pass_back(view, &self.selection, event, None, batch) {
+                        self.sieve.open.end = next.position + 1;
+                        return Ok(Step::More);
+                    }
                 }
-                self.end = position;
-                looked_at += 1;
+                self.sieve.open.end = slice.positions().start;
+                looked_at += slice.len();
             }
         }
-        Ok(Step::More)
+        Ok(if self.sieve.open.is_empty() { Step::End } else { Step::More })
     }
 
     fn covered(&self) -> Option<&Context> {

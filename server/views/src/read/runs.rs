@@ -203,7 +203,7 @@ impl RunOrder {
             Begin::Here => 0,
             Begin::Position(first) => first,
             Begin::Stamp(first) if first <= part.slice.bundle().stamp() => 0,
-            Begin::Stamp(_) | Begin::End => u64::MAX,
+            Begin::Stamp(_) => u64::MAX,
         }
     }
 
@@ -240,9 +240,6 @@ impl<V: View> Walk<Span<V>> for RunOrder {
         }
         self.has_ended = true;
         self.blocked = finality.frontier().events() > self.order.position();
-        if self.begin == Begin::End {
-            self.begin = Begin::Here;
-        }
         Ok(Step::End)
     }
 

@@ -1,30 +1,15 @@
 //! The shards of one read, and their common global order.
-//!
-//! One shard has marks to seek by. The order over several has none: a cut of it is searched in the indexes of the
-//! origins, along which places and stamps only rise.
 
 use std::sync::Arc;
 
-use anabranch_core::order::{Finality, MARK_EVERY};
-use anabranch_core::{Context, Origin, Seq, ShardId, Stamp};
-use anabranch_log::store::{Store, StoreError};
+use anabranch_core::order::Finality;
+use anabranch_core::{Context, Origin, ShardId};
+use anabranch_log::store::Store;
 
-use super::place::{BundleAt, bundle_at, last_between};
 use super::view::View;
 
 /// The shards that a read goes through: any one, or all of the region by their numbers.
 pub struct Span<V>(Vec<Arc<V>>);
-
-/// Place and stamp of a bundle in one number, which rises along the global order.
-type Key = u128;
-
-fn key(place: Stamp, stamp: Stamp) -> Key {
-    Key::from(place.0) << u64::BITS | Key::from(stamp.0)
-}
-
-fn key_of(finality: &Finality, origin: &Origin, bundle: &BundleAt) -> Key {
-    key(finality.place_of(origin, bundle.last, bundle.stamp), bundle.stamp)
-}
 
 impl<V> From<Arc<V>> for Span<V> {
     fn from(shard: Arc<V>) -> Self {
@@ -71,86 +56,11 @@ impl<V: View> Span<V> {
         }
         self.iter().map(V::final_position).sum::<u64>().saturating_sub(position)
     }
-
-    /// Returns a final cut of the global order, shortly before `position` or at it.
-    pub(super) fn seek(&self, finality: &Finality, position: u64) -> Result<Context, StoreError> {
-        if let Some(one) = self.one() {
-            return Ok(one.seek_global(position).map(|mark| mark.cut).unwrap_or_default());
-        }
-        let mut keys = 0..self.final_end(finality)?;
-        let mut low = Context::new();
-        let mut high = self.below(finality, keys.end, &low, finality.frontier())?;
-        if high.events() <= position {
-            return Ok(high);
-        }
-        while keys.end - keys.start > 1 && high.events() - low.events() > MARK_EVERY {
-            let middle = keys.start.midpoint(keys.end);
-            let cut = self.below(finality, middle, &low, &high)?;
-            if cut.events() <= position {
-                (keys.start, low) = (middle, cut);
-            } else {
-                (keys.end, high) = (middle, cut);
-            }
-        }
-        Ok(low)
-    }
-
-    /// Returns a final cut of the global order in which every event is stamped below `stamp`.
-    pub(super) fn seek_before(
-        &self,
-        finality: &Finality,
-        stamp: Stamp,
-    ) -> Result<Context, StoreError> {
-        if let Some(one) = self.one() {
-            return Ok(one.mark_before(stamp).map(|mark| mark.cut).unwrap_or_default());
-        }
-        let end = self.final_end(finality)?.min(key(stamp, Stamp::ZERO));
-        self.below(finality, end, &Context::new(), finality.frontier())
-    }
-
-    /// Returns a key below which all events are here, and final.
-    fn final_end(&self, finality: &Finality) -> Result<Key, StoreError> {
-        let mut end = key(finality.watermark, Stamp::MAX);
-        for (origin, held) in finality.frontier().iter() {
-            let store = self.store(origin);
-            let is_final = |bundle: &BundleAt| {
-                finality.covers(
-                    origin,
-                    bundle.last,
-                    finality.place_of(origin, bundle.last, bundle.stamp),
-                )
-            };
-            let last = last_between(store, origin, Seq(0), held, is_final)?;
-            if last < held
-                && let Some(open) = bundle_at(store, origin, last.next())?
-            {
-                end = end.min(key_of(finality, origin, &open));
-            }
-        }
-        Ok(end)
-    }
-
-    /// Returns the events below a key. They are known to include `low`, and to be within `high`.
-    fn below(
-        &self,
-        finality: &Finality,
-        end: Key,
-        low: &Context,
-        high: &Context,
-    ) -> Result<Context, StoreError> {
-        let last = |(origin, high): (&Origin, Seq)| {
-            let is_below = |bundle: &BundleAt| key_of(finality, origin, bundle) < end;
-            Ok((
-                origin.clone(),
-                last_between(self.store(origin), origin, low.seq(origin), high, is_below)?,
-            ))
-        };
-        high.iter().map(last).collect()
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use anabranch_core::order::MARK_EVERY;
     use anabranch_core::{Cursor, Dot, ReadOrder};
 
     use super::super::testing::{Known, Site, event, settle, world_of};

@@ -84,7 +84,7 @@ impl StreamWalk {
         covered: Context,
         selection: Selection,
     ) -> Self {
-        let coverage = Coverage { covered, selection };
+        let coverage = Coverage::new(covered, selection);
         Self { stream, next, first, end, coverage }
     }
 }
@@ -233,8 +233,7 @@ mod tests {
         let site = Site::new("eu", &["eu"], 4);
         site.append(1, vec![vec![event("cart-1", "Added", 1)]]);
         for stream in ["cart-1", "cart-2"] {
-            let selection =
-                Selection { target: Target::Stream(stream.into()), filter: Filter::default() };
+            let selection = Selection::new(Target::Stream(stream.into()), Filter::default());
             let mut walk = StreamBack::new(stream.into(), 0..2, selection);
             let stepped = walk.step(&*site, &mut Batch::new(10, 1024));
             assert!(matches!(stepped, Err(StoreError::Unindexed { revision: 1, .. })));
@@ -247,7 +246,7 @@ mod tests {
         site.append(1, vec![vec![event("cart-1", "Added", 1)]]);
         let end = Some(StreamEnd { revision: 2, frontier: site.frontier() });
         let target = Target::Stream("cart-1".into());
-        let selection = Selection { target, filter: Filter::default() };
+        let selection = Selection::new(target, Filter::default());
         let mut walk =
             StreamWalk::new("cart-1".into(), 0, First::default(), end, Context::new(), selection);
         let stepped = walk.step(&*site, &mut Batch::new(10, 1024));

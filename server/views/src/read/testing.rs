@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anabranch_core::atlas::members::Change;
 use anabranch_core::event::Event;
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::region::{Outcome, Region};
@@ -24,6 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::global::Order;
+use super::listen::Listeners;
 use super::view::View;
 
 /// SplitMix64: a small generator that gives the same numbers everywhere.
@@ -79,9 +81,12 @@ impl State {
 pub struct Site {
     pub state: State,
     pub disk: MemoryDisk,
+    /// Number of times that a view has asked for the store.
+    pub store_uses: AtomicU64,
     inner: Mutex<Inner>,
     marks: Mutex<Vec<Mark>>,
-    final_position: AtomicU64,
+    final_cut: Mutex<Context>,
+    listeners: Listeners,
     mark_every: u64,
 }
 
@@ -115,7 +120,7 @@ impl Site {
         Self::of(origin(region), members, mark_every)
     }
 
-    fn of(origin: Origin, members: &[&str], mark_every: u64) -> Arc<Self> {
+    pub(super) fn of(origin: Origin, members: &[&str], mark_every: u64) -> Arc<Self> {
         let memory = MemoryDisk::new(1);
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
         let options = LogOptions {
@@ -135,9 +140,11 @@ impl Site {
         let site = Self {
             state,
             disk: memory,
+            store_uses: AtomicU64::new(0),
             inner: Mutex::new(inner),
             marks: Mutex::default(),
-            final_position: AtomicU64::new(0),
+            final_cut: Mutex::default(),
+            listeners: Listeners::default(),
             mark_every,
         };
         let mut members: Vec<_> = members.iter().map(|m| RegionName::new(m).unwrap()).collect();
@@ -171,7 +178,9 @@ impl Site {
                 position += 1;
             }
         }
-        self.state.apply(index, &Arc::new(command));
+        let command = Arc::new(command);
+        self.state.apply(index, &command);
+        self.listeners.wake([&*command].into_iter(), self.finality());
         self.state.store().seal_applied().unwrap();
         self.follow(&mut inner.order);
     }
@@ -189,7 +198,7 @@ impl Site {
                 marks.push(Mark { position, cut, stamp, chain: next.bundle.chain });
             }
         }
-        self.final_position.store(order.position(), Ordering::Relaxed);
+        self.final_cut.lock().clone_from(order.cut());
     }
 
     fn ticketed(&self, make: impl FnOnce(&mut Sequencer, &Region) -> Option<Ticketed>) {
@@ -217,6 +226,17 @@ impl Site {
     }
     pub fn close(&self, ms: u64) {
         self.ticketed(|sequencer, _| Some(sequencer.close(EPOCH_UNIX_MS + ms).unwrap()));
+    }
+
+    /// Opens a ballot for a change of the members.
+    pub fn call_vote(&self, ms: u64, wish: Change) {
+        self.ticketed(|sequencer, region| {
+            sequencer.call_vote(EPOCH_UNIX_MS + ms, region, Some(wish)).unwrap()
+        });
+    }
+    /// Writes the vote that is due, if there is one.
+    pub fn vote(&self, ms: u64) {
+        self.ticketed(|sequencer, region| sequencer.vote(EPOCH_UNIX_MS + ms, region).unwrap());
     }
 
     /// Imports up to `bundles` bundles that this region lacks, and the digest of `from`.
@@ -297,6 +317,7 @@ impl View for Site {
         self.state.region(look)
     }
     fn store(&self) -> &Store {
+        self.store_uses.fetch_add(1, Ordering::Relaxed);
         self.state.store()
     }
     fn applied(&self) -> watch::Receiver<u64> {
@@ -306,13 +327,16 @@ impl View for Site {
         Arc::new(self.state.region(Finality::of))
     }
     fn final_position(&self) -> u64 {
-        self.final_position.load(Ordering::Relaxed)
+        self.final_cut.lock().events()
     }
     fn seek_global(&self, position: u64) -> Option<Mark> {
         self.marks.lock().iter().rev().find(|mark| mark.position <= position).cloned()
     }
-    fn mark_before(&self, stamp: Stamp) -> Option<Mark> {
-        self.marks.lock().iter().rev().find(|mark| mark.stamp < stamp).cloned()
+    fn final_cut(&self) -> Context {
+        self.final_cut.lock().clone()
+    }
+    fn listeners(&self) -> &Listeners {
+        &self.listeners
     }
 }
 

@@ -1,3 +1,6 @@
+mod indexed;
+mod quiet;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use anabranch_base::keys::Keys;
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, RegionName, Stamp};
+use anabranch_core::{Context, RegionName};
 use anabranch_log::store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+
+use super::listen::Listeners;
 
 /// A shard's applied state and its events, as one node holds them.
 pub trait View: Send + Sync + 'static {
@@ -35,8 +37,10 @@ pub trait View: Send + Sync + 'static {
     fn final_position(&self) -> u64;
     /// Returns the last mark of the global order at or before `position`. None stands for the start.
     fn seek_global(&self, position: u64) -> Option<Mark>;
-    /// Returns the last mark before which every event is stamped below `stamp`. None stands for the start.
-    fn mark_before(&self, stamp: Stamp) -> Option<Mark>;
+    /// Returns the events that [`final_position`](Self::final_position) counts.
+    fn final_cut(&self) -> Context;
+    /// Returns the subscribers that wait for some names only.
+    fn listeners(&self) -> &Listeners;
 }
 
 /// Reason why a wait for events of other nodes has failed.

@@ -1,9 +1,11 @@
 //! Walks through a shard's events.
 
-use anabranch_core::{Context, ReadOrder};
+use std::sync::Arc;
+
+use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
-use super::deleted::is_deleted;
+use super::deleted::{is_deleted, without_spent_payload};
 use super::filter::Selection;
 use super::view::View;
 
@@ -96,6 +98,7 @@ impl Batch {
         if is_deleted(view, &event) {
             return None;
         }
+        let event = without_spent_payload(view, event);
         let bytes = self.bytes + event.event.encoded.len();
         if self.room() == 0 || (!self.events.is_empty() && bytes > self.bytes_max) {
             return Some(event);
@@ -127,6 +130,10 @@ pub(super) trait Walk<V>: Send + 'static {
     fn blocked(&self, _view: &V) -> bool {
         false
     }
+    /// Returns a place at or before the first of these events that the index has found for the walk.
+    fn awaited(&self) -> Option<Stamp> {
+        None
+    }
 }
 
 /// The covered events and the wanted ones. Both decide what a forward walk delivers, as the module's
@@ -134,10 +141,14 @@ pub(super) trait Walk<V>: Send + 'static {
 #[derive(Debug)]
 pub(super) struct Coverage {
     pub(super) covered: Context,
-    pub(super) selection: Selection,
+    pub(super) selection: Arc<Selection>,
 }
 
 impl Coverage {
+    pub(super) fn new(covered: Context, selection: Selection) -> Self {
+        Self { covered, selection: Arc::new(selection) }
+    }
+
     /// Moves the walk past an event. Delivers it if it is `wanted`, matches, and was not covered.
     ///
     /// Returns the event if the frame is full: it is then still to come.
