@@ -37,7 +37,7 @@ impl Events for Api {
     ) -> Result<Response<Self::ReadStream>, Status> {
         let pass = self.pass(request.extensions());
         let trace = traceparent(request.metadata());
-        let frames = self.handle_read(pass, trace, request.into_inner()).await?;
+        let frames = self.handle_read(pass, trace, request.into_inner(), None).await?;
         let gateway = self.gateway.clone();
         let counted = frames.inspect_ok(move |frame| gateway.count_read(events_in(frame)));
         Ok(Response::new(counted.boxed()))

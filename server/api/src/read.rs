@@ -44,16 +44,18 @@ struct Extras {
 }
 
 impl Api {
-    /// Begins a read. The protocol that sends the events counts them.
+    /// Begins a read. The protocol that sends the events counts them. A `filter` replaces that of the request.
     #[anabranch_base::boxed]
     pub async fn handle_read(
         &self,
         pass: Arc<Pass>,
         trace: Option<TraceParent>,
         request: v1::ReadRequest,
+        filter: Option<Filter>,
     ) -> Result<Frames, Status> {
         let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
         let mut spec = self.spec(request)?;
+        spec.filter = filter.unwrap_or(spec.filter);
         spec.runs &= !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
@@ -199,6 +201,7 @@ impl Api {
         Ok(Filter {
             times,
             reader: None,
+            type_test: None,
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })

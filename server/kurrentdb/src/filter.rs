@@ -1,18 +1,13 @@
 //! Sources of events, and filters of `$all`.
 
+pub(super) use anabranch_views::read::names::{Filter, Wanted};
+
 use anabranch_core::event::category;
-use anabranch_core::groups::FILTER_BYTES;
 use anabranch_proto::{kurrentdb as wire, v1};
-use fancy_regex::{Regex, RegexBuilder};
-use serde::{Deserialize, Serialize};
+use anabranch_views::read::names::FilterError;
 use tonic::Status;
 
 use super::event::type_of;
-
-/// Largest number of times that a pattern may go back while it looks at one name.
-const BACKTRACKS_MAX: usize = 10_000;
-/// Largest size of a compiled part of a pattern.
-const COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// Events that a client reads, as it names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,73 +46,25 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A filter as a client has written it. The default lets every event pass.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Wanted {
-    /// True if the filter looks at the names of streams, and not at types.
-    pub(super) by_stream: bool,
-    pub(super) prefixes: Vec<String>,
-    /// Pattern that applies if there are no prefixes.
-    regex: String,
+pub(super) fn wanted(filter: wire::Filter) -> Wanted {
+    let by_stream = filter.streams.is_some();
+    let wire::filter::Expression { regex, prefixes } =
+        filter.streams.or(filter.types).unwrap_or_default();
+    Wanted { by_stream, prefixes, regex }
 }
 
-impl From<wire::Filter> for Wanted {
-    fn from(filter: wire::Filter) -> Self {
-        let by_stream = filter.streams.is_some();
-        let wire::filter::Expression { regex, prefixes } =
-            filter.streams.or(filter.types).unwrap_or_default();
-        Self { by_stream, prefixes, regex }
-    }
+/// Compiles the pattern. That may take some milliseconds.
+pub(super) fn compile(wanted: Wanted) -> Result<Filter, Status> {
+    Filter::new(wanted).map_err(invalid)
 }
 
-/// A filter that is ready for use.
-#[derive(Debug, Default)]
-pub(super) struct Filter {
-    wanted: Wanted,
-    regex: Option<Regex>,
+/// Returns true if the event passes.
+pub(super) fn lets_pass(filter: &Filter, event: &v1::RecordedEvent) -> Result<bool, Status> {
+    filter.passes(&event.stream, &type_of(event)).map_err(invalid)
 }
 
-impl Filter {
-    /// Compiles the pattern. That may take some milliseconds.
-    pub(super) fn new(wanted: Wanted) -> Result<Self, Status> {
-        let bytes = wanted.regex.len()
-            + wanted.prefixes.iter().map(|prefix| prefix.len().max(1)).sum::<usize>();
-        if bytes > FILTER_BYTES {
-            return Err(Status::invalid_argument(format!(
-                "the filter has {bytes} bytes, at most {FILTER_BYTES} are allowed"
-            )));
-        }
-        if !wanted.prefixes.is_empty() || wanted.regex.is_empty() {
-            return Ok(Self { wanted, regex: None });
-        }
-        let regex = RegexBuilder::new(&wanted.regex)
-            .backtrack_limit(BACKTRACKS_MAX)
-            .delegate_size_limit(COMPILED_BYTES_MAX)
-            .build();
-        let regex = regex.map_err(|error| {
-            Status::invalid_argument(format!("the pattern of the filter cannot be used: {error}"))
-        })?;
-        Ok(Self { wanted, regex: Some(regex) })
-    }
-
-    pub(super) fn has_pattern(&self) -> bool {
-        self.regex.is_some()
-    }
-
-    /// Returns true if the event passes.
-    ///
-    /// # Errors
-    /// The pattern takes too many steps. To leave the event out would skip it silently.
-    pub(super) fn passes(&self, event: &v1::RecordedEvent) -> Result<bool, Status> {
-        let name = if self.wanted.by_stream { (&event.stream).into() } else { type_of(event) };
-        let prefixes = &self.wanted.prefixes;
-        match &self.regex {
-            None => Ok(prefixes.is_empty() || prefixes.iter().any(|prefix| name.starts_with(prefix))),
-            Some(regex) => regex.is_match(&name).map_err(|_| {
-                Status::invalid_argument(format!("the pattern of the filter goes back more than {BACKTRACKS_MAX} times for {name:.80}; use a simpler one"))
-            }),
-        }
-    }
+fn invalid(error: FilterError) -> Status {
+    Status::invalid_argument(error.to_string())
 }
 
 #[cfg(test)]
@@ -126,7 +73,7 @@ mod tests {
 
     fn passes(regex: &str, kind: &str) -> Result<bool, Status> {
         let event = v1::RecordedEvent { r#type: kind.to_owned(), ..Default::default() };
-        Filter::new(Wanted { regex: regex.to_owned(), ..Wanted::default() })?.passes(&event)
+        lets_pass(&compile(Wanted { regex: regex.to_owned(), ..Wanted::default() })?, &event)
     }
 
     #[test]

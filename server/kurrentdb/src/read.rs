@@ -1,5 +1,7 @@
 //! Reads and catch-up subscriptions. Each is one read of our own API.
 
+mod passed;
+
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
@@ -28,11 +30,12 @@ use tonic::Status;
 use super::KurrentDb;
 use super::error::{deleted, missing, plain, refused, unreadable};
 use super::event::{IMPORTED_FROM, Uuids, dot_in, name_of, named};
-use super::filter::{Filter, Source};
+use super::filter::{Filter, Source, compile, lets_pass, wanted};
 use super::position::{Log, Place, Side};
 use super::show::Show;
 use super::streams::position;
 use super::write::State;
+use passed::Passed;
 
 /// Number of events in a window of a filter, unless the client says another.
 const WINDOW: u32 = 32;
@@ -130,6 +133,8 @@ struct Reading {
     settings: Option<Bytes>,
     /// Number of events between two checkpoints, and the number that were looked at since the last one.
     checkpoints: Option<(u64, u64)>,
+    /// Place of a filtered subscription to `$all`.
+    passed: Option<Passed>,
     /// Revision and position of the last event that was looked at.
     last: Option<(u64, u64)>,
     /// Last message of the read. It is not sent if it says "not found" after an event.
@@ -190,7 +195,7 @@ impl KurrentDb {
             .filter(|_| way == Way::Following)
             .map(|filter| (every(filter), 0));
         let filter = match options.filter {
-            Some(filter) => pass.account.long_work(move |_| Filter::new(filter.into())).await?,
+            Some(filter) => pass.account.long_work(move |_| compile(wanted(filter))).await?,
             None => {
                 let sends_all = matches!(Source::of(&source), Source::All | Source::Stream(_))
                     && overdue.until_ms == 0
@@ -199,7 +204,12 @@ impl KurrentDb {
                 Filter::default()
             }
         };
-        let frames = self.frames(&pass, request).await?;
+        let filter = Arc::new(filter);
+        let is_all = source == Source::ALL;
+        let passed = (is_all && checkpoints.is_some()).then(|| Passed::before(&request));
+        let coarse = is_all.then(|| filter.coarse());
+        let frames =
+            self.api.handle_read(Arc::clone(&pass), None, request, coarse).await.map_err(plain)?;
         let uuids = Uuids::asked(options.uuids);
         let mark = match (begin, Source::of(&source)) {
             (Begin::Start | Begin::End, _) | (_, Source::Stream(_)) => self.mark()?,
@@ -217,15 +227,16 @@ impl KurrentDb {
         let reading = Reading {
             show,
             life,
-            frames: frames.fuse().boxed(),
+            frames: frames.map_err(plain).fuse().boxed(),
             due: Vec::new().into_iter(),
             is_short: false,
             way,
-            filter: filter.into(),
+            filter,
             overdue,
             left,
             settings,
             checkpoints,
+            passed,
             last: None,
             ending,
         };
@@ -247,7 +258,8 @@ impl KurrentDb {
         pass: &Arc<Pass>,
         request: v1::ReadRequest,
     ) -> Result<Frames, Status> {
-        let frames = self.api.handle_read(Arc::clone(pass), None, request).await.map_err(plain)?;
+        let frames =
+            self.api.handle_read(Arc::clone(pass), None, request, None).await.map_err(plain)?;
         Ok(frames.map_err(plain).boxed())
     }
 
@@ -400,22 +412,23 @@ impl Reading {
                 None => {
                     let frame = if self.left == 0 { None } else { self.frames.try_next().await? };
                     let Some(frame) = frame else { return Ok(self.ending.take()) };
-                    self.due = self.step(frame.frame).await?.into_iter();
+                    self.due = self.step(frame).await?.into_iter();
                 }
             }
         }
     }
 
     /// Returns the messages for one frame.
-    async fn step(&mut self, frame: Option<Frame>) -> Result<Vec<Due>, Status> {
+    async fn step(&mut self, response: v1::ReadResponse) -> Result<Vec<Due>, Status> {
         if self.show.door.life() != self.life {
             return Err(Status::unavailable("the region has begun a new incarnation; read again"));
         }
-        let events = match frame {
+        let events = match response.frame {
             Some(Frame::Batch(batch)) => batch.events,
             Some(Frame::CaughtUp(_)) => {
-                return Ok(self
-                    .checkpoint()
+                let due = self.pass_to(response.cursor).await?;
+                return Ok(due
+                    .or_else(|| self.checkpoint())
                     .into_iter()
                     .chain([Content::CaughtUp(self.progress())])
                     .map(Due::Ready)
@@ -424,7 +437,7 @@ impl Reading {
             Some(Frame::FellBehind(_)) => {
                 return Ok(vec![Due::Ready(Content::FellBehind(self.progress()))]);
             }
-            Some(Frame::Heartbeat(_)) | None => return Ok(Vec::new()),
+            Some(Frame::Heartbeat(_)) | None => Vec::new(),
         };
         let mut messages = Vec::with_capacity(events.len());
         for (mut event, passes) in sift(&self.filter, &self.show.pass.account, events).await? {
@@ -442,20 +455,37 @@ impl Reading {
             let position = self.show.position_of(&event);
             self.last =
                 Some((if source.has_links() { position } else { event.revision }, position));
+            let looked_at = self.passed.as_mut().map_or(1, |passed| passed.event(&event));
             if passes && source.has(&event) && !self.overdue.has(&event) {
                 event.payload = self.settings.take().unwrap_or(event.payload);
                 messages.push(Due::Event(event));
                 self.left -= 1;
                 self.ending.take_if(|ending| matches!(ending, Content::StreamNotFound(_)));
             }
-            if let Some((every, since)) = &mut self.checkpoints {
-                *since += 1;
-                if since >= every {
-                    messages.extend(self.checkpoint().map(Due::Ready));
-                }
-            }
+            messages.extend(self.count(looked_at).map(Due::Ready));
+        }
+        // At the limit, the cursor may cover events that are not sent.
+        if self.left > 0 {
+            messages.extend(self.pass_to(response.cursor).await?.map(Due::Ready));
         }
         Ok(messages)
+    }
+
+    /// Counts the events up to a cursor as looked at. Returns a checkpoint if one is due.
+    async fn pass_to(&mut self, cursor: Bytes) -> Result<Option<Content>, Status> {
+        let Some(passed) = &mut self.passed else { return Ok(None) };
+        let Some((events, last)) = passed.cursor(&self.show, cursor).await? else {
+            return Ok(None);
+        };
+        self.last = Some((last, last));
+        Ok(self.count(events))
+    }
+
+    /// Counts events as looked at. Returns a checkpoint if one is due.
+    fn count(&mut self, events: u64) -> Option<Content> {
+        let (every, since) = self.checkpoints.as_mut()?;
+        *since += events;
+        if since >= every { self.checkpoint() } else { None }
     }
 
     /// Returns a checkpoint, if events were looked at since the last one.
@@ -498,7 +528,7 @@ pub(super) async fn sift(
     let work = move || {
         events
             .into_iter()
-            .map(|event| filter.passes(&event).map(|passes| (event, passes)))
+            .map(|event| lets_pass(&filter, &event).map(|passes| (event, passes)))
             .collect()
     };
     if !has_pattern {

@@ -27,7 +27,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::error::{exception, missing, plain, refused, unreadable};
 use super::event::{Uuids, name_of};
-use super::filter::{Filter, Source};
+use super::filter::{Source, compile};
 use super::position::Side;
 use super::read::Begin;
 use super::show::Show;
@@ -202,7 +202,7 @@ impl PersistentSubscriptions for KurrentDb {
         let quotas = pass.subscription().map_err(refused)?;
         let subscription = self.subscription(name, &group).await?;
         let Terms { source, group, filter, settings, .. } = subscription.terms.clone();
-        let filter = pass.account.long_work(move |_| Filter::new(filter)).await?;
+        let filter = pass.account.long_work(move |_| compile(filter)).await?;
         let confirmation = Some(wire::Confirmation { subscription: format!("{source}::{group}") });
         let uuids = Uuids::asked(join.uuids);
         let show = Arc::new(Show {
@@ -269,7 +269,7 @@ impl KurrentDb {
             ));
         }
         let filter = terms.filter.clone();
-        pass.account.long_work(move |_| Filter::new(filter)).await?;
+        pass.account.long_work(move |_| compile(filter)).await?;
         Ok(group_name(&terms.source, &terms.group))
     }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use crate::event::{TICKS_PER_MS, correlation_of};
-use crate::filter::{Source, Wanted};
+use crate::filter::{Source, Wanted, wanted};
 use crate::read::Begin;
 
 /// Way in which the connections at one node share the events.
@@ -100,7 +100,7 @@ impl Terms {
             ..Default::default()
         });
         let (source, begin) = Begin::of(stream.or(old.filter(|_| all.is_none())), all.as_ref())?;
-        let filter = all.and_then(|all| all.filter).map(Wanted::from).unwrap_or_default();
+        let filter = all.and_then(|all| all.filter).map(wanted).unwrap_or_default();
         let number = match begin {
             Begin::Start => 0,
             Begin::End => -1,
