@@ -8,8 +8,8 @@ use anabranch_base::env::blocking;
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::Code;
-use anabranch_core::region::Region;
-use anabranch_views::read::revisions;
+use anabranch_views::moved::Moved;
+use anabranch_views::read::View;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Kafka;
@@ -74,9 +74,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     })?;
     session.fetches += 1;
     let kafka = Arc::clone(&session.kafka);
-    let mut walked = kafka.offsets.walked();
     let fetched = loop {
-        walked.borrow_and_update();
         kafka.gateway().renew(&mut session.pass)?;
         let wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
             let partition = session.readable(topic, partition)?;
@@ -89,6 +87,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
                 epoch,
             })
         });
+        let mut grown = kafka.watch(&wanted);
         let turn = session.pass.account.step().await.map_err(Refusal::from)?;
         let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
         let fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
@@ -98,16 +97,10 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             continue;
         }
         let mut ahead = Vec::new();
-        let mut logs = Vec::new();
-        let mut has_category = false;
         for pair in wire::entries(&wanted).zip(wire::entries(&fetched)) {
             let (Ok(one), Ok((held, _))) = pair else { continue };
             if one.offset > held.end {
                 ahead.push((one.partition.clone(), one.offset));
-            }
-            match &one.partition {
-                Partition::Log(stream) => logs.push((stream.as_str(), held.end)),
-                Partition::Category(..) => has_category = true,
             }
         }
         session.ahead.follow(&kafka, ahead);
@@ -122,8 +115,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             biased;
             () = sleep_until(until) => break fetched,
             () = tokio::task::yield_now(), if is_searching => {}
-            () = kafka.await_records(&logs), if !logs.is_empty() => {}
-            Ok(()) = walked.changed(), if has_category => {}
+            Ok(()) = grown.changed() => {}
             () = sleep(LOOK_EVERY), if !session.ahead.is_empty() => {}
         }
     };
@@ -166,12 +158,13 @@ impl Session {
 }
 
 impl Kafka {
-    /// Waits until one of these streams has grown beyond its end.
-    async fn await_records(&self, ends: &[(&str, u64)]) {
-        let mut applied = self.state().applied();
-        let has_grown =
-            |region: &Region| ends.iter().any(|(stream, end)| revisions(region, stream) > *end);
-        while !self.state().region(has_grown) && applied.changed().await.is_ok() {}
+    /// Returns watches that change when one of these partitions may have grown.
+    fn watch(&self, wanted: &ByTopic<Result<Wanted, Code>>) -> Moved<()> {
+        let watch = |one: &Wanted| match &one.partition {
+            Partition::Log(stream) => self.state().listeners().of_stream(stream),
+            Partition::Category(category, _) => self.offsets.grown(category),
+        };
+        wire::entries(wanted).flatten().map(watch).collect()
     }
 
     /// Fetches up to `room` bytes. Partitions take turns at being the first, so that a busy one starves no other.

@@ -8,7 +8,7 @@
 
 mod pending;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
@@ -24,7 +24,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError};
-use super::read::{Order, View};
+use super::read::{Bells, Order, View};
 use super::states::SharedStates;
 
 /// Number of partitions of a category that declares none. Another number would change all offsets.
@@ -57,6 +57,7 @@ pub struct Offsets {
     recent: RwLock<Recent>,
     /// Global position up to which events have their offsets.
     walked: watch::Sender<u64>,
+    grown: parking_lot::Mutex<Bells>,
     /// A key that a reader could not read.
     damaged: parking_lot::Mutex<Option<StateError>>,
     pending: parking_lot::Mutex<pending::Pending>,
@@ -117,6 +118,11 @@ impl Offsets {
     /// Returns a watch on the global position up to which events have their offsets.
     pub fn walked(&self) -> watch::Receiver<u64> {
         self.walked.subscribe()
+    }
+
+    /// Returns a watch that changes when events of a category have got their offsets.
+    pub fn grown(&self, category: &str) -> watch::Receiver<()> {
+        self.grown.lock().listen(category)
     }
 
     /// Returns the ends of a category's partitions. May wait for the disk, like the other questions.
@@ -230,6 +236,8 @@ struct Follower<V> {
     order: Order,
     /// Last event that was counted, unless it is on disk already.
     last: Option<Witness>,
+    /// Categories whose consumers are not woken yet.
+    grown: BTreeSet<String>,
 }
 
 impl<V: View> Follower<V> {
@@ -238,10 +246,17 @@ impl<V: View> Follower<V> {
             states,
             recent: RwLock::default(),
             walked: watch::Sender::new(0),
+            grown: Default::default(),
             damaged: Default::default(),
             pending: Default::default(),
         });
-        Self { view, offsets, order: Order::after(Context::new()), last: None }
+        Self {
+            view,
+            offsets,
+            order: Order::after(Context::new()),
+            last: None,
+            grown: BTreeSet::new(),
+        }
     }
 
     /// Continues from the disk. Returns false if the log is not applied that far yet.
@@ -303,6 +318,7 @@ impl<V: View> Follower<V> {
             .filter(|event| slice.seqs().contains(&event.seq));
         let offsets = Arc::clone(&self.offsets);
         let mut recent = offsets.recent.write();
+        let mut noted = None;
         for (event, position) in events
             .zip(slice.positions())
             .filter(|(event, _)| event.seq >= next.first || planted::is(Bug::KafkaOffsetsByRegion))
@@ -324,6 +340,9 @@ impl<V: View> Follower<V> {
                     }
                     runs[partition_of(event.stream, *partitions)].positions.push(position);
                     recent.events += 1;
+                    if noted.replace(name) != Some(name) && !self.grown.contains(name) {
+                        self.grown.insert(name.to_owned());
+                    }
                 }
                 (None, _) => {}
             }
@@ -385,6 +404,9 @@ impl<V: View> Handler for Follower<V> {
         while self.order.position() < end && self.count_bundle()? {}
         let walked = self.order.position();
         self.offsets.walked.send_if_modified(|known| std::mem::replace(known, walked) != walked);
+        let mut bells = self.offsets.grown.lock();
+        bells.begin_round();
+        std::mem::take(&mut self.grown).iter().for_each(|category| bells.ring(category));
         Ok(if walked < end { Pass::Done } else { Pass::More })
     }
 
