@@ -70,6 +70,7 @@ soak: bugs
     cargo run --release -p anabranch-sim -- --seeds 2000020..2000040 --seconds 32
     cargo run --release -p anabranch-sim -- --seeds 3000000..3000012 --seconds 32
     cargo run --release -p anabranch-sim -- --seeds 4000004..4000012 --seconds 32
+    cargo run --release -p anabranch-sim -- --seeds 5000000..5000012 --seconds 32
     cargo build --release
     scripts/kurrentdb.sh
 
