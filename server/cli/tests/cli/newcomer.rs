@@ -54,7 +54,7 @@ impl Dev {
 /// Pages, each with the number of its commands.
 const PAGES: [(&str, usize); 6] = [
     ("README.md", 7),
-    ("docs/dev.md", 6),
+    ("docs/tutorial.md", 21),
     ("docs/aggregates.md", 20),
     ("docs/classes.md", 8),
     ("docs/rules.md", 19),
@@ -67,9 +67,9 @@ fn follow(dev: Dev, pages: impl Iterator<Item = (&'static str, usize)>) {
     let session = dir.path().join("session");
     for (page, commands) in pages {
         // The node may be a follower, which applies an append a moment after it has answered. A
-        // person is slower than that. Only dev.md writes on both sides of a cut.
+        // person is slower than that. Only the tutorial writes on both sides of a cut.
         let mut exports = dev.exports.clone();
-        if page != "docs/dev.md" {
+        if page != "docs/tutorial.md" {
             exports += &format!("export ANABRANCH_SESSION='{}'\n", session.display());
         }
         // After `dev heal`, events may go through a third region for a moment. Homes need the direct links.
