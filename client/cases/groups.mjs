@@ -9,7 +9,7 @@ let stop = new AbortController();
 const calls = new EventEmitter();
 // The first node is not there. The calls to the second one are watched.
 const member = new Client(["http://127.0.0.1:1", process.argv[2]]);
-const node = member.nodes.all[1];
+const node = member.calls.regions.own.all[1];
 const send = node.makeUnaryRequest.bind(node);
 node.makeUnaryRequest = (path, encode, decode, request, metadata, options, done) =>
   send(path, encode, decode, request, metadata, options, (error, answer) => {

@@ -11,7 +11,7 @@ stop = threading.Event()
 reported = threading.Event()
 # The first node is not there. The calls to the second one are watched.
 member = Client(["http://127.0.0.1:1", *sys.argv[1:]])
-groups = member._nodes.all[1].groups
+groups = member._calls.regions.own.all[1].groups
 
 
 def watch(request, timeout, fetch=groups.Fetch):

@@ -1,7 +1,7 @@
 // Checks of arguments. JavaScript has no compiler to catch a slip, and protobuf drops or converts what does not fit.
 import { inspect, types } from "node:util";
 import type {
-  AppendOptions, ClientOptions, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
+  AppendOptions, ClientOptions, ConsumeOptions, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
 } from "./types.js";
 
 /** Check that throws a `TypeError` if the value does not fit. `name` says where the value stands. */
@@ -72,18 +72,22 @@ const selection: Fields<Selection> = {
 export const clientOptions = shape<ClientOptions>({
   tls: shape<Tls>({ ca: anything, cert: anything, key: anything }),
   login: anything, timeoutMs: time, attemptTimeoutMs: time,
+  region: text, fallbackRegions: each(object, each(array, text)), regionPatienceMs: time,
 });
 export const appendOptions = shape<AppendOptions>({
   expect: object, done: delivery, regions: count, regionsWithinMs: time, firstSentMsAgo: time, timeoutMs: time,
+  expectElsewhere: flag, retryElsewhere: flag,
 });
+export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(
   shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),
 );
 export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes }));
 export const groupOptions = selecting(
-  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count }),
+  shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count, home: text }),
 );
-export const consumeOptions = shape({ upcast: flag });
+const atOnce = is("a whole number from 1 to 500", (n) => Number.isInteger(n) && Number(n) >= 1 && Number(n) <= 500);
+export const consumeOptions = shape<ConsumeOptions>({ upcast: flag, atOnce });
 export const aggregateOptions = shape({ final: flag });
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.

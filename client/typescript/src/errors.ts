@@ -39,6 +39,9 @@ export class GroupRefused extends Refused {
   }
 }
 
+/** The session or the cursor covers events that were lost with a sealed region. `refusal.writeLost` names them. */
+export class WriteLost extends Refused {}
+
 /** No node accepted the call in time. The same call may succeed later. */
 export class Unavailable extends Refused {}
 

@@ -1,17 +1,17 @@
-// A member of a consumer group. It holds one event at a time.
+// A member of a consumer group. It fetches events while its handlers run.
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
+import type { Calls, Request, WithToken } from "./calls.js";
 import { GroupRefused, Park, Unavailable } from "./errors.js";
 import type { Delivery__Output as Delivery } from "./generated/anabranch/v1/Delivery.js";
 import type { Settlement } from "./generated/anabranch/v1/Settlement.js";
 import { Groups, type Method } from "./nodes.js";
+import type { ConsumeOptions } from "./types.js";
 
 /** Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members. */
 const PAUSE_MS = 100;
 
-/** One attempt of a call. */
-type Ask = <R, A extends { sessionToken: Buffer }>(method: Method<R, A>, request: NoInfer<R>) => Promise<A>;
 type Handler = (delivery: Delivery) => unknown;
 
 /** The handler is of a kind that cannot be run. Its event is not at fault. */
@@ -20,40 +20,79 @@ class NotRun extends TypeError {}
 export class Member {
   private readonly id = randomBytes(8).readBigUInt64LE().toString();
   private number = 0;
+  private readonly calls: Calls;
+  /** Work on each event that is not settled yet, by its receipt in hexadecimal. */
+  private readonly held = new Map<string, Promise<void>>();
+  private readonly errors: unknown[] = [];
+  private onFreed = () => {};
 
-  /** After `stop`, a call is repeated for `timeoutMs` at most. */
-  constructor(
-    private group: string,
-    private ask: Ask,
-    private stop: AbortSignal,
-    private timeoutMs: number,
-    private upcast: boolean,
-  ) {}
+  constructor(private group: string, calls: Calls, private stop: AbortSignal, private options: ConsumeOptions) {
+    // A fetch may wait for a second.
+    this.calls = calls.with({ attemptTimeoutMs: Math.max(calls.attemptTimeoutMs, 2000) });
+  }
 
   /** Handles and settles events until `stop`, and then leaves the group. */
   async run(handler: Handler): Promise<void> {
-    while (!this.stop.aborted) {
-      const [delivery] = await this.repeat(async () => (this.stop.aborted ? [] : this.fetch({ credits: 1 })));
-      if (!delivery || this.stop.aborted) continue;
-      await this.holding(delivery.receipt, async () => {
-        const request = { group: this.group, settlements: [await handle(handler, delivery)] };
-        // This has no effect if a time-out or an append with `done` has ended the attempt.
-        await this.repeat(() => this.ask(Groups.Settle, request));
-      }).catch(async (error: unknown) => {
-        if (error instanceof NotRun) await this.fetch({ credits: 0 }).catch(() => {});
-        throw error;
-      });
-    }
-    // A call without receipts gives back an event that came too late, or whose answer was lost.
-    await this.repeat(() => this.fetch({ credits: 0 }));
+    await this.supply(handler).catch((error: unknown) => this.errors.push(error));
+    await Promise.all(this.held.values());
+    if (this.errors.length > 0) throw this.errors[0];
   }
 
-  private async fetch({ credits, held }: { credits: number; held?: Buffer[] }): Promise<Delivery[]> {
-    this.number += 1;
-    const { group, number, upcast } = this;
-    const request = { group, member: this.id, number, held, credits, atOnce: credits === 0, upcast };
+  private isEnding(): boolean {
+    return this.stop.aborted || this.errors.length > 0;
+  }
+
+  private hasEnded(): boolean {
+    return this.isEnding() && this.held.size === 0;
+  }
+
+  private credits(): number {
+    return this.isEnding() ? 0 : (this.options.atOnce ?? 1) - this.held.size;
+  }
+
+  /** Fetches events. Without credits, a fetch tells the leader which events the member still holds. */
+  private async supply(handler: Handler): Promise<void> {
+    while (!this.hasEnded()) {
+      for (const delivery of await this.fetch()) {
+        const key = delivery.receipt.toString("hex");
+        if (!this.held.has(key) && !this.isEnding()) this.held.set(key, this.work(handler, delivery, key));
+      }
+      if (this.credits() === 0 && this.held.size > 0) await this.pauseUntilFreed();
+    }
+    // A call without receipts gives back an event that came too late, or whose answer was lost.
+    await this.fetch();
+  }
+
+  private pauseUntilFreed(): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, PAUSE_MS);
+      this.onFreed = () => resolve(clearTimeout(timer));
+    });
+  }
+
+  private async work(handler: Handler, delivery: Delivery, key: string): Promise<void> {
     try {
-      return (await this.ask(Groups.Fetch, request)).deliveries;
+      const request = { group: this.group, settlements: [await handle(handler, delivery)] };
+      // This has no effect if a time-out or an append with `done` has ended the attempt.
+      await this.repeat(Groups.Settle, request, () => this.isEnding());
+    } catch (error) {
+      this.errors.push(error);
+    }
+    this.held.delete(key);
+    this.onFreed();
+  }
+
+  private async fetch(): Promise<Delivery[]> {
+    // Each attempt needs a new number.
+    const request = () => {
+      this.number += 1;
+      const { group, number } = this;
+      const held = [...this.held.keys()].map((key) => Buffer.from(key, "hex"));
+      const credits = this.credits();
+      return { group, member: this.id, number, held, credits, atOnce: credits === 0, upcast: this.options.upcast };
+    };
+    try {
+      return (await this.repeat(Groups.Fetch, request, () => this.hasEnded())).deliveries;
     } catch (error) {
       if (!(error instanceof GroupRefused && error.why === "FULL")) throw error;
       await sleep(PAUSE_MS);
@@ -61,26 +100,14 @@ export class Member {
     }
   }
 
-  /** Keeps telling the leader that this member holds an event, until `work` ends. */
-  private async holding(receipt: Buffer, work: () => Promise<void>): Promise<void> {
-    const ended = new AbortController();
-    const report = async () => {
-      while (await sleep(PAUSE_MS, true, { signal: ended.signal }).catch(() => false)) {
-        // If the failure lasts, the next call of `run` meets it too.
-        await this.fetch({ credits: 0, held: [receipt] }).catch(() => {});
-      }
-    };
-    // Both must end: a late report would give back the next event.
-    await Promise.all([report(), work().finally(() => ended.abort())]);
-  }
-
-  private async repeat<T>(call: () => Promise<T>): Promise<T> {
-    const deadline = performance.now() + this.timeoutMs;
+  private async repeat<R, A extends WithToken>(
+    method: Method<R, A>, request: Request<R>, givesUp: () => boolean,
+  ): Promise<A> {
     for (;;) {
       try {
-        return await call();
+        return await this.calls.call(method, request, this.calls.attempts({ pauseMsMax: PAUSE_MS }));
       } catch (error) {
-        if (!(error instanceof Unavailable) || (this.stop.aborted && performance.now() >= deadline)) throw error;
+        if (!(error instanceof Unavailable) || givesUp()) throw error;
         await sleep(Math.max(PAUSE_MS, error.refusal.overload?.retryAfterMs ?? 0));
       }
     }

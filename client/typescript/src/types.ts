@@ -30,6 +30,12 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** Time that a node has to answer, before the next one is asked. Default: 4 s. */
   attemptTimeoutMs?: number;
+  /** Name of the own region. */
+  region?: string;
+  /** Names and nodes of the regions that calls move to, in this order, while the own region fails. */
+  fallbackRegions?: Record<string, string[]>;
+  /** Time that a region may fail before the next one is tried, if it accepts connections. Default: 3 s. */
+  regionPatienceMs?: number;
 }
 
 export interface AppendOptions {
@@ -44,6 +50,10 @@ export interface AppendOptions {
   /** Time since events with these ids may have been sent, for example before a restart. `Infinity`: unknown. */
   firstSentMsAgo?: number;
   timeoutMs?: number;
+  /** True: a fallback region may check the conditions. Two regions may then accept the same revision. */
+  expectElsewhere?: boolean;
+  /** True: an append that may have been written can move to a fallback region. It may then be written twice. */
+  retryElsewhere?: boolean;
 }
 
 /** Events of a stream, of a category, or else of all streams. */
@@ -108,6 +118,8 @@ export interface Batch {
   caughtUp: boolean;
   /** Regions that the global order waits for. */
   blockedBy: string[];
+  /** The client's name for the region that sent the batch, if it has one. */
+  region?: string;
 }
 
 export interface GroupOptions {
@@ -119,6 +131,14 @@ export interface GroupOptions {
   timeoutMs?: number;
   /** Number of failures after which an event is parked. Default: 10. */
   attempts?: number;
+  /** Region that hands out the events. Default: the home of the category, or else the region that is asked. */
+  home?: string;
+}
+
+export interface ConsumeOptions {
+  upcast?: boolean;
+  /** Number of events, of different streams, that are handled at the same time. From 1 to 500. Default: 1. */
+  atOnce?: number;
 }
 
 /** Event that a member of a consumer group has to handle. */
@@ -141,6 +161,8 @@ export interface Appended {
   regions: number;
   /** True if an earlier attempt wrote the events. */
   repeated: boolean;
+  /** The client's name for the region that answered, if it has one. */
+  region?: string;
 }
 
 /** Append with its producer and sequence, for `Client.retry`. It is valid in this process only. */

@@ -2,7 +2,7 @@
 from ._client import Client
 from ._errors import (
     AnabranchError, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused, RegionsShort, Unavailable,
-    Unknown,
+    Unknown, WriteLost,
 )
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls, event,
@@ -11,6 +11,6 @@ from .v1.transactions_pb2 import Transaction
 
 __all__ = [
     "Aggregate", "AnabranchError", "Appended", "Batch", "Client", "Comparison", "Conflict", "Delivery", "Event",
-    "Expected", "Forgotten", "GroupRefused", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park",
-    "Refused", "RegionsShort", "RetryKey", "Tls", "Transaction", "Unavailable", "Unknown", "event",
+    "Expected", "Forgotten", "GroupRefused", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Refused",
+    "RegionsShort", "RetryKey", "Tls", "Transaction", "Unavailable", "Unknown", "WriteLost", "event",
 ]

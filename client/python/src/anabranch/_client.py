@@ -6,6 +6,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from dataclasses import replace
 from decimal import Decimal
 from functools import partial
 from typing import Any
@@ -13,10 +14,12 @@ from uuid import UUID
 
 import grpc
 
-from . import _cursors
+from . import _cursors, _regions
+from ._attempts import Attempts, refusal_of
+from ._calls import Calls
 from ._errors import RegionsShort
-from ._member import Member
-from ._nodes import Attempts, Node, Nodes, refusal_of
+from ._member import HELD_MAX, Member
+from ._nodes import Nodes
 from ._process import PerProcess
 from ._session import Session
 from ._types import (
@@ -24,16 +27,18 @@ from ._types import (
 )
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, transactions_pb2
 
-Method = Callable[[Node], Any]
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
 _OMITTED: Any = object()
 
 
 class Client:
-    """Client of one region. Threads and forked processes may share it. All times are in seconds.
+    """Client of a region and its fallback regions. Threads and forked processes may share it. Times are in seconds.
 
     `endpoints` are nodes of one region, such as `http://127.0.0.1:7101`. If a node fails, or does not answer
     within `attempt_timeout`, a call tries the next one. No attempt begins after `timeout`.
+
+    `region` names that region. If it accepts no connection, or fails for `region_patience`, calls move to the
+    `fallback_regions`, in their order. They return when the own region is healthy.
     """
 
     def __init__(
@@ -44,28 +49,37 @@ class Client:
         login: Login | None = None,
         timeout: float = 10,
         attempt_timeout: float = 4,
+        region: str = "",
+        fallback_regions: Mapping[str, Sequence[str]] | None = None,
+        region_patience: float = 3,
     ) -> None:
-        self._nodes = Nodes(endpoints, tls, login)
-        self._timeout = timeout
-        self._attempt_timeout = attempt_timeout
-        self._session = Session()
+        own = Nodes(region, endpoints, tls, login)
+        regions = _regions.connect(own, fallback_regions or {}, region_patience, tls, login)
+        self._calls = Calls(regions, Session(), timeout, attempt_timeout)
         # Each producer has one append in progress at most, so its sequences arrive in order.
         # If two processes had the same producer, the appends of one would count as retries of the other.
         self._idle_producers: PerProcess[list[events_pb2.Producer]] = PerProcess(list)
 
     def close(self) -> None:
-        """Closes the connections, which the clients from `with_session` share."""
-        for node in self._nodes.all:
-            node.channel.close()
+        """Closes the connections, which the clients from `with_session` and `in_region` share."""
+        for region in self._calls.regions.all:
+            for node in region.all:
+                node.channel.close()
 
     def session_token(self) -> bytes:
         """Returns a token for everything that this client has written and seen. It is valid in every region."""
-        return b"".join(self._tokens())
+        return b"".join(self._calls.tokens())
 
     def with_session(self, token: bytes = b"") -> "Client":
         """Returns a client with the same connections and its own session, which begins at `token`."""
         client = copy.copy(self)
-        client._session = Session(token)
+        client._calls = replace(self._calls, session=Session(token))
+        return client
+
+    def in_region(self, name: str) -> "Client":
+        """Returns a client with the same connections and session, whose own region is `name`."""
+        client = copy.copy(self)
+        client._calls = replace(self._calls, regions=self._calls.regions.based_in(name))
         return client
 
     def append(
@@ -78,6 +92,8 @@ class Client:
         regions_within: float = 5,
         first_sent_ago: float = 0,
         timeout: float | None = None,
+        expect_elsewhere: bool = False,
+        retry_elsewhere: bool = False,
     ) -> Appended:
         """Writes all events or none. Raises `Refused`, `Unknown` or `RegionsShort`.
 
@@ -86,6 +102,9 @@ class Client:
         a restart; `math.inf` means that the time is unknown.
 
         `done` settles an event of a group in the same write. If its attempt has ended, this raises `GroupRefused`.
+
+        An append with a condition moves to a fallback region only with `expect_elsewhere`. Two regions may then accept
+        the same revision. One that may have been written moves only with `retry_elsewhere`, and may be written twice.
         """
         if expect is not None and not isinstance(expect, Mapping):
             raise TypeError(f"expect must map streams to conditions, such as {{'order-1': 0}}, not {expect!r}")
@@ -95,7 +114,7 @@ class Client:
         except IndexError:
             producer = events_pb2.Producer(id=os.urandom(16), epoch=1)
         producer.sequence += 1
-        tokens = self._tokens()
+        tokens = self._calls.tokens()
         request = events_pb2.AppendRequest(
             events=map(_new_event, events),
             expectations=[_expectation(*each) for each in (expect or {}).items()],
@@ -106,17 +125,29 @@ class Client:
             session_token=b"".join(tokens),
             first_sent_ms_ago=_ms(first_sent_ago),
         )
-        key = RetryKey(request, time.monotonic() - first_sent_ago, self._nodes.endpoints)
+        own = self._calls.regions.own
+        stays = (_has_condition(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
+        key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints)
+        timeout = self._calls.timeout if timeout is None else timeout
+        attempts = self._attempts(key, own if stays else None, timeout)
+        attempts.move_in_doubt = retry_elsewhere
         try:
-            return self._send(key, tokens, self._timeout if timeout is None else timeout, in_doubt=False)
+            return self._send(key, tokens, timeout, attempts)
         finally:
             idle.append(producer)
 
-    def retry(self, key: RetryKey) -> Appended:
-        """Repeats an append whose outcome is unknown. It never writes twice, and never raises `Refused`."""
-        if key._endpoints != self._nodes.endpoints:
+    def retry(self, key: RetryKey, *, retry_elsewhere: bool = False) -> Appended:
+        """Repeats an append whose outcome is unknown, in the region that may hold it. It never raises `Refused`.
+
+        It never writes twice, unless `retry_elsewhere` lets an append without a condition move to another region.
+        """
+        region = next((each for each in self._calls.regions.all if each.endpoints == key._endpoints), None)
+        if not region:
             raise ValueError("the retry key belongs to other endpoints; another region could write twice")
-        return self._send(key, [], self._timeout, in_doubt=True)
+        attempts = self._attempts(key, region, self._calls.timeout)
+        attempts.in_doubt = True
+        attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _has_condition(key._request)
+        return self._send(key, [], self._calls.timeout, attempts)
 
     def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
         """Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
@@ -126,17 +157,17 @@ class Client:
         request = transactions_pb2.PrepareTransactionRequest(
             name=name, events=map(_new_event, events), id=os.urandom(16)
         )
-        return self._call(lambda node: node.transactions.Prepare, request, writes=True).ticket
+        return self._calls.write_here(lambda node: node.transactions.Prepare, request).ticket
 
     def commit(self, ticket: bytes) -> None:
         """Appends the prepared events, once. It may be repeated in any region. Raises `Invalid` after an abort."""
         request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=True)
-        self._call(lambda node: node.transactions.Decide, request, writes=True)
+        self._calls.write(lambda node: node.transactions.Decide, request)
 
     def abort(self, ticket: bytes) -> None:
         """Gives the prepared events up. It may be repeated in any region. Raises `Invalid` after a commit."""
         request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=False)
-        self._call(lambda node: node.transactions.Decide, request, writes=True)
+        self._calls.write(lambda node: node.transactions.Decide, request)
 
     def in_doubt(self, prefix: str = "") -> Generator[transactions_pb2.Transaction, None, None]:
         """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`."""
@@ -144,7 +175,7 @@ class Client:
             raise TypeError("prefix is None; leave it out to list all transactions")
         request = transactions_pb2.InDoubtRequest(prefix=prefix)
         while True:
-            page, _ = self._ask(lambda node: node.transactions.InDoubt, request)
+            page, _ = self._calls.ask(lambda node: node.transactions.InDoubt, request)
             yield from page.transactions
             if not page.next:
                 return
@@ -173,7 +204,9 @@ class Client:
             request.direction = events_pb2.DIRECTION_BACKWARDS
         if from_revision is not None:
             request.revision = from_revision
-        for frame in self._stream(lambda node: node.events.Read, request):
+        # Revisions and regional positions differ between regions. Cursors and global positions do not.
+        attempts = self._calls.attempts(only=None if from_revision is None else self._calls.regions.own)
+        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts):
             events = [_event(each) for each in frame.batch.events]
             yield from events
             if limit:
@@ -182,11 +215,13 @@ class Client:
                     return
             if frame.cursor:
                 request.cursor = frame.cursor
+                attempts.may_move = True
             elif events:
                 # A backward read has no cursor.
                 if events[-1].position == 0:
                     return
                 request.position = events[-1].position - 1
+                attempts.may_move = order == "global"
 
     def follow(
         self,
@@ -208,12 +243,14 @@ class Client:
         request.upcast = upcast
         if cursor:
             request.cursor = cursor
-        for frame in self._stream(lambda node: node.events.Read, request, endless=True):
+        attempts = self._calls.attempts(timeout=math.inf)
+        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts, endless=True):
             if frame.cursor:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
             cursor = _cursors.remember(request.cursor, selection)
-            yield Batch(events, cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by))
+            blocked_by = list(frame.heartbeat.blocked_by)
+            yield Batch(events, cursor, frame.HasField("caught_up"), blocked_by, attempts.region.name)
 
     def save(self, name: str, cursor: bytes) -> None:
         """Saves a cursor under a name, for all regions. It replaces an earlier one of that name."""
@@ -221,49 +258,51 @@ class Client:
             raise ValueError("the cursor is empty")
         request = groups_pb2.SavepointRequest(name=name, cursor=cursor)
         metadata = _cursors.metadata_for(cursor)
-        self._call(lambda node: partial(node.groups.Savepoint, metadata=metadata), request, writes=True)
+        self._calls.write(lambda node: partial(node.groups.Savepoint, metadata=metadata), request)
 
     def savepoint(self, name: str) -> bytes:
         """Returns the cursor that was saved under a name. Raises `Invalid` if there is none."""
-        return self._call(lambda node: node.groups.Savepoint, groups_pb2.SavepointRequest(name=name)).cursor
+        return self._calls.call(lambda node: node.groups.Savepoint, groups_pb2.SavepointRequest(name=name)).cursor
 
     def create_group(
-        self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10
+        self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10,
+        home: str = "",
     ) -> None:
         """Creates a consumer group for a category, or else for all streams. Repeating it has no effect.
 
         A member has `timeout` for an event. After `attempts` failures, the event is parked. With `regional`, each
-        region hands out the events that were written there.
+        region hands out the events that were written there. Otherwise the region `home` hands out all events.
         """
         if category is None:
             raise TypeError("category is None; leave it out to select all streams")
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
-        request = groups_pb2.CreateGroupRequest(group=group, settings=settings)
-        self._call(lambda node: node.groups.Create, request, writes=True)
+        request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home)
+        self._calls.write(lambda node: node.groups.Create, request)
 
     def consume(
-        self, group: str, handler: Callable[[Delivery], object], stop: threading.Event, *, upcast: bool = False
+        self, group: str, handler: Callable[[Delivery], object], stop: threading.Event, *, upcast: bool = False,
+        at_once: int = 1,
     ) -> None:
-        """Calls `handler` for one event of a group at a time. Reconnects without a time limit until `stop` is set.
+        """Calls `handler` for the events of a group. Reconnects without a time limit until `stop` is set.
 
         If the handler returns, the event is done. `Park` parks it, and any other exception retries it. After `stop`,
-        this settles the present event and leaves the group. If no node answers then, it raises `Unavailable`.
+        this settles the present events and leaves the group. If no node answers then, it raises `Unavailable`.
 
         If the handler returns a coroutine or a future, its result counts. A generator raises `TypeError`.
+
+        `at_once` threads, including the calling one, handle events of different streams at the same time.
         """
         if not callable(handler):
             raise TypeError(f"handler must be a function, not {handler!r}")
-        # The member repeats calls itself, because each fetch needs a new number. A fetch may wait for a second.
-        once = copy.copy(self)
-        once._timeout = 0
-        once._attempt_timeout = max(self._attempt_timeout, 2)
-        member = Member(group, once._call, stop, self._timeout, upcast=upcast)
+        if type(at_once) is not int or not 1 <= at_once <= HELD_MAX:
+            raise ValueError(f"at_once must be a whole number from 1 to {HELD_MAX}, not {at_once!r}")
+        member = Member(group, self._calls, stop, at_once=at_once, upcast=upcast)
         member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
 
     def define(self, definition: Mapping[str, Any]) -> None:
         """Declares the aggregates of a category, for all regions. Repeating it has no effect."""
         request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode())
-        self._call(lambda node: node.aggregates.Define, request, writes=True)
+        self._calls.write_here(lambda node: node.aggregates.Define, request)
 
     def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
         """Checks operations on an aggregate, and returns their event. Append the event to apply them.
@@ -272,22 +311,23 @@ class Client:
         """
         texts = [json.dumps(each) for each in operations]
         request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
-        answer, _ = self._ask(lambda node: node.aggregates.Prepare, request)
+        answer, _ = self._calls.ask(lambda node: node.aggregates.Prepare, request)
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
 
     def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
         """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order."""
         request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final)
-        answer, tokens = self._ask(lambda node: node.aggregates.Get, request)
+        answer, tokens = self._calls.ask(lambda node: node.aggregates.Get, request)
         # The token of a final aggregate does not cover the session.
-        self._session.add(answer.session_token, [] if final else tokens)
+        self._calls.session.add(answer.session_token, [] if final else tokens)
         return _aggregate(answer, answer.session_token)
 
     def watch(self, stream: str) -> Generator[Aggregate, None, None]:
         """Yields the aggregate now, and again after changes. Reconnects without a time limit."""
         request = aggregates_pb2.GetAggregateRequest(stream=stream)
         last = None
-        for answer in self._stream(lambda node: node.aggregates.Watch, request, endless=True):
+        attempts = self._calls.attempts(timeout=math.inf)
+        for answer in self._calls.stream(lambda node: node.aggregates.Watch, request, attempts, endless=True):
             # A new connection begins with the present aggregate, which may have been delivered already.
             state = (answer.version, answer.events, answer.value)
             if state != last:
@@ -303,84 +343,42 @@ class Client:
             text = str(value) if isinstance(value, Decimal) else json.dumps(value)
             request.conditions.add(field=field, comparison=comparison, value=text.encode())
         while True:
-            page = self._call(lambda node: node.aggregates.Query, request)
+            page = self._calls.call(lambda node: node.aggregates.Query, request)
             yield from (_aggregate(each, page.session_token) for each in page.aggregates)
             if not page.next:
                 return
             request.after = page.next
 
-    def _tokens(self) -> list[bytes]:
-        return self._session.tokens(self._combine)
+    def _attempts(self, key: RetryKey, only: Nodes | None, timeout: float) -> Attempts:
+        within = key._request.regions_deadline_ms / 1000
+        attempts = self._calls.attempts(only=only, writes=True, timeout=timeout + within)
+        attempts.key = key
+        return attempts
 
-    def _combine(self, tokens: bytes) -> bytes:
-        """Returns one token that covers several. A subscription at the end answers with one at once."""
-        request = events_pb2.ReadRequest(all={}, end={}, follow=True)
-        frames = self.with_session(tokens)._stream(lambda node: node.events.Read, request)
-        return next(frames).session_token
-
-    def _send(self, key: RetryKey, tokens: list[bytes], timeout: float, *, in_doubt: bool) -> Appended:
+    def _send(self, key: RetryKey, tokens: list[bytes], timeout: float, attempts: Attempts) -> Appended:
         request = key._request
-        within = request.regions_deadline_ms / 1000
-        attempts = Attempts(self._nodes, timeout + within, writes=True, key=key)
-        attempts.in_doubt = in_doubt
+        limit = min(timeout, self._calls.attempt_timeout) + request.regions_deadline_ms / 1000
         while True:
             if attempts.in_doubt or request.first_sent_ms_ago:
                 request.first_sent_ms_ago = _ms(time.monotonic() - key._first_sent) + 1
             try:
-                answer = attempts.node.events.Append(request, timeout=min(timeout, self._attempt_timeout) + within)
-                return self._appended(answer, tokens)
+                answer = attempts.node.events.Append(request, timeout=limit)
+                return self._appended(answer, tokens, attempts)
             except grpc.RpcError as error:
                 short = refusal_of(error).regions_short
                 if short.HasField("appended"):
-                    raise RegionsShort(self._appended(short.appended, tokens)) from None
+                    raise RegionsShort(self._appended(short.appended, tokens, attempts)) from None
                 attempts.failed(error)
 
-    def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes]) -> Appended:
-        self._session.add(answer.session_token, tokens)
+    def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes], attempts: Attempts) -> Appended:
+        attempts.answered()
+        self._calls.session.add(answer.session_token, tokens)
         revisions = {each.stream: each.last_revision for each in answer.revisions}
-        return Appended(revisions, answer.position, answer.regions, answer.repeated)
+        return Appended(revisions, answer.position, answer.regions, answer.repeated, attempts.region.name)
 
-    def _call(self, method: Method, request: Any, *, writes: bool = False) -> Any:
-        """Returns the answer to a request, and adds its token to the session."""
-        answer, tokens = self._ask(method, request, writes=writes)
-        self._session.add(answer.session_token, tokens)
-        return answer
 
-    def _ask(self, method: Method, request: Any, *, writes: bool = False) -> tuple[Any, list[bytes]]:
-        """Returns the answer to a request, and the session tokens that were sent with it."""
-        tokens = self._tokens()
-        request.session_token = b"".join(tokens)
-        attempts = Attempts(self._nodes, self._timeout, writes=writes)
-        while True:
-            try:
-                return method(attempts.node)(request, timeout=self._attempt_timeout), tokens
-            except grpc.RpcError as error:
-                attempts.failed(error)
-
-    def _stream(self, method: Method, request: Any, *, endless: bool = False) -> Generator[Any, None, None]:
-        """Yields answers. After a failure it sends `request` again, so the caller must keep its place there."""
-        tokens = self._tokens()
-        attempts = Attempts(self._nodes, math.inf if endless else self._timeout)
-        while True:
-            request.session_token = b"".join(tokens)
-            call = method(attempts.node)(request)
-            answered = False
-            try:
-                for answer in call:
-                    answered = True
-                    if tokens != [answer.session_token]:
-                        self._session.add(answer.session_token, tokens)
-                        tokens = [answer.session_token]
-                    yield answer
-                if not endless:
-                    return
-                attempts.move_on("the node ended the call", events_pb2.Refusal())
-            except grpc.RpcError as error:
-                if answered:
-                    attempts.restart()
-                attempts.failed(error)
-            finally:
-                call.cancel()
+def _has_condition(request: events_pb2.AppendRequest) -> bool:
+    return any(not each.HasField("any") for each in request.expectations)
 
 
 def _ms(seconds: float) -> int:

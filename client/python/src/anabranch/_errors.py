@@ -43,6 +43,10 @@ class GroupRefused(Refused):
         return Refusal.Group.Why.Name(self.refusal.group.why)
 
 
+class WriteLost(Refused):
+    """The session or the cursor covers events that were lost with a sealed region. `refusal.write_lost` names them."""
+
+
 class Unavailable(Refused):
     """No node accepted the call in time. The same call may succeed later."""
 

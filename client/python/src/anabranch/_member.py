@@ -1,95 +1,139 @@
-"""A member of a consumer group. It holds one event at a time."""
+"""A member of a consumer group. One thread fetches events, and workers handle and settle them."""
 import secrets
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from contextvars import copy_context
+from dataclasses import replace
+from functools import partial
+from queue import SimpleQueue
 from typing import Any
 
+from ._calls import Calls, Method
 from ._errors import GroupRefused, Park, Refused, Unavailable
 from ._handler import Finisher, NotRun
+from ._nodes import Node
 from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 
 # Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members.
 PAUSE = 0.1
+# Most events that a node lets a member hold.
+HELD_MAX = 500
 
 
 class Member:
-    """`ask` makes one attempt of a call. After `stop`, a call is repeated for `timeout` at most."""
-
-    def __init__(
-        self, group: str, ask: Callable[[Any, Any], Any], stop: threading.Event, timeout: float, *, upcast: bool
-    ) -> None:
+    def __init__(self, group: str, calls: Calls, stop: threading.Event, *, at_once: int, upcast: bool) -> None:
         self._group = group
-        self._ask = ask
+        # A fetch may wait for a second.
+        self._calls = replace(calls, attempt_timeout=max(calls.attempt_timeout, 2))
         self._stop = stop
-        self._timeout = timeout
-        self._upcast = upcast
-        self._id = secrets.randbits(64)
-        self._number = 0
+        self._at_once = at_once
+        self._request = FetchRequest(group=group, member=secrets.randbits(64), upcast=upcast)
+        self._held: set[bytes] = set()
+        self._freed = threading.Condition()
+        # The credits bound this queue. None ends a worker.
+        self._waiting: SimpleQueue[Delivery | None] = SimpleQueue()
+        self._errors: list[BaseException] = []
 
     def run(self, handler: Callable[[Delivery], object]) -> None:
         """Handles and settles events until `stop`, and then leaves the group."""
+        work = partial(self._work, handler)
         try:
-            with closing(Finisher()) as finisher:
-                self._work(lambda delivery: finisher.finish(handler(delivery)))
-        except NotRun:
-            with suppress(Refused):
-                self._fetch(credits=0)
+            threads = [self._start(job) for job in [self._supply, *[work] * (self._at_once - 1)]]
+            work()
+            for thread in threads:
+                thread.join()
+        except BaseException as error:
+            # An interrupt does not wait for the other threads. They end by themselves.
+            self._errors.append(error)
+            with self._freed:
+                self._held.clear()
             raise
-        # A call without receipts gives back an event that came too late, or whose answer was lost.
-        self._repeat(lambda: self._fetch(credits=0))
+        if self._errors:
+            raise self._errors[0]
+
+    def _start(self, job: Callable[[], None]) -> threading.Thread:
+        def guarded() -> None:
+            try:
+                job()
+            except BaseException as error:
+                self._errors.append(error)
+
+        thread = threading.Thread(target=copy_context().run, args=[guarded], daemon=True)
+        thread.start()
+        return thread
+
+    def _is_ending(self) -> bool:
+        return self._stop.is_set() or bool(self._errors)
+
+    def _has_ended(self) -> bool:
+        return self._is_ending() and not self._held
+
+    def _credits(self) -> int:
+        return 0 if self._is_ending() else self._at_once - len(self._held)
+
+    def _supply(self) -> None:
+        """Fetches events. Without credits, a fetch tells the leader which events the member still holds."""
+        try:
+            while True:
+                with self._freed:
+                    self._freed.wait_for(lambda: self._credits() or self._has_ended(), PAUSE)
+                if self._has_ended():
+                    break
+                deliveries = self._fetch()
+                with self._freed:
+                    for each in deliveries:
+                        if each.receipt not in self._held and not self._is_ending():
+                            self._held.add(each.receipt)
+                            self._waiting.put(each)
+            # A call without receipts gives back an event that came too late, or whose answer was lost.
+            self._fetch()
+        finally:
+            for _ in range(self._at_once):
+                self._waiting.put(None)
 
     def _work(self, handler: Callable[[Delivery], object]) -> None:
-        while not self._stop.is_set():
-            deliveries = self._repeat(lambda: [] if self._stop.is_set() else self._fetch(credits=1))
-            if deliveries and not self._stop.is_set():
-                with self._holding(deliveries[0].receipt):
-                    request = SettleRequest(group=self._group, settlements=[_handle(handler, deliveries[0])])
+        with closing(Finisher()) as finisher:
+            while delivery := self._waiting.get():
+                try:
+                    settlement = _handle(lambda each: finisher.finish(handler(each)), delivery)
+                    request = SettleRequest(group=self._group, settlements=[settlement])
                     # This has no effect if a time-out or an append with `done` has ended the attempt.
-                    self._repeat(lambda: self._ask(lambda node: node.groups.Settle, request))
+                    self._repeat(lambda node: node.groups.Settle, request, self._is_ending)
+                except (NotRun, Refused) as error:
+                    self._errors.append(error)
+                finally:
+                    with self._freed:
+                        self._held.discard(delivery.receipt)
+                        self._freed.notify()
 
-    def _fetch(self, *, credits: int, held: Sequence[bytes] = ()) -> Sequence[Delivery]:
-        self._number += 1
-        request = FetchRequest(
-            group=self._group, member=self._id, number=self._number, held=held, credits=credits, at_once=credits == 0,
-            upcast=self._upcast,
-        )
+    def _fetch(self) -> Sequence[Delivery]:
         try:
-            return self._ask(lambda node: node.groups.Fetch, request).deliveries
+            return self._repeat(self._next_fetch, self._request, self._has_ended).deliveries
         except GroupRefused as error:
             if error.why != "FULL":
                 raise
             time.sleep(PAUSE)
             return []
 
-    @contextmanager
-    def _holding(self, receipt: bytes) -> Iterator[None]:
-        """Keeps telling the leader that this member holds an event."""
-        ended = threading.Event()
+    def _next_fetch(self, node: Node) -> Any:
+        """Brings the request up to date. Each attempt needs a new number."""
+        with self._freed:
+            self._request.number += 1
+            self._request.held[:] = self._held
+            self._request.credits = self._credits()
+            self._request.at_once = self._request.credits == 0
+        return node.groups.Fetch
 
-        def report() -> None:
-            while not ended.wait(PAUSE):
-                # If the failure lasts, the next call of `run` meets it too.
-                with suppress(Refused):
-                    self._fetch(credits=0, held=[receipt])
-
-        thread = threading.Thread(target=report, daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            # A late report would give back the next event.
-            thread.join()
-
-    def _repeat(self, call: Callable[[], Any]) -> Any:
-        deadline = time.monotonic() + self._timeout
+    def _repeat(self, method: Method, request: Any, gives_up: Callable[[], bool]) -> Any:
         while True:
+            attempts = self._calls.attempts()
+            attempts.pause_max = PAUSE
             try:
-                return call()
+                return self._calls.call(method, request, attempts)
             except Unavailable as error:
-                if self._stop.is_set() and time.monotonic() >= deadline:
+                if gives_up():
                     raise
                 time.sleep(max(PAUSE, error.refusal.overload.retry_after_ms / 1000))
 

@@ -88,6 +88,7 @@ class Batch:
     cursor: bytes  # place after the last of these events, valid in every region
     caught_up: bool  # sign that all existing events were delivered
     blocked_by: list[str]  # regions that the global order waits for
+    region: str = ""  # the client's name for the region that sent the batch
 
 
 @dataclass(frozen=True)
@@ -108,6 +109,7 @@ class Appended:
     position: int  # regional position of the first event
     regions: int  # number of regions that are known to hold the events
     repeated: bool  # true if an earlier attempt wrote the events
+    region: str = ""  # the client's name for the region that answered
 
 
 @dataclass(frozen=True, repr=False)

@@ -1,0 +1,136 @@
+"""Sends requests with the session, to as many nodes and regions as necessary."""
+import threading
+import time
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import grpc
+
+from ._attempts import Attempts
+from ._errors import AnabranchError, Unavailable
+from ._health import is_healthy
+from ._nodes import Node, Nodes
+from ._regions import Regions
+from ._session import Session
+from .v1.events_pb2 import ReadRequest
+
+Method = Callable[[Node], Any]
+# Time between two checks of the own region, and so the longest time that it may be behind when the client returns.
+CHECK_EVERY = 2
+
+
+@dataclass(frozen=True)
+class Calls:
+    """Without `attempts`, a request counts as a read that any region may answer."""
+
+    regions: Regions
+    session: Session
+    timeout: float
+    attempt_timeout: float
+
+    def attempts(self, *, only: Nodes | None = None, writes: bool = False, timeout: float | None = None) -> Attempts:
+        """Begins a call. If the client has moved, this also checks the own region, without putting the call at risk."""
+        if self.regions.present is not self.regions.own and self.regions.checking.get().acquire(blocking=False):
+            threading.Thread(target=self._return_if_healthy, daemon=True).start()
+        return Attempts(self.regions, self.timeout if timeout is None else timeout, only=only, writes=writes)
+
+    def tokens(self) -> list[bytes]:
+        return self.session.tokens(self._combine)
+
+    def write(self, method: Method, request: Any) -> Any:
+        """Makes a change in any region."""
+        return self.call(method, request, self.attempts(writes=True))
+
+    def write_here(self, method: Method, request: Any) -> Any:
+        """Makes a change in the own region."""
+        return self.call(method, request, self.attempts(only=self.regions.own, writes=True))
+
+    def call(self, method: Method, request: Any, attempts: Attempts | None = None) -> Any:
+        """Returns the answer to a request, and adds its token to the session."""
+        answer, tokens = self.ask(method, request, attempts)
+        self.session.add(answer.session_token, tokens)
+        return answer
+
+    def ask(self, method: Method, request: Any, attempts: Attempts | None = None) -> tuple[Any, list[bytes]]:
+        """Returns the answer to a request, and the session tokens that were sent with it."""
+        tokens = self.tokens()
+        if hasattr(request, "session_token"):
+            request.session_token = b"".join(tokens)
+        attempts = attempts or self.attempts()
+        attempts.restart()
+        while True:
+            try:
+                answer = method(attempts.node)(request, timeout=self.attempt_timeout)
+                attempts.answered()
+                return answer, tokens
+            except grpc.RpcError as error:
+                attempts.failed(error)
+
+    def stream(
+        self, method: Method, request: Any, attempts: Attempts, *, endless: bool = False
+    ) -> Generator[Any, None, None]:
+        """Yields answers. After a failure it sends `request` again, so the caller must keep its place there."""
+        tokens = self.tokens()
+        attempts.restart()
+        while True:
+            request.session_token = b"".join(tokens)
+            call = method(attempts.node)(request)
+            try:
+                if len(self.regions.all) > 1:
+                    self._await_acceptance(call)
+                for answer in _counted(call, attempts):
+                    if tokens != [answer.session_token]:
+                        self.session.add(answer.session_token, tokens)
+                        tokens = [answer.session_token]
+                    yield answer
+                if not endless:
+                    return
+                attempts.move_on(Unavailable("the node ended the call"))
+            except grpc.RpcError as error:
+                attempts.failed(error)
+            finally:
+                call.cancel()
+
+    def _await_acceptance(self, call: Any) -> None:
+        """Cancels a call to a silent node. Pings would notice it only when no time is left for another region."""
+        timer = threading.Timer(min(self.attempt_timeout, threading.TIMEOUT_MAX), call.cancel)
+        timer.start()
+        try:
+            call.initial_metadata()
+        finally:
+            timer.cancel()
+
+    def _combine(self, tokens: bytes, only: Nodes | None = None) -> bytes:
+        """Returns one token that covers several. A subscription at the end answers with one at once."""
+        request = ReadRequest(all={}, end={}, follow=True)
+        calls = replace(self, session=Session(tokens))
+        return next(calls.stream(lambda node: node.events.Read, request, self.attempts(only=only))).session_token
+
+    def _return_if_healthy(self) -> None:
+        own = self.regions.own
+        try:
+            # A closed connection raises ValueError.
+            with suppress(AnabranchError, ValueError):
+                seen = b"".join(self.tokens())
+                time.sleep(CHECK_EVERY)
+                # Only a node that holds the session answers this.
+                self._combine(seen, own)
+                if is_healthy(own.current, self.attempt_timeout):
+                    self.regions.present = own
+        finally:
+            self.regions.checking.get().release()
+
+
+def _counted(call: Any, attempts: Attempts) -> Generator[Any, None, None]:
+    """Yields the answers of one attempt. If there were any, the time limits begin anew at its end."""
+    answered = False
+    try:
+        for answer in call:
+            answered = True
+            attempts.answered()
+            yield answer
+    finally:
+        if answered:
+            attempts.restart()

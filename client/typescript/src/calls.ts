@@ -1,0 +1,147 @@
+// Sends requests with the session, to as many nodes and regions as necessary.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Metadata } from "@grpc/grpc-js";
+import { Attempts, type Policy } from "./attempts.js";
+import { Unavailable } from "./errors.js";
+import { isHealthy } from "./health.js";
+import { Events, type Method, unary } from "./nodes.js";
+import type { Regions } from "./regions.js";
+import { Session } from "./session.js";
+
+/** Time between two checks of the own region, and so the longest time that it may be behind when the client returns. */
+const CHECK_EVERY_MS = 2000;
+
+export type WithToken = { sessionToken: Buffer };
+/** Request, or a function that makes one for each attempt. */
+export type Request<R> = NoInfer<R> | (() => NoInfer<R>);
+
+/** Without `attempts`, a request counts as a read that any region may answer. */
+export class Calls {
+  constructor(
+    readonly regions: Regions,
+    readonly session: Session,
+    readonly timeoutMs: number,
+    readonly attemptTimeoutMs: number,
+  ) {}
+
+  with(changes: Partial<Calls>): Calls {
+    const { regions, session, timeoutMs, attemptTimeoutMs } = { ...this, ...changes };
+    return new Calls(regions, session, timeoutMs, attemptTimeoutMs);
+  }
+
+  withSession(token?: Uint8Array): Calls {
+    const session = new Session();
+    if (token) session.add(Buffer.from(token), []);
+    return this.with({ session });
+  }
+
+  /** Begins a call. If the client has moved, this also checks the own region, without putting the call at risk. */
+  attempts(policy: Partial<Policy> = {}): Attempts {
+    const { regions, timeoutMs } = this;
+    if (regions.present !== regions.own && !regions.checking) {
+      regions.checking = true;
+      this.returnIfHealthy().catch(() => {}).finally(() => (regions.checking = false));
+    }
+    return new Attempts(regions, { timeoutMs, ...policy });
+  }
+
+  tokens(): Promise<Buffer[]> {
+    return this.session.tokens((tokens) => this.combine(tokens));
+  }
+
+  /** Makes a change in any region. */
+  write<R, A extends WithToken>(method: Method<R, A>, request: Request<R>, metadata?: Metadata): Promise<A> {
+    return this.call(method, request, this.attempts({ writes: true }), metadata);
+  }
+
+  /** Makes a change in the own region. */
+  writeHere<R, A extends WithToken>(method: Method<R, A>, request: Request<R>): Promise<A> {
+    return this.call(method, request, this.attempts({ only: this.regions.own, writes: true }));
+  }
+
+  /** Returns the answer to a request, and adds its token to the session. */
+  async call<R, A extends WithToken>(
+    method: Method<R, A>, request: Request<R>, attempts?: Attempts, metadata?: Metadata,
+  ): Promise<A> {
+    const { answer, tokens } = await this.ask(method, request, attempts, metadata);
+    this.session.add(answer.sessionToken, tokens);
+    return answer;
+  }
+
+  /** Returns the answer to a request, and the session tokens that were sent with it. */
+  async ask<R, A>(
+    method: Method<R, A>, request: Request<R>, attempts = this.attempts(), metadata?: Metadata,
+  ): Promise<{ answer: A; tokens: Buffer[] }> {
+    const tokens = await this.tokens();
+    attempts.restart();
+    for (;;) {
+      const message = { ...(request instanceof Function ? request() : request), sessionToken: Buffer.concat(tokens) };
+      try {
+        const answer = await unary(attempts.node, method, message, this.attemptTimeoutMs, metadata);
+        attempts.answered();
+        return { answer, tokens };
+      } catch (error) {
+        await attempts.failed(error);
+      }
+    }
+  }
+
+  /** Yields answers. After a failure it calls `request` again, which must name the place to continue. */
+  async *stream<R, A extends WithToken>(
+    { path, requestSerialize, responseDeserialize }: Method<R, A>,
+    request: () => NoInfer<R>,
+    attempts: Attempts,
+    { endless = false } = {},
+  ): AsyncGenerator<A, void> {
+    let tokens = await this.tokens();
+    attempts.restart();
+    for (;;) {
+      const message = { ...request(), sessionToken: Buffer.concat(tokens) };
+      const call = attempts.node.makeServerStreamRequest(path, requestSerialize, responseDeserialize, message);
+      const { reads } = attempts.region;
+      reads.add(call);
+      // gRPC has no time limit for connecting, and its pings begin only afterwards.
+      const connecting = setTimeout(() => call.cancel(), this.attemptTimeoutMs);
+      call.on("metadata", () => clearTimeout(connecting));
+      let answered = false;
+      try {
+        for await (const answer of call as AsyncIterable<A>) {
+          answered = true;
+          attempts.answered();
+          if (!answer.sessionToken.equals(Buffer.concat(tokens))) {
+            this.session.add(answer.sessionToken, tokens);
+            tokens = [answer.sessionToken];
+          }
+          yield answer;
+        }
+        if (!endless) return;
+        if (answered) attempts.restart();
+        await attempts.moveOn(new Unavailable("the node ended the call", {}));
+      } catch (error) {
+        if (answered) attempts.restart();
+        await attempts.failed(error);
+      } finally {
+        clearTimeout(connecting);
+        reads.delete(call);
+        call.cancel();
+      }
+    }
+  }
+
+  /** Returns one token that covers several. A subscription at the end answers with one at once. */
+  private async combine(tokens: Buffer, policy?: Policy): Promise<Buffer> {
+    const request = () => ({ all: {}, end: {}, follow: true });
+    const frames = this.withSession(tokens).stream(Events.Read, request, this.attempts(policy));
+    for await (const frame of frames) return frame.sessionToken;
+    throw new Error("a subscription ended without an answer");
+  }
+
+  private async returnIfHealthy(): Promise<void> {
+    const { own } = this.regions;
+    const seen = Buffer.concat(await this.tokens());
+    await sleep(CHECK_EVERY_MS, undefined, { ref: false });
+    // Only a node that holds the session answers this. Further attempts would keep the process from ending.
+    await this.combine(seen, { only: own, timeoutMs: 0 });
+    if (await isHealthy(own.current, this.attemptTimeoutMs)) this.regions.present = own;
+  }
+}
