@@ -1,7 +1,7 @@
 // Checks of arguments. JavaScript has no compiler to catch a slip, and protobuf drops or converts what does not fit.
 import { inspect, types } from "node:util";
 import type {
-  AppendOptions, ClientOptions, ConsumeOptions, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
+  AppendOptions, ClientOptions, ConsumeOptions, Dot, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
 } from "./types.js";
 
 /** Check that throws a `TypeError` if the value does not fit. `name` says where the value stands. */
@@ -23,7 +23,7 @@ const object = is("a plain object", (value) => Object.prototype.toString.call(va
 const array = is("an array", Array.isArray);
 const flag = is("true or false", (value) => typeof value === "boolean");
 const count = is("a whole number from 0", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
-const time = is("a number of milliseconds", (value) => typeof value === "number" && value >= 0);
+export const time = is("a number of milliseconds", (value) => typeof value === "number" && value >= 0);
 export const text = is("a string", (value) => typeof value === "string");
 export const bytes = is("a Uint8Array", types.isUint8Array);
 export const callable = is("a function", (value) => typeof value === "function");
@@ -63,10 +63,20 @@ function selecting(check: Check): Check {
   };
 }
 
+/** Adds to `check` that the value names either a stream or a category. */
+function scoped(check: Check): Check {
+  return (name, value) => {
+    check(name, value);
+    const { stream, category } = value as Selection;
+    if ((stream == null) === (category == null)) throw new TypeError(`${name} must name either a stream or a category`);
+  };
+}
+
 const delivery = is("the delivery that a handler got", (value) => types.isUint8Array(Object(value).receipt));
 const metadata = each(object, text);
 const selection: Fields<Selection> = {
   stream: text, category: text, types: each(array, text), order: oneOf("regional", "global"), upcast: flag,
+  withConflicts: flag,
 };
 
 export const clientOptions = shape<ClientOptions>({
@@ -89,11 +99,19 @@ export const groupOptions = selecting(
 const atOnce = is("a whole number from 1 to 500", (n) => Number.isInteger(n) && Number(n) >= 1 && Number(n) <= 500);
 export const consumeOptions = shape<ConsumeOptions>({ upcast: flag, atOnce });
 export const aggregateOptions = shape({ final: flag });
+const conflicts = { stream: text, category: text, order: selection.order, openOnly: flag };
+export const conflictOptions = selecting(shape(conflicts));
+export const feedOptions = selecting(shape({ ...conflicts, cursor: bytes }));
+export const texts = each(array, text);
+export const dot = shape<Dot>(
+  { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
+);
+export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.
 const event: Fields<Event> = {
   stream: text, type: text, payload: bytes, metadata, id: text,
-  region: text, unixMs: count, revision: count, position: count, json: callable,
+  region: text, unixMs: count, revision: count, position: count, json: callable, dot, standing: text,
 };
 export const eventOptions = shape<Event>(event);
 export const events = each(array, shape<Event>(event, ["stream", "type"]));

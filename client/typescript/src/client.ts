@@ -4,6 +4,8 @@ import { Metadata } from "@grpc/grpc-js";
 import type { Attempts, Policy } from "./attempts.js";
 import { Calls } from "./calls.js";
 import * as check from "./checks.js";
+import { Classes } from "./classes.js";
+import { Conflicts, STANDINGS, toDot } from "./conflicts.js";
 import { RegionsShort } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
@@ -275,6 +277,16 @@ export class Client {
     } while (request.after);
   }
 
+  /** Returns the calls that list and resolve conflicts. */
+  conflicts(): Conflicts {
+    return new Conflicts(this.calls);
+  }
+
+  /** Returns the calls that manage the homes of categories. */
+  classes(): Classes {
+    return new Classes(this.calls);
+  }
+
   private using(calls: Calls): Client {
     return Object.assign(Object.create(Client.prototype), this, { calls });
   }
@@ -335,11 +347,12 @@ function toExpectation([stream, expected]: [string, Expected]): Expectation {
   throw new TypeError(`expectation ${expected} of ${stream} is not a revision, "no_stream" or "exists"`);
 }
 
-function toRequest({ stream, category, types, order, upcast }: Selection): ReadRequest {
+function toRequest({ stream, category, types, order, upcast, withConflicts }: Selection): ReadRequest {
   if (stream !== undefined && category !== undefined) throw new TypeError("name a stream or a category, not both");
   const all = stream === undefined && category === undefined ? {} : undefined;
   const filter = { types };
-  return { stream, category, all, filter, upcast, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
+  const named = order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL";
+  return { stream, category, all, filter, upcast, withConflicts, order: named };
 }
 
 function toEvent(wire: RecordedEvent__Output): Event {
@@ -347,7 +360,10 @@ function toEvent(wire: RecordedEvent__Output): Event {
   const id = wire.id.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   const position = wire.globalPosition ?? wire.position;
   const json = () => JSON.parse(payload.toString());
-  return { stream, type, payload, metadata, id, region: wire.dot!.origin!.region, unixMs, revision, position, json };
+  const dot = toDot(wire.dot!.origin!, wire.dot!.seq);
+  const read: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json };
+  if (wire.concurrency) read.standing = STANDINGS[wire.concurrency.standing];
+  return read;
 }
 
 function toAggregate({ stream, version, value, events, badEvents }: Aggregate__Output, token: Buffer): ExactAggregate {

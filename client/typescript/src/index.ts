@@ -1,4 +1,6 @@
 // Client of Anabranch, an event store that several regions write at once. Start with `Client`.
+export type { Classes } from "./classes.js";
 export { Client } from "./client.js";
+export type { ConflictOptions, Conflicts, EventRun, FoundConflict, Policy } from "./conflicts.js";
 export * from "./errors.js";
 export * from "./types.js";

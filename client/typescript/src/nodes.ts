@@ -6,6 +6,8 @@ import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.j
 import type { ClusterDefinition } from "./generated/anabranch/v1/Cluster.js";
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
+import type { ClassesDefinition } from "./generated/anabranch/v1/Classes.js";
+import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
@@ -23,6 +25,8 @@ export const Aggregates = proto["anabranch.v1.Aggregates"] as unknown as Aggrega
 export const Groups = proto["anabranch.v1.Groups"] as unknown as GroupsDefinition;
 export const Transactions = proto["anabranch.v1.Transactions"] as unknown as TransactionsDefinition;
 export const Cluster = proto["anabranch.v1.Cluster"] as unknown as ClusterDefinition;
+export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefinition;
+export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 
 const OPTIONS = {

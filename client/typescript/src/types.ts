@@ -2,10 +2,12 @@
 import * as check from "./checks.js";
 import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 
+export type { HomedCategory__Output as HomedCategory } from "./generated/anabranch/v1/HomedCategory.js";
 export type { Transaction__Output as Transaction } from "./generated/anabranch/v1/Transaction.js";
 
 /** Condition on a stream. A number is the revision of its last event. */
 export type Expected = number | "no_stream" | "exists";
+export type Scope = { stream: string } | { category: string };
 export type Comparison = "EQUAL" | "NOT_EQUAL" | "LESS" | "LESS_OR_EQUAL" | "GREATER" | "GREATER_OR_EQUAL";
 
 /** Contents of PEM files, for https addresses. */
@@ -65,6 +67,8 @@ export interface Selection {
   order?: "regional" | "global";
   /** True: old events come in the newest form of their schema. `types` selects by the stored type. */
   upcast?: boolean;
+  /** True: each event that has concurrent events has a `standing`. */
+  withConflicts?: boolean;
 }
 
 export interface ReadOptions extends Selection {
@@ -96,6 +100,17 @@ export function event(stream: string, type: string, data: unknown, more?: Pick<N
   return { stream, type, payload: Buffer.from(check.json("data", data)), metadata, id: more?.id };
 }
 
+/** Identity of an event: number `seq` among the events that one shard of a region wrote. */
+export interface Dot {
+  region: string;
+  incarnation: string;
+  shard: number;
+  seq: number;
+}
+
+/** Outcome for an event that has concurrent events. */
+export type Standing = "kept" | "won" | "lost" | "open";
+
 /** Event that was read. */
 export interface Event extends Required<NewEvent> {
   /** Region that wrote the event. */
@@ -105,6 +120,10 @@ export interface Event extends Required<NewEvent> {
   revision: number;
   /** Place in the order that was read. */
   position: number;
+  /** Set in every event from the store. */
+  dot?: Dot;
+  /** With `withConflicts`, if the event has concurrent events. */
+  standing?: Standing;
   /** Parses the payload as JSON. */
   json(): unknown;
 }

@@ -1,16 +1,21 @@
 """Client of Anabranch, an event store that several regions write at once. Start with `Client`."""
+from ._classes import Classes
 from ._client import Client
+from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
 from ._errors import (
     AnabranchError, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused, RegionsShort, Unavailable,
     Unknown, WriteLost,
 )
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls, event,
+    Aggregate, Appended, Batch, Comparison, Delivery, Dot, Event, Expected, Login, NewEvent, Order, RetryKey, Standing,
+    Tls, event,
 )
+from .v1.classes_pb2 import HomedCategory
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
-    "Aggregate", "AnabranchError", "Appended", "Batch", "Client", "Comparison", "Conflict", "Delivery", "Event",
-    "Expected", "Forgotten", "GroupRefused", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Refused",
-    "RegionsShort", "RetryKey", "Tls", "Transaction", "Unavailable", "Unknown", "WriteLost", "event",
+    "Aggregate", "AnabranchError", "Appended", "Batch", "Classes", "Client", "Comparison", "Conflict", "Conflicts",
+    "Delivery", "Dot", "Event", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory",
+    "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Policy", "Refused", "RegionsShort", "RetryKey",
+    "Standing", "Tls", "Transaction", "Unavailable", "Unknown", "WriteLost", "event",
 ]

@@ -17,6 +17,8 @@ import grpc
 from . import _cursors, _regions
 from ._attempts import Attempts, refusal_of
 from ._calls import Calls
+from ._classes import Classes
+from ._conflicts import STANDINGS, Conflicts, dot_of
 from ._errors import RegionsShort
 from ._member import HELD_MAX, Member
 from ._nodes import Nodes
@@ -192,14 +194,17 @@ class Client:
         backwards: bool = False,
         limit: int = 0,
         upcast: bool = False,
+        with_conflicts: bool = False,
     ) -> Generator[Event, None, None]:
         """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all.
 
         With `upcast`, old events come in the newest form of their schema. `types` selects by the stored type.
+        With `with_conflicts`, each event that has concurrent events has a `standing`.
         """
         request = _selection(stream, category, types, order)
         request.max_events = limit
         request.upcast = upcast
+        request.with_conflicts = with_conflicts
         if backwards:
             request.direction = events_pb2.DIRECTION_BACKWARDS
         if from_revision is not None:
@@ -232,6 +237,7 @@ class Client:
         order: Order = "regional",
         cursor: bytes | None = None,
         upcast: bool = False,
+        with_conflicts: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
@@ -241,6 +247,7 @@ class Client:
         selection = _cursors.describe(request.stream, request.category, request.filter.types)
         request.follow = True
         request.upcast = upcast
+        request.with_conflicts = with_conflicts
         if cursor:
             request.cursor = cursor
         attempts = self._calls.attempts(timeout=math.inf)
@@ -349,6 +356,14 @@ class Client:
                 return
             request.after = page.next
 
+    def conflicts(self) -> Conflicts:
+        """Returns the calls that list and resolve conflicts."""
+        return Conflicts(self._calls)
+
+    def classes(self) -> Classes:
+        """Returns the calls that manage the homes of categories."""
+        return Classes(self._calls)
+
     def _attempts(self, key: RetryKey, only: Nodes | None, timeout: float) -> Attempts:
         within = key._request.regions_deadline_ms / 1000
         attempts = self._calls.attempts(only=only, writes=True, timeout=timeout + within)
@@ -419,9 +434,11 @@ def _new_event(new: NewEvent) -> events_pb2.NewEvent:
 
 def _event(wire: events_pb2.RecordedEvent) -> Event:
     position = wire.global_position if wire.HasField("global_position") else wire.position
+    dot = dot_of(wire.dot.origin, wire.dot.seq)
+    standing = STANDINGS.get(wire.concurrency.standing) if wire.HasField("concurrency") else None
     return Event(
         wire.stream, wire.type, wire.payload, dict(wire.metadata), UUID(bytes=wire.id),
-        wire.dot.origin.region, wire.unix_ms, wire.revision, position,
+        dot.region, wire.unix_ms, wire.revision, position, dot, standing,
     )
 
 

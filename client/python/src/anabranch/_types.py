@@ -12,6 +12,8 @@ from .v1 import events_pb2
 # Condition on a stream. A number is the revision of its last event.
 Expected = int | Literal["no_stream", "exists"]
 Order = Literal["regional", "global"]
+# Outcome for an event that has concurrent events.
+Standing = Literal["kept", "won", "lost", "open"]
 Comparison = Literal["EQUAL", "NOT_EQUAL", "LESS", "LESS_OR_EQUAL", "GREATER", "GREATER_OR_EQUAL"]
 
 
@@ -62,6 +64,16 @@ def event(
 
 
 @dataclass(frozen=True)
+class Dot:
+    """Identity of an event: number `seq` among the events that one shard of a region wrote."""
+
+    region: str
+    incarnation: bytes
+    shard: int
+    seq: int
+
+
+@dataclass(frozen=True)
 class Event:
     """Event that was read."""
 
@@ -74,6 +86,8 @@ class Event:
     unix_ms: int
     revision: int  # place in the stream, from 0, in the region that was read
     position: int  # place in the order that was read
+    dot: Dot | None = field(default=None, compare=False, repr=False)  # set in every event from the store
+    standing: Standing | None = None  # with `with_conflicts`, if the event has concurrent events
 
     def json(self) -> Any:
         """Parses the payload as JSON."""
