@@ -19,10 +19,10 @@ function is(wanted: string, fits: (value: unknown) => boolean): Check {
 
 const oneOf = (...words: unknown[]): Check => is(`one of ${words.join(", ")}`, (value) => words.includes(value));
 const anything: Check = () => {};
-const object = is("a plain object", (value) => Object.prototype.toString.call(value) === "[object Object]");
+export const object = is("a plain object", (value) => Object.prototype.toString.call(value) === "[object Object]");
 const array = is("an array", Array.isArray);
 const flag = is("true or false", (value) => typeof value === "boolean");
-const count = is("a whole number from 0", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
+export const count = is("a whole number from 0", (value) => Number.isSafeInteger(value) && Number(value) >= 0);
 export const time = is("a number of milliseconds", (value) => typeof value === "number" && value >= 0);
 export const text = is("a string", (value) => typeof value === "string");
 export const bytes = is("a Uint8Array", types.isUint8Array);
@@ -86,7 +86,7 @@ export const clientOptions = shape<ClientOptions>({
 });
 export const appendOptions = shape<AppendOptions>({
   expect: object, done: delivery, regions: count, regionsWithinMs: time, firstSentMsAgo: time, timeoutMs: time,
-  expectElsewhere: flag, retryElsewhere: flag,
+  expectElsewhere: flag, retryElsewhere: flag, ownRightsOnly: flag,
 });
 export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(
@@ -106,14 +106,15 @@ export const texts = each(array, text);
 export const dot = shape<Dot>(
   { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
 );
+export const retentionRule = scoped(shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count }));
 export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.
 const event: Fields<Event> = {
   stream: text, type: text, payload: bytes, metadata, id: text,
-  region: text, unixMs: count, revision: count, position: count, json: callable, dot, standing: text,
+  region: text, unixMs: count, revision: count, position: count, json: callable, dot, standing: text, isForgotten: flag,
 };
-export const eventOptions = shape<Event>(event);
+export const eventOptions = shape({ ...event, subject: text });
 export const events = each(array, shape<Event>(event, ["stream", "type"]));
 
 const losses = [types.isPromise, types.isMap, types.isSet, types.isAnyArrayBuffer, types.isDataView, types.isGeneratorObject];

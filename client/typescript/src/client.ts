@@ -13,18 +13,20 @@ import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
 import { Member } from "./member.js";
-import { Aggregates, Events, Groups, refusalOf, Transactions, unary } from "./nodes.js";
+import { Aggregates, Events, Groups, refusalOf, Retention, Transactions, unary } from "./nodes.js";
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
-  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, Delivery, Event, ExactAggregate, Expected,
-  FollowOptions, GroupOptions, NewEvent, ReadOptions, RetryKey, Selection, Transaction,
+  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, Delivery, Erasure, Event, ExactAggregate,
+  Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions, RetentionRule, RetryKey, Selection, Transaction,
 } from "./types.js";
 
 /** Subscriptions that cursors came from. A savepoint records that, so that no other group begins there. */
 const selections = new WeakMap<Uint8Array, Buffer>();
 /** Largest selection that is sent. Proxies refuse large headers. */
 const SELECTION_BYTES = 4096;
+/** Longest time that a node waits for other regions to confirm an erasure. */
+const ERASURE_WITHIN_MS = 6000;
 
 /** Client of a region and its fallback regions. Calls may run at the same time. */
 export class Client {
@@ -79,6 +81,7 @@ export class Client {
       regionsDeadlineMs: regions > 1 ? Math.max(1, regionsWithinMs) : 0,
       sessionToken: Buffer.concat(tokens),
       firstSentMsAgo,
+      ownRightsOnly: options.ownRightsOnly,
     };
     const { own } = this.calls.regions;
     const { expectElsewhere, retryElsewhere } = options;
@@ -243,6 +246,15 @@ export class Client {
     return { stream, type, payload, metadata };
   }
 
+  /** Prepares operations and appends their event. */
+  async operate(
+    stream: string, operations: object[], options: AppendOptions & { observed?: Uint8Array } = {},
+  ): Promise<Appended> {
+    check.object("options", options);
+    const { observed, ...rest } = options;
+    return this.append([await this.prepare(stream, operations, observed)], rest);
+  }
+
   /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
   async aggregate(stream: string, options: { final?: boolean } = {}): Promise<ExactAggregate> {
     check.aggregateOptions("options", options);
@@ -275,6 +287,51 @@ export class Client {
       yield* answer.aggregates.map((each) => toAggregate(each, answer.sessionToken));
       request.after = answer.next;
     } while (request.after);
+  }
+
+  /** Deletes the events of a stream that the region holds, by appending a marker. */
+  delete(stream: string, options?: AppendOptions): Promise<Appended> {
+    return this.append([{ stream, type: "$stream-deleted" }], options);
+  }
+
+  /** Does as `delete`. Later appends throw `Refused` with the reason `tombstoned`. */
+  tombstone(stream: string, options?: AppendOptions): Promise<Appended> {
+    return this.append([{ stream, type: "$stream-tombstoned" }], options);
+  }
+
+  /** Deletes the events of a stream before a revision of the client's own region. */
+  async truncate(stream: string, before: number): Promise<void> {
+    check.count("before", before);
+    await this.calls.writeHere(Retention.Truncate, { stream, before });
+  }
+
+  /** Replaces the rule of a stream or a category. */
+  async setRetention(rule: RetentionRule): Promise<void> {
+    check.retentionRule("rule", rule);
+    await this.calls.write(Retention.SetRule, { rule });
+  }
+
+  /** Returns the rules of retention that apply. */
+  async retention(): Promise<RetentionRule[]> {
+    const { answer } = await this.calls.ask(Retention.ListRules, {});
+    return answer.rules.map(({ stream, category, maxEvents, maxAgeMs }) => ({
+      ...(stream ? { stream } : { category: category! }), maxEvents, maxAgeMs,
+    }));
+  }
+
+  /** Makes every node destroy the keys of a subject, for good. It may be repeated. */
+  async forget(subject: string, options?: AppendOptions): Promise<Appended> {
+    check.text("subject", subject);
+    return this.append([{ stream: `$forgotten-${subject}`, type: "SubjectForgotten" }], options);
+  }
+
+  /** Returns the streams of a subject, and the nodes that have and have not destroyed its keys. */
+  async erasure(subject: string): Promise<Erasure> {
+    const calls = this.calls.with({
+      timeoutMs: this.calls.timeoutMs + ERASURE_WITHIN_MS,
+      attemptTimeoutMs: this.calls.attemptTimeoutMs + ERASURE_WITHIN_MS,
+    });
+    return (await calls.ask(Retention.Erasure, { subject })).answer;
   }
 
   /** Returns the calls that list and resolve conflicts. */
@@ -363,6 +420,7 @@ function toEvent(wire: RecordedEvent__Output): Event {
   const dot = toDot(wire.dot!.origin!, wire.dot!.seq);
   const read: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json };
   if (wire.concurrency) read.standing = STANDINGS[wire.concurrency.standing];
+  if ("$forgotten" in metadata) read.isForgotten = true;
   return read;
 }
 

@@ -8,6 +8,7 @@ import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
 import type { ClassesDefinition } from "./generated/anabranch/v1/Classes.js";
 import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
+import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
@@ -27,6 +28,7 @@ export const Transactions = proto["anabranch.v1.Transactions"] as unknown as Tra
 export const Cluster = proto["anabranch.v1.Cluster"] as unknown as ClusterDefinition;
 export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefinition;
 export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
+export const Retention = proto["anabranch.v1.Retention"] as unknown as RetentionDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 
 const OPTIONS = {

@@ -2,12 +2,15 @@
 import * as check from "./checks.js";
 import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 
+export type { ErasureResponse__Output as Erasure } from "./generated/anabranch/v1/ErasureResponse.js";
 export type { HomedCategory__Output as HomedCategory } from "./generated/anabranch/v1/HomedCategory.js";
 export type { Transaction__Output as Transaction } from "./generated/anabranch/v1/Transaction.js";
 
 /** Condition on a stream. A number is the revision of its last event. */
 export type Expected = number | "no_stream" | "exists";
 export type Scope = { stream: string } | { category: string };
+/** Limits for each stream. A rule without limits keeps all events. */
+export type RetentionRule = Scope & { maxEvents?: number; maxAgeMs?: number };
 export type Comparison = "EQUAL" | "NOT_EQUAL" | "LESS" | "LESS_OR_EQUAL" | "GREATER" | "GREATER_OR_EQUAL";
 
 /** Contents of PEM files, for https addresses. */
@@ -56,6 +59,8 @@ export interface AppendOptions {
   expectElsewhere?: boolean;
   /** True: an append that may have been written can move to a fallback region. It may then be written twice. */
   retryElsewhere?: boolean;
+  /** True: a bounded counter does not ask other regions for more rights. */
+  ownRightsOnly?: boolean;
 }
 
 /** Events of a stream, of a category, or else of all streams. */
@@ -93,10 +98,17 @@ export interface NewEvent {
   id?: string;
 }
 
-/** Returns an event with `data` as its JSON payload. */
-export function event(stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata">): NewEvent {
+/** Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload. */
+export function event(
+  stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata"> & { subject?: string },
+): NewEvent {
   if (more != null) check.eventOptions("more", more);
-  const metadata = { "content-type": "application/json", ...more?.metadata };
+  const metadata: Record<string, string> = { "content-type": "application/json", ...more?.metadata };
+  if (more && "subject" in more) {
+    // A subject that is missing by mistake would store a payload that cannot be erased.
+    check.text("more.subject", more.subject);
+    metadata.$subject = more.subject!;
+  }
   return { stream, type, payload: Buffer.from(check.json("data", data)), metadata, id: more?.id };
 }
 
@@ -124,6 +136,8 @@ export interface Event extends Required<NewEvent> {
   dot?: Dot;
   /** With `withConflicts`, if the event has concurrent events. */
   standing?: Standing;
+  /** True if the payload is empty because its subject is forgotten. */
+  isForgotten?: boolean;
   /** Parses the payload as JSON. */
   json(): unknown;
 }

@@ -11,11 +11,14 @@ from ._types import (
     Tls, event,
 )
 from .v1.classes_pb2 import HomedCategory
+from .v1.retention_pb2 import ErasureResponse as Erasure
+from .v1.retention_pb2 import RetentionRule
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
     "Aggregate", "AnabranchError", "Appended", "Batch", "Classes", "Client", "Comparison", "Conflict", "Conflicts",
-    "Delivery", "Dot", "Event", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory",
-    "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Policy", "Refused", "RegionsShort", "RetryKey",
-    "Standing", "Tls", "Transaction", "Unavailable", "Unknown", "WriteLost", "event",
+    "Delivery", "Dot", "Erasure", "Event", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused",
+    "HomedCategory", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Policy", "Refused",
+    "RegionsShort", "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction", "Unavailable", "Unknown",
+    "WriteLost", "event",
 ]

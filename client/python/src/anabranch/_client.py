@@ -27,10 +27,12 @@ from ._session import Session
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
 )
-from .v1 import aggregates_pb2, events_pb2, groups_pb2, transactions_pb2
+from .v1 import aggregates_pb2, events_pb2, groups_pb2, retention_pb2, transactions_pb2
 
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
 _OMITTED: Any = object()
+# Longest time that a node waits for other regions to confirm an erasure.
+_ERASURE_WITHIN = 6
 
 
 class Client:
@@ -96,6 +98,7 @@ class Client:
         timeout: float | None = None,
         expect_elsewhere: bool = False,
         retry_elsewhere: bool = False,
+        own_rights_only: bool = False,
     ) -> Appended:
         """Writes all events or none. Raises `Refused`, `Unknown` or `RegionsShort`.
 
@@ -107,6 +110,8 @@ class Client:
 
         An append with a condition moves to a fallback region only with `expect_elsewhere`. Two regions may then accept
         the same revision. One that may have been written moves only with `retry_elsewhere`, and may be written twice.
+
+        With `own_rights_only`, a bounded counter does not ask other regions for more rights.
         """
         if expect is not None and not isinstance(expect, Mapping):
             raise TypeError(f"expect must map streams to conditions, such as {{'order-1': 0}}, not {expect!r}")
@@ -126,6 +131,7 @@ class Client:
             regions_deadline_ms=max(1, _ms(regions_within)) if regions > 1 else 0,
             session_token=b"".join(tokens),
             first_sent_ms_ago=_ms(first_sent_ago),
+            own_rights_only=own_rights_only,
         )
         own = self._calls.regions.own
         stays = (_has_condition(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
@@ -321,6 +327,12 @@ class Client:
         answer, _ = self._calls.ask(lambda node: node.aggregates.Prepare, request)
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
 
+    def operate(
+        self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"", **options: Any
+    ) -> Appended:
+        """Prepares operations and appends their event. `options` are those of `append`."""
+        return self.append([self.prepare(stream, operations, observed=observed)], **options)
+
     def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
         """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order."""
         request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final)
@@ -355,6 +367,52 @@ class Client:
             if not page.next:
                 return
             request.after = page.next
+
+    def delete(self, stream: str, **options: Any) -> Appended:
+        """Deletes the events of a stream that the region holds, by appending a marker with the options of `append`."""
+        return self.append([NewEvent(stream, "$stream-deleted")], **options)
+
+    def tombstone(self, stream: str, **options: Any) -> Appended:
+        """Does as `delete`. Later appends raise `Refused` with the reason `tombstoned`."""
+        return self.append([NewEvent(stream, "$stream-tombstoned")], **options)
+
+    def truncate(self, stream: str, before: int) -> None:
+        """Deletes the events of a stream before a revision of the client's own region."""
+        if type(before) is not int:
+            raise TypeError(f"before must be a revision, not {before!r}")
+        request = retention_pb2.TruncateRequest(stream=stream, before=before)
+        self._calls.write_here(lambda node: node.retention.Truncate, request)
+
+    def set_retention(
+        self, *, stream: str | None = None, category: str | None = None, max_events: int | None = None,
+        max_age: float | None = None,
+    ) -> None:
+        """Replaces the rule of a stream or a category. A rule without limits keeps all events."""
+        if (category is None) == (stream is None):
+            raise TypeError("name either a stream or a category")
+        if max_age is not None and (type(max_age) not in (int, float) or not max_age > 0):
+            raise ValueError(f"max_age must be a positive number of seconds, not {max_age!r}")
+        age = None if max_age is None else _ms(max_age)
+        rule = retention_pb2.RetentionRule(stream=stream, category=category, max_events=max_events, max_age_ms=age)
+        self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
+
+    def retention(self) -> list[retention_pb2.RetentionRule]:
+        """Returns the rules of retention that apply."""
+        answer, _ = self._calls.ask(lambda node: node.retention.ListRules, retention_pb2.ListRulesRequest())
+        return list(answer.rules)
+
+    def forget(self, subject: str, **options: Any) -> Appended:
+        """Makes every node destroy the keys of a subject, for good. `options` are those of `append`."""
+        if not isinstance(subject, str):
+            raise TypeError(f"subject must be a string, not {subject!r}")
+        return self.append([NewEvent(f"$forgotten-{subject}", "SubjectForgotten")], **options)
+
+    def erasure(self, subject: str) -> retention_pb2.ErasureResponse:
+        """Returns the streams of a subject, and the nodes that have and have not destroyed its keys."""
+        calls = replace(self._calls, attempt_timeout=self._calls.attempt_timeout + _ERASURE_WITHIN)
+        attempts = calls.attempts(timeout=calls.timeout + _ERASURE_WITHIN)
+        request = retention_pb2.ErasureRequest(subject=subject)
+        return calls.ask(lambda node: node.retention.Erasure, request, attempts)[0]
 
     def conflicts(self) -> Conflicts:
         """Returns the calls that list and resolve conflicts."""

@@ -11,6 +11,7 @@ from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
 from .v1.classes_pb2_grpc import ClassesStub
 from .v1.conflicts_pb2_grpc import ConflictsStub
+from .v1.retention_pb2_grpc import RetentionStub
 from .v1.transactions_pb2_grpc import TransactionsStub
 
 OPTIONS = [
@@ -46,6 +47,7 @@ class Node:
         self.cluster = ClusterStub(self.channel)
         self.classes = ClassesStub(self.channel)
         self.conflicts = ConflictsStub(self.channel)
+        self.retention = RetentionStub(self.channel)
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():

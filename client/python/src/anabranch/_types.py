@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
+from types import EllipsisType
 from typing import Any, Literal
 from uuid import UUID
 
@@ -56,9 +57,15 @@ class NewEvent:
 
 
 def event(
-    stream: str, type: str, data: Any, *, metadata: Mapping[str, str] | None = None, id: UUID | None = None
+    stream: str, type: str, data: Any, *, metadata: Mapping[str, str] | None = None, id: UUID | None = None,
+    subject: str | EllipsisType = ...,
 ) -> NewEvent:
-    """Returns an event with `data` as its JSON payload."""
+    """Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload."""
+    if subject is not ...:
+        # A subject that is missing by mistake would store a payload that cannot be erased.
+        if not isinstance(subject, str):
+            raise TypeError(f"subject must be a string, not {subject!r}")
+        metadata = {**(metadata or {}), "$subject": subject}
     payload = json.dumps(data, separators=(",", ":"), allow_nan=False).encode()
     return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id)
 
@@ -88,6 +95,11 @@ class Event:
     position: int  # place in the order that was read
     dot: Dot | None = field(default=None, compare=False, repr=False)  # set in every event from the store
     standing: Standing | None = None  # with `with_conflicts`, if the event has concurrent events
+
+    @property
+    def is_forgotten(self) -> bool:
+        """True if the payload is empty because its subject is forgotten."""
+        return "$forgotten" in self.metadata
 
     def json(self) -> Any:
         """Parses the payload as JSON."""
