@@ -86,13 +86,13 @@ export class Calls {
     }
   }
 
-  /** Yields answers. After a failure it calls `request` again, which must name the place to continue. */
-  async *stream<R, A extends WithToken>(
+  /** Yields answers. After a failure it yields `gap`, if given, and calls `request` for the place to continue. */
+  async *stream<R, A extends WithToken, Gap = never>(
     { path, requestSerialize, responseDeserialize }: Method<R, A>,
     request: () => NoInfer<R>,
     attempts: Attempts,
-    { endless = false } = {},
-  ): AsyncGenerator<A, void> {
+    { endless, gap }: { endless?: true; gap?: Gap } = {},
+  ): AsyncGenerator<A | Gap, void> {
     let tokens = await this.tokens();
     attempts.restart();
     for (;;) {
@@ -112,7 +112,7 @@ export class Calls {
             this.session.add(answer.sessionToken, tokens);
             tokens = [answer.sessionToken];
           }
-          yield answer;
+          yield answer as Awaited<A>;
         }
         if (!endless) return;
         if (answered) attempts.restart();
@@ -125,6 +125,7 @@ export class Calls {
         reads.delete(call);
         call.cancel();
       }
+      if (gap !== undefined) yield gap;
     }
   }
 

@@ -92,7 +92,7 @@ export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(
   shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),
 );
-export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes }));
+export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes, withHealth: flag }));
 export const groupOptions = selecting(
   shape<GroupOptions>({ category: text, regional: flag, timeoutMs: time, attempts: count, home: text }),
 );

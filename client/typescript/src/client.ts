@@ -12,6 +12,7 @@ import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResp
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
 import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
+import { Health } from "./health.js";
 import { Member } from "./member.js";
 import { Aggregates, Events, Groups, refusalOf, Retention, Transactions, unary } from "./nodes.js";
 import { connect } from "./regions.js";
@@ -181,12 +182,17 @@ export class Client {
     let cursor = options.cursor ?? new Uint8Array();
     const request = () => ({ ...selection, follow: true, cursor: cursor.length > 0 ? cursor : undefined });
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
-    for await (const frame of this.calls.stream(Events.Read, request, attempts, { endless: true })) {
-      if (frame.cursor.length > 0) cursor = frame.cursor;
+    const health = new Health();
+    const gap = options.withHealth ? null : undefined;
+    for await (const frame of this.calls.stream(Events.Read, request, attempts, { endless: true, gap })) {
+      if (!frame) health.lost(attempts.failure?.message || "no node answers");
+      else if (options.withHealth) await health.refresh(attempts.node);
+      if (frame?.cursor.length) cursor = frame.cursor;
       selections.set(cursor, described);
-      const events = frame.batch?.events.map(toEvent) ?? [];
-      const blockedBy = frame.heartbeat?.blockedBy ?? [];
-      yield { events, cursor, caughtUp: frame.frame === "caughtUp", blockedBy, ...regionOf(attempts) };
+      const events = frame?.batch?.events.map(toEvent) ?? [];
+      const blockedBy = frame?.heartbeat?.blockedBy ?? [];
+      const caughtUp = frame?.frame === "caughtUp";
+      yield { events, cursor, caughtUp, blockedBy, ...regionOf(attempts), ...health.state };
     }
   }
 

@@ -2,6 +2,10 @@
 import { type Client as Node, Metadata } from "@grpc/grpc-js";
 import type { StatusResponse__Output as Status } from "./generated/anabranch/v1/StatusResponse.js";
 import { Cluster, unary } from "./nodes.js";
+import type { Batch } from "./types.js";
+
+/** Least time between two questions of a subscription, and the longest wait for an answer. */
+const ASK_EVERY_MS = 1000;
 
 async function statusOf(node: Node, timeoutMs: number): Promise<Status> {
   let status = await unary(node, Cluster.Status, {}, timeoutMs);
@@ -19,4 +23,26 @@ async function statusOf(node: Node, timeoutMs: number): Promise<Status> {
 export async function isHealthy(node: Node, timeoutMs: number): Promise<boolean> {
   const { region, regions } = await statusOf(node, timeoutMs);
   return regions.some((each) => each.region === region && each.part === "member" && !each.held);
+}
+
+/** Links of the region that a subscription reads. If they are unknown, `problem` says why. */
+export class Health {
+  state: Pick<Batch, "cutOffFrom" | "problem"> = {};
+  private due = -Infinity;
+
+  lost(problem: string): void {
+    this.state = { cutOffFrom: [], problem };
+    this.due = -Infinity;
+  }
+
+  async refresh(node: Node): Promise<void> {
+    if (performance.now() < this.due) return;
+    try {
+      const { regions } = await statusOf(node, ASK_EVERY_MS);
+      this.state = { cutOffFrom: regions.filter((each) => each.link === "down").map((each) => each.region).sort() };
+    } catch (error) {
+      this.lost((error as Error).message);
+    }
+    this.due = performance.now() + ASK_EVERY_MS;
+  }
 }

@@ -86,6 +86,8 @@ export interface ReadOptions extends Selection {
 export interface FollowOptions extends Selection {
   /** Cursor of a batch. Use it only with the selection that it came from. */
   cursor?: Uint8Array;
+  /** True: batches tell if the region is cut off. Empty ones then also come while no node answers. */
+  withHealth?: boolean;
 }
 
 /** Event to append. `event` makes one with a JSON payload. */
@@ -153,6 +155,10 @@ export interface Batch {
   blockedBy: string[];
   /** The client's name for the region that sent the batch, if it has one. */
   region?: string;
+  /** With `withHealth`: regions whose events do not arrive. */
+  cutOffFrom?: string[];
+  /** With `withHealth`: reason why no node or no leader answers. */
+  problem?: string;
 }
 
 export interface GroupOptions {

@@ -69,9 +69,12 @@ class Calls:
                 attempts.failed(error)
 
     def stream(
-        self, method: Method, request: Any, attempts: Attempts, *, endless: bool = False
+        self, method: Method, request: Any, attempts: Attempts, *, endless: bool = False, gaps: bool = False
     ) -> Generator[Any, None, None]:
-        """Yields answers. After a failure it sends `request` again, so the caller must keep its place there."""
+        """Yields answers. After a failure it sends `request` again, so the caller must keep its place there.
+
+        With `gaps`, it also yields None after each failure.
+        """
         tokens = self.tokens()
         attempts.restart()
         while True:
@@ -92,6 +95,8 @@ class Calls:
                 attempts.failed(error)
             finally:
                 call.cancel()
+            if gaps:
+                yield None
 
     def _await_acceptance(self, call: Any) -> None:
         """Cancels a call to a silent node. Pings would notice it only when no time is left for another region."""

@@ -20,6 +20,7 @@ from ._calls import Calls
 from ._classes import Classes
 from ._conflicts import STANDINGS, Conflicts, dot_of
 from ._errors import RegionsShort
+from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Nodes
 from ._process import PerProcess
@@ -244,10 +245,13 @@ class Client:
         cursor: bytes | None = None,
         upcast: bool = False,
         with_conflicts: bool = False,
+        with_health: bool = False,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
         Use a cursor only with the stream, category, types and order that it came from.
+
+        With `with_health`, batches tell if the region is cut off. Empty ones then also come while no node answers.
         """
         request = _selection(stream, category, types, order)
         selection = _cursors.describe(request.stream, request.category, request.filter.types)
@@ -257,13 +261,22 @@ class Client:
         if cursor:
             request.cursor = cursor
         attempts = self._calls.attempts(timeout=math.inf)
-        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts, endless=True):
+        health = Health()
+        frames = self._calls.stream(lambda node: node.events.Read, request, attempts, endless=True, gaps=with_health)
+        for frame in frames:
+            if frame is None:
+                health.lost(str(attempts.failure))
+                frame = events_pb2.ReadResponse()
+            elif with_health:
+                health.refresh(attempts.node)
             if frame.cursor:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
             cursor = _cursors.remember(request.cursor, selection)
-            blocked_by = list(frame.heartbeat.blocked_by)
-            yield Batch(events, cursor, frame.HasField("caught_up"), blocked_by, attempts.region.name)
+            yield Batch(
+                events, cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by), attempts.region.name,
+                list(health.cut_off_from), health.problem,
+            )
 
     def save(self, name: str, cursor: bytes) -> None:
         """Saves a cursor under a name, for all regions. It replaces an earlier one of that name."""

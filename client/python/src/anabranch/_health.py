@@ -1,9 +1,15 @@
 """The state of a region, as its leader sees it."""
+import math
+import time
+
 import grpc
 
 from ._errors import Unavailable
 from ._nodes import Node
 from .v1.cluster_pb2 import StatusRequest, StatusResponse
+
+# Least time between two questions of a subscription, and the longest wait for an answer.
+ASK_EVERY = 1
 
 
 def _status(node: Node, timeout: float) -> StatusResponse:
@@ -24,3 +30,25 @@ def is_healthy(node: Node, timeout: float) -> bool:
     """Returns true if the node's region accepts appends and follows the global order. Raises `Unavailable`."""
     status = _status(node, timeout)
     return any(each.region == status.region and each.part == "member" and not each.held for each in status.regions)
+
+
+class Health:
+    """Links of the region that a subscription reads. If they are unknown, `problem` says why."""
+
+    def __init__(self) -> None:
+        self.lost("")
+
+    def lost(self, problem: str) -> None:
+        self.cut_off_from: list[str] = []
+        self.problem = problem
+        self._due = -math.inf
+
+    def refresh(self, node: Node) -> None:
+        if time.monotonic() < self._due:
+            return
+        try:
+            self.cut_off_from = sorted(each.region for each in _status(node, ASK_EVERY).regions if each.link == "down")
+            self.problem = ""
+        except Unavailable as error:
+            self.lost(str(error))
+        self._due = time.monotonic() + ASK_EVERY

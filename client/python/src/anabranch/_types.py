@@ -115,6 +115,8 @@ class Batch:
     caught_up: bool  # sign that all existing events were delivered
     blocked_by: list[str]  # regions that the global order waits for
     region: str = ""  # the client's name for the region that sent the batch
+    cut_off_from: list[str] = field(default_factory=list)  # with `with_health`: regions whose events do not arrive
+    problem: str = ""  # with `with_health`: reason why no node or no leader answers
 
 
 @dataclass(frozen=True)
