@@ -18,9 +18,11 @@ import { Aggregates, Events, Groups, refusalOf, Retention, Transactions, unary }
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
-  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, Delivery, Erasure, Event, ExactAggregate,
-  Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions, RetentionRule, RetryKey, Selection, Transaction,
+  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, Decide, Delivery, Erasure, Event,
+  ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions, RetentionRule, RetryKey, Selection,
+  Transaction, UpdateOptions,
 } from "./types.js";
+import { update } from "./update.js";
 
 /** Subscriptions that cursors came from. A savepoint records that, so that no other group begins there. */
 const selections = new WeakMap<Uint8Array, Buffer>();
@@ -110,6 +112,14 @@ export class Client {
     attempts.inDoubt = true;
     attempts.mayMove = Boolean(options.retryElsewhere) && !key.request.expectations?.length;
     return this.send(key, [], timeoutMs, attempts);
+  }
+
+  /**
+   * Reads a stream, and appends the events that `decide` returns for it. Returns null if there are none.
+   * If the stream has changed in between, this begins again. After the time-out it throws `Conflict`.
+   */
+  update(stream: string, decide: Decide, options: UpdateOptions = {}): Promise<Appended | null> {
+    return update(this, this.calls, stream, decide, options);
   }
 
   /**

@@ -63,6 +63,10 @@ export interface AppendOptions {
   ownRightsOnly?: boolean;
 }
 
+/** Function that takes the events of a stream, and returns those to append. It may be called several times. */
+export type Decide = (history: Event[]) => NewEvent[] | Promise<NewEvent[]>;
+export type UpdateOptions = Omit<AppendOptions, "expect"> & Pick<Selection, "upcast">;
+
 /** Events of a stream, of a category, or else of all streams. */
 export interface Selection {
   stream?: string;

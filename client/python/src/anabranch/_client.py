@@ -28,6 +28,7 @@ from ._session import Session
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
 )
+from ._update import Update
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, retention_pb2, transactions_pb2
 
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
@@ -157,6 +158,19 @@ class Client:
         attempts.in_doubt = True
         attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _has_condition(key._request)
         return self._send(key, [], self._calls.timeout, attempts)
+
+    def update(
+        self, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *, upcast: bool = False, **options: Any
+    ) -> Appended | None:
+        """Reads a stream, and appends the events that `decide` returns for it. Returns None if there are none.
+
+        If the stream has changed in between, this begins again. After the time-out it raises `Conflict`.
+        `options` are those of `append`.
+        """
+        update = Update(self, stream, upcast, options)
+        while not update.is_done:
+            update.append(decide(update.read()))
+        return update.appended
 
     def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
         """Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
