@@ -1,4 +1,5 @@
 """Client of Anabranch, an event store that several regions write at once. Start with `Client`."""
+from ._asyncio import AsyncClasses, AsyncClient, AsyncConflicts
 from ._classes import Classes
 from ._client import Client
 from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
@@ -16,9 +17,9 @@ from .v1.retention_pb2 import RetentionRule
 from .v1.transactions_pb2 import Transaction
 
 __all__ = [
-    "Aggregate", "AnabranchError", "Appended", "Batch", "Classes", "Client", "Comparison", "Conflict", "Conflicts",
-    "Delivery", "Dot", "Erasure", "Event", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused",
-    "HomedCategory", "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Policy", "Refused",
-    "RegionsShort", "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction", "Unavailable", "Unknown",
-    "WriteLost", "event",
+    "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Classes",
+    "Client", "Comparison", "Conflict", "Conflicts", "Delivery", "Dot", "Erasure", "Event", "EventRun", "Expected",
+    "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory", "Invalid", "Login", "NewEvent", "NoDefinition",
+    "Order", "Park", "Policy", "Refused", "RegionsShort", "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction",
+    "Unavailable", "Unknown", "WriteLost", "event",
 ]

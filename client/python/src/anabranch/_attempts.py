@@ -13,6 +13,7 @@ import grpc
 from google.rpc.status_pb2 import Status
 from grpc import StatusCode as Code
 
+from . import _cancel
 from ._errors import (
     Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
 )
@@ -47,6 +48,7 @@ class Attempts:
     """Attempts of one call. `node` of `region` is the node to ask next."""
 
     def __init__(self, regions: Regions, timeout: float, *, only: Nodes | None, writes: bool) -> None:
+        _cancel.check()
         self.region = only or regions.present
         self.node = self.region.current
         self.may_move = only is None  # true while the request means the same in another region
@@ -76,6 +78,7 @@ class Attempts:
 
     def failed(self, error: grpc.RpcError) -> None:
         """Waits until the next attempt is due, or raises the error of the whole call."""
+        _cancel.check()
         refusal = refusal_of(error)
         reason = refusal.WhichOneof("reason")
         message = error.details() or error.code().name
@@ -113,6 +116,7 @@ class Attempts:
         if time.monotonic() + pause >= self._deadline:
             raise self._outcome(self.failure) from None
         time.sleep(pause)
+        _cancel.check()
 
     def _is_free(self) -> bool:
         return self.may_move and (self.move_in_doubt or not self.in_doubt)

@@ -8,6 +8,7 @@ from typing import Any
 
 import grpc
 
+from . import _cancel
 from ._attempts import Attempts
 from ._errors import AnabranchError, Unavailable
 from ._health import is_healthy
@@ -81,6 +82,7 @@ class Calls:
             request.session_token = b"".join(tokens)
             call = method(attempts.node)(request)
             try:
+                _cancel.check(call)
                 if len(self.regions.all) > 1:
                     self._await_acceptance(call)
                 for answer in _counted(call, attempts):

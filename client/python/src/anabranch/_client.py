@@ -355,7 +355,7 @@ class Client:
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
 
     def operate(
-        self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"", **options: Any
+        self, /, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"", **options: Any
     ) -> Appended:
         """Prepares operations and appends their event. `options` are those of `append`."""
         return self.append([self.prepare(stream, operations, observed=observed)], **options)
@@ -395,11 +395,11 @@ class Client:
                 return
             request.after = page.next
 
-    def delete(self, stream: str, **options: Any) -> Appended:
+    def delete(self, /, stream: str, **options: Any) -> Appended:
         """Deletes the events of a stream that the region holds, by appending a marker with the options of `append`."""
         return self.append([NewEvent(stream, "$stream-deleted")], **options)
 
-    def tombstone(self, stream: str, **options: Any) -> Appended:
+    def tombstone(self, /, stream: str, **options: Any) -> Appended:
         """Does as `delete`. Later appends raise `Refused` with the reason `tombstoned`."""
         return self.append([NewEvent(stream, "$stream-tombstoned")], **options)
 
@@ -428,7 +428,7 @@ class Client:
         answer, _ = self._calls.ask(lambda node: node.retention.ListRules, retention_pb2.ListRulesRequest())
         return list(answer.rules)
 
-    def forget(self, subject: str, **options: Any) -> Appended:
+    def forget(self, /, subject: str, **options: Any) -> Appended:
         """Makes every node destroy the keys of a subject, for good. `options` are those of `append`."""
         if not isinstance(subject, str):
             raise TypeError(f"subject must be a string, not {subject!r}")
