@@ -107,6 +107,7 @@ export const dot = shape<Dot>(
   { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
 );
 export const retentionRule = scoped(shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count }));
+export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
 export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.
