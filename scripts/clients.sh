@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
-# (client/cases/README.md). The nodes use the ports 21100 to 21135.
+# (client/cases/README.md). The nodes use the ports 21100 to 21171, and free ones from 10000 to 15999.
 #
 # Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
 # with examples/projection beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
@@ -11,12 +11,11 @@ cd "$(dirname "$0")/.."
 ANABRANCH=$(realpath "${ANABRANCH:-target/release/anabranch}")
 export ANABRANCH
 work=$(mktemp -d)
-finish() {
+stop_jobs() {
     for job in $(jobs -p); do kill "$job" 2>/dev/null || true; done
     wait
-    rm -rf "$work"
 }
-trap finish EXIT
+trap 'stop_jobs; rm -rf "$work"' EXIT
 
 # A build writes beside its sources, so it gets a copy without the results of earlier builds.
 tar -c --exclude={node_modules,dist,generated,src/anabranch/v1} proto client server/login/testdata | tar -x -C "$work"
@@ -46,6 +45,19 @@ code() {
     awk -v fence='```'"$1" '/^```/ { inside = $0 == fence; next } inside' "$2"
 }
 
+# Runs both tables of cases at the same time, each with its own nodes.
+run_cases() {
+    local python=$1 language=$2 port=$3 failed=0
+    "$python" -u ../client/cases/check_regions.py "$language" $((port + 40)) >regions.log 2>&1 &
+    local regions=$!
+    "$python" -u ../client/cases/check.py "$language" "$port" &
+    trap stop_jobs EXIT
+    wait $! || failed=1
+    wait $regions || failed=1
+    cat regions.log
+    exit $failed
+}
+
 check_python() {
     cd python
     python3 -m venv --without-pip venv
@@ -55,7 +67,7 @@ check_python() {
     # Compiled modules make the many starts of the projection cheap.
     unset PYTHONDONTWRITEBYTECODE
     # gRPC would log each wrong certificate that the cases use.
-    GRPC_VERBOSITY=NONE exec venv/bin/python -u ../client/cases/check.py python 21100
+    GRPC_VERBOSITY=NONE run_cases venv/bin/python python 21100
 }
 
 check_typescript() {
@@ -63,10 +75,10 @@ check_typescript() {
     echo '{}' >package.json
     npm install --no-fund --no-audit ../client/typescript
     code ts ../client/typescript/README.md >readme.mts
-    cp ../client/cases/steps.mts .
+    cp ../client/cases/*.mts .
     local tools=../client/typescript/node_modules
     $tools/.bin/tsc --strict --skipLibCheck --module nodenext --lib es2022 --typeRoots $tools/@types --types node ./*.mts
-    exec python3 -u ../client/cases/check.py typescript 21120
+    run_cases python3 typescript 21120
 }
 
 # Both mostly wait, so they run at the same time.

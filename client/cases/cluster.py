@@ -11,7 +11,7 @@ from threading import Thread
 sys.path.append(str(Path(__file__).parents[1]))
 from regions import BINARY, SOON, Regions, eventually
 
-__all__ = ["BINARY", "SOON", "Cluster", "Pipe", "eventually", "running", "succeeds"]
+__all__ = ["BINARY", "SOON", "Cluster", "Pipe", "Regions", "eventually", "running", "succeeds"]
 
 
 @contextmanager

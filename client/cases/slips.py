@@ -10,9 +10,10 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from anabranch import Client, Delivery, Invalid, NewEvent, event
+from anabranch import AsyncClient, Client, Delivery, Invalid, NewEvent, event
 
-client: Any = Client([sys.argv.pop()], timeout=60, attempt_timeout=30)
+endpoints = [sys.argv.pop()]
+client: Any = Client(endpoints, timeout=60, attempt_timeout=30)
 
 
 def consume(group: str, handler: Callable[[Delivery], object], count: int = 1) -> list[int]:
@@ -97,6 +98,9 @@ class Slips(unittest.TestCase):
             lambda: client.create_group("slip", category=None),
             lambda: client.append([{"stream": "slip-1", "type": "Made", "data": {}}]),
             lambda: client.append([NewEvent("slip-1", "Made", None)]),  # type: ignore[arg-type]
+            lambda: client.consume("slip", print, threading.Event(), at_once=0),
+            lambda: client.update("slip-1", lambda _: None),
+            lambda: client.update("slip-1", lambda _: one, expect={}),
             *(lambda each=each: client.append(one, expect=each) for each in expectations),
         ]
         for nth, slip in enumerate(slips):
@@ -106,6 +110,40 @@ class Slips(unittest.TestCase):
         client.append(one, expect=None)
         self.assertEqual(len(list(client.read(None, category="slip"))), 2)
         self.assertEqual(len(list(client.read(limit=1))), 1)
+
+
+class Asyncio(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        asyncio.get_running_loop().set_debug(False)
+        self.client = AsyncClient(endpoints, timeout=60, attempt_timeout=30)
+
+    async def test_a_long_read_has_every_event(self) -> None:
+        await self.client.append([event("chunks-1", "Made", nth) for nth in range(512)])
+        self.assertEqual([each.json() async for each in self.client.read("chunks-1")], list(range(512)))
+
+    async def test_a_cancelled_watch_ends(self) -> None:
+        """The client stays open. If the thread of the watch went on waiting, this program would never end."""
+        await self.client.define({"category": "quiet", "version": 1, "fields": {"n": "pn-counter"}})
+        watch = self.client.watch("quiet-1")
+        await anext(watch)
+        with self.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(anext(watch), 0.05)
+
+    async def test_a_cancelled_member_settles_its_event(self) -> None:
+        await self.client.append([event("cancel-1", type, {}) for type in "AB"])
+        await self.client.create_group("cancel", category="cancel", regional=True, timeout=600)
+        handled: list[str] = []
+
+        async def handle(delivery: Delivery) -> None:
+            member.cancel()
+            await self.client.session_token()
+            handled.append(delivery.event.type)
+
+        for _ in range(2):
+            member = asyncio.create_task(self.client.consume("cancel", handle))
+            with self.assertRaises(asyncio.CancelledError):
+                await member
+        self.assertEqual(handled, ["A", "B"])
 
 
 unittest.main()

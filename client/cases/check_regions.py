@@ -1,0 +1,82 @@
+"""Runs regions.json with one installed package: `check_regions.py python|typescript PORT [PART OF A NAME]`."""
+import json
+import os
+import select
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from subprocess import Popen
+from typing import Any
+
+from cluster import SOON, Regions, running
+from gate import Gate
+
+HERE = Path(__file__).parent
+
+
+def fits(wanted: Any, found: Any) -> bool:
+    """Compares values. An object may have more keys than wanted."""
+    if isinstance(wanted, dict):
+        return isinstance(found, dict) and all(key in found and fits(wanted[key], found[key]) for key in wanted)
+    if isinstance(wanted, list):
+        return isinstance(found, list) and len(wanted) == len(found) and all(map(fits, wanted, found))
+    return wanted == found
+
+
+def check(step: dict[str, Any], client: Popen[str]) -> None:
+    deadline = time.monotonic() + SOON
+    while True:
+        print(json.dumps({"args": [], "options": {}} | step), file=client.stdin, flush=True)
+        assert select.select([client.stdout], [], [], SOON)[0], f"this took too long: {step}"
+        result = json.loads(client.stdout.readline() or '{"error": "the process has ended"}')
+        # On a busy machine, a short time limit can also end an attempt before it is refused.
+        result["timed_out"] = result.get("error") in ("Unavailable", "Unknown")
+        wanted = step.get("fails") or {"value": step.get("gives", step.get("until", result.get("value")))}
+        if fits(wanted, result):
+            return
+        assert "until" in step and "value" in result and time.monotonic() < deadline, f"{step} gave {result}"
+        time.sleep(0.1)
+
+
+def check_case(case: list[dict[str, Any]], cluster: Regions, client: Popen[str]) -> None:
+    # gRPC remembers a failed address across clients, so each case gets a new one.
+    gate = Gate(cluster.ports["eu"][0])
+    # The fourth port of a node is not in use.
+    ports = {"eu": gate.port, "us": cluster.ports["us"][0], "nowhere": cluster.ports["eu"][0] + 3}
+    endpoints = {name: [f"http://127.0.0.1:{each}"] for name, each in ports.items()}
+    for step in [{"do": "connect"}, *case]:
+        if step["do"] == "gate":
+            gate.set(*step["args"])
+        elif step["do"] == "kill":
+            cluster.kill(*step["args"])
+        elif step["do"] == "connect":
+            check(step | {"args": [endpoints]}, client)
+        else:
+            check(step, client)
+
+
+def main(language: str, port: str, part: str = "") -> None:
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    settings = 'access.enabled = false\nmaster-key-file = "master.key"'
+    with Regions("world", int(port), sizes={"eu": 1, "us": 1, "asia": 1}, settings=settings) as cluster:
+        (cluster.folder / "master.key").touch(0o600)
+        (cluster.folder / "master.key").write_text(os.urandom(32).hex())
+        cluster.start(*cluster.ports)
+        program = [sys.executable, HERE / "region_steps.py"] if language == "python" else ["node", "region_steps.mjs"]
+        with running(*program, start_new_session=True) as client:
+            try:
+                for name, case in json.loads((HERE / "regions.json").read_bytes()).items():
+                    if part in name:
+                        check_case(case, cluster, client)
+                        print("ok ", name)
+                client.stdin.close()
+                assert client.wait(SOON) == 0
+            finally:
+                # After a failure, the client's DevStore may still run.
+                with suppress(ProcessLookupError):
+                    os.killpg(client.pid, signal.SIGKILL)
+
+
+main(*sys.argv[1:])

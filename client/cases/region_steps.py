@@ -1,0 +1,141 @@
+"""Makes the calls of regions.json with `AsyncClient`, and so with `Client`. Reads a step a line, and prints its result."""
+import asyncio
+import inspect
+import json
+import sys
+from contextlib import AsyncExitStack
+from typing import Any
+
+from anabranch import AnabranchError, Appended, AsyncClient, Delivery, Event, FoundConflict, NewEvent, Unknown, event
+from anabranch.testing import DevStore
+from google.protobuf.message import Message
+from shop import Shop
+
+PATIENT = {"timeout": 60, "attempt_timeout": 30, "region_patience": 60}
+
+
+class Steps:
+    def __init__(self, stack: AsyncExitStack) -> None:
+        self.stack = stack
+
+    async def connect(self, endpoints: dict[str, list[str]], region: str = "eu", **options: Any) -> None:
+        options.setdefault("fallback_regions", {name: endpoints[name] for name in ["eu", "us"] if name != region})
+        client = AsyncClient(endpoints[region], region=region, **PATIENT | options)
+        self.client = await self.stack.enter_async_context(client)
+        self.shop = Shop(client)
+
+    async def dev(self, **options: Any) -> None:
+        self.store = self.stack.enter_context(DevStore(**options))
+        await self.connect(self.store.endpoints)
+
+    def in_region(self, name: str) -> None:
+        self.client = self.client.in_region(name)
+
+    def with_session(self) -> None:
+        self.client = self.client.with_session()
+
+    async def append(self, stream: str, *types: str, subject: Any = ..., **options: Any) -> Appended:
+        events = [event(stream, type, {}, subject=subject) for type in types]
+        return await self.client.append(events, regions_within=60, **options)
+
+    async def retry(self) -> Appended:
+        return await self.client.retry(self.key)
+
+    def follow(self, **options: Any) -> None:
+        self.batches = self.client.follow(**options)
+        self.types: list[str] = []
+
+    async def next(self) -> dict[str, Any]:
+        batch = await anext(self.batches)
+        self.types += [each.type for each in batch.events]
+        return vars(batch) | {"has_problem": bool(batch.problem), "types": self.types}
+
+    async def sell(self, stream: str, buyers: int, seats: int) -> int:
+        all_have_read = Barrier(buyers)
+
+        async def decide(history: list[Event]) -> list[NewEvent]:
+            await all_have_read.wait()
+            return [event(stream, f"Sold{len(history)}", {})] if len(history) < seats else []
+
+        return sum(map(bool, await asyncio.gather(*(self.client.update(stream, decide) for _ in range(buyers)))))
+
+    def consume(self, group: str, at_once: int, count: int) -> None:
+        self.seen: dict[str, list[str]] = {}
+        all_run = Barrier(at_once)
+        stop = asyncio.Event()
+
+        async def handle(delivery: Delivery) -> None:
+            self.seen.setdefault(delivery.event.stream, []).append(delivery.event.type)
+            if sum(map(len, self.seen.values())) == count:
+                stop.set()
+            await all_run.wait()
+
+        self.member = asyncio.create_task(self.client.consume(group, handle, stop, at_once=at_once))
+
+    def handled(self) -> dict[str, list[str]]:
+        return self.seen
+
+    async def consumed(self) -> dict[str, list[str]]:
+        await self.member
+        return self.seen
+
+    async def resolve(self, stream: str, region: str) -> FoundConflict:
+        found = await anext(self.client.conflicts().feed(stream))
+        [winner] = [run.last for run in [found.events, *found.against] if run.last.region == region]
+        await self.client.conflicts().resolve(stream, winner, found.token)
+        return found
+
+    async def perform(self, step: dict[str, Any]) -> object:
+        owner, _, name = step["do"].rpartition(".")
+        if owner:
+            target = getattr(self, owner, None) or getattr(self.client, owner)()
+        else:
+            target = self if hasattr(self, name) else self.client
+        result = getattr(target, name)(*step["args"], **step["options"])
+        if inspect.isasyncgen(result):
+            return [each async for each in result]
+        return await result if inspect.isawaitable(result) else result
+
+
+class Barrier:
+    """Holds callers until `count` have come, and then stays open."""
+
+    def __init__(self, count: int) -> None:
+        self.missing = count
+        self.open = asyncio.Event()
+
+    async def wait(self) -> None:
+        self.missing -= 1
+        if self.missing == 0:
+            self.open.set()
+        await self.open.wait()
+
+
+def plain(value: Any) -> object:
+    if isinstance(value, bytes):
+        return value.decode(errors="replace")
+    if isinstance(value, Message):
+        return {field.name: list(each) if field.is_repeated else each for field, each in value.ListFields()}
+    if isinstance(value, Event):
+        return vars(value) | {"id": str(value.id), "is_forgotten": value.is_forgotten}
+    return vars(value)
+
+
+async def main() -> None:
+    async with AsyncExitStack() as stack:
+        steps = Steps(stack)
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            try:
+                result = {"value": await steps.perform(json.loads(line))}
+            except AnabranchError as error:
+                result = {"error": type(error).__name__, "reason": vars(error).get("reason"), "message": str(error)}
+                if isinstance(error, Unknown):
+                    steps.key = error.retry_key
+            except (TypeError, ValueError, FileNotFoundError) as error:
+                result = {"error": "NoStore" if "PATH" in str(error) else "Slip", "message": str(error)}
+            print(json.dumps(result, default=plain), flush=True)
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()
+
+
+asyncio.run(main())
