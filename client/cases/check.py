@@ -58,6 +58,7 @@ def check_cases(cluster, program, steps):
 def check_readme(cluster, program, file):
     """Runs the code of the README, with only its addresses changed. The second run meets the conflict."""
     code = Path(file).read_text().replace("http://127.0.0.1:7101", cluster.endpoints["us"][0])
+    code = code.replace("http://127.0.0.1:7201", cluster.endpoints["us"][0])
     Path(file).write_text(code.replace("https://localhost:7101", cluster.endpoints["eu"][0]))
     for wanted in ["5 books\nshelf-1", "placed already"]:
         with running(program, file) as process:
