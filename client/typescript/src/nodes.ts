@@ -3,11 +3,11 @@ import { Client as Node, credentials, Metadata, type ServiceError } from "@grpc/
 import { fromJSON, type MessageTypeDefinition, type MethodDefinition } from "@grpc/proto-loader";
 import type { Refusal } from "./errors.js";
 import type { AggregatesDefinition } from "./generated/anabranch/v1/Aggregates.js";
+import type { ClassesDefinition } from "./generated/anabranch/v1/Classes.js";
 import type { ClusterDefinition } from "./generated/anabranch/v1/Cluster.js";
+import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
-import type { ClassesDefinition } from "./generated/anabranch/v1/Classes.js";
-import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
 import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import { schema } from "./generated/schema.js";

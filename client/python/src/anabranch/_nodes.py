@@ -6,11 +6,11 @@ import grpc
 
 from ._types import Login, Tls
 from .v1.aggregates_pb2_grpc import AggregatesStub
+from .v1.classes_pb2_grpc import ClassesStub
 from .v1.cluster_pb2_grpc import ClusterStub
+from .v1.conflicts_pb2_grpc import ConflictsStub
 from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
-from .v1.classes_pb2_grpc import ClassesStub
-from .v1.conflicts_pb2_grpc import ConflictsStub
 from .v1.retention_pb2_grpc import RetentionStub
 from .v1.transactions_pb2_grpc import TransactionsStub
 
