@@ -7,7 +7,7 @@ pub mod node;
 pub mod telemetry;
 
 pub use anabranch_api as api;
-pub use anabranch_base::{admission, env, hex, keys, traces, utc};
+pub use anabranch_base::{admission, env, hex, keys, text, traces, utc};
 pub use anabranch_engine::{gateway, regions, shard};
 pub use anabranch_kafka as kafka;
 pub use anabranch_kurrentdb as kurrentdb;

@@ -4,6 +4,7 @@ pub mod admission;
 pub mod env;
 pub mod hex;
 pub mod keys;
+pub mod text;
 pub mod traces;
 pub mod utc;
 

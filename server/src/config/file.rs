@@ -95,8 +95,10 @@ pub struct Config {
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
     /// Text for people
+    #[serde(alias = "TEXT")]
     Text,
     /// One JSON object on each line
+    #[serde(alias = "JSON")]
     Json,
 }
 

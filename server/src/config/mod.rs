@@ -13,7 +13,7 @@ mod tests;
 mod units;
 mod valid;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use access::{Access, Issuer};
 pub use error::ConfigError;
@@ -24,6 +24,16 @@ pub use file::{
 pub use overrides::Overrides;
 pub use units::{InvalidUnit, Size, Span};
 pub use valid::{Listening, ValidConfig};
+
+/// Returns the place of a path that is relative to `folder`, or begins with `~`.
+fn locate(folder: &Path, path: &Path) -> PathBuf {
+    let literal = folder.join(path);
+    match (path.strip_prefix("~"), std::env::home_dir()) {
+        // Releases before 0.3 made a folder named `~`. A node must not leave its data behind.
+        (Ok(rest), Some(home)) if matches!(literal.try_exists(), Ok(false)) => home.join(rest),
+        _ => literal,
+    }
+}
 
 impl Config {
     /// Reads a file. Relative paths in it are relative to the file's folder.
@@ -39,7 +49,7 @@ impl Config {
     /// # Errors
     /// As [`read`](Self::read).
     pub fn read_noting_access(path: &Path) -> Result<(Self, bool), ConfigError> {
-        let text = std::fs::read_to_string(path)
+        let text = crate::text::read(path)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut config = Self::parse(path, &text)?;
         let folder = path.parent().unwrap_or(Path::new(""));
@@ -52,11 +62,11 @@ impl Config {
             .chain(&mut config.disk_key_file)
         {
             if !file.as_os_str().is_empty() {
-                *file = folder.join(&*file);
+                *file = locate(folder, file);
             }
         }
         for file in config.access.issuers.values_mut().flat_map(|issuer| &mut issuer.keys_file) {
-            *file = folder.join(&*file);
+            *file = locate(folder, file);
         }
         let is_silent = text.parse::<toml::Table>().is_ok_and(|keys| !keys.contains_key("access"));
         Ok((config, !is_silent))

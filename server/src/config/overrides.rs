@@ -1,6 +1,6 @@
 //! Flags and environment variables that replace values of the file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -47,7 +47,7 @@ pub struct Overrides {
     #[arg(long, env = "ANABRANCH_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
     /// Form of log lines
-    #[arg(long, env = "ANABRANCH_LOG_FORMAT", value_name = "FORMAT")]
+    #[arg(long, env = "ANABRANCH_LOG_FORMAT", value_name = "FORMAT", ignore_case = true)]
     pub log_format: Option<LogFormat>,
     /// Collector that takes the spans of sampled calls over OTLP (gRPC)
     #[arg(long, env = "ANABRANCH_TRACES_TO", value_name = "URL")]
@@ -60,7 +60,7 @@ impl Overrides {
         put(&mut config.cluster, self.cluster);
         put(&mut config.region, self.region);
         put(&mut config.node, self.node);
-        put(&mut config.data_dir, self.data_dir);
+        put(&mut config.data_dir, self.data_dir.map(|dir| super::locate(Path::new(""), &dir)));
         config.memory = self.memory.or(config.memory);
         put(&mut config.join, self.join);
         put(&mut config.log_level, self.log_level);

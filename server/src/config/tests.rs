@@ -140,15 +140,15 @@ fn a_file_with_unknown_keys_or_types_is_refused_with_line_and_key() {
     starts(
         message_after("[raft]\nheartbeat = \"soon\""),
         &(at("raft.heartbeat")
-            + "\"soon\" is not a valid duration: write a whole number and a unit, as in 500ms"),
+            + "\"soon\" is not a valid duration: write a number and a unit, as in 500ms"),
     );
     starts(
         message_after("[raft]\nheartbeat = 5"),
         &(at("raft.heartbeat") + "invalid type: integer `5`"),
     );
     starts(
-        message_after("[log]\ncache-size = \"64MB\""),
-        &(at("log.cache-size") + "\"64MB\" is not a valid size: write a whole number and a unit"),
+        message_after("[log]\ncache-size = \"64\""),
+        &(at("log.cache-size") + "\"64\" is not a valid size: write a number and a unit"),
     );
     starts(message_after("[[nodes]]\nidd = 3"), &(at("nodes.idd") + "unknown field `idd`"));
 }

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A duration with its unit: `500ms`, `2s`, `5m`, `1h`, `30d`. Whole milliseconds.
+/// A duration with its unit: `500ms`, `2s`, `5m`, `1h30m`, `30 days`. Whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
-/// A number of bytes with its unit: `512B`, `16KiB`, `64MiB`, `1GiB`.
+/// A number of bytes with its unit: `512B`, `16KiB`, `64Mi`, `1.5 GB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
 /// Error for a text that is not a valid duration or size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a valid {what}: write a whole number and a unit, as in {example}")]
+#[error("{text:?} is not a valid {what}: write a number and a unit, as in {example}")]
 pub struct InvalidUnit {
     text: String,
     what: &'static str,
@@ -45,13 +45,23 @@ impl Size {
     }
 }
 
-/// Returns the number multiplied by the factor of its unit.
-fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let unit = unit.trim_start();
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
+/// Reads a duration as it is printed. This form has no limit but that of 64 bits.
+fn printed_millis(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let (_, factor) = SPANS.iter().find(|(name, _)| *name == unit.trim_start())?;
     number.parse::<u64>().ok()?.checked_mul(*factor)
+}
+
+/// Reads a duration as people type it.
+fn typed_millis(text: &str) -> Option<u64> {
+    // Some tools take `M` for months, others for minutes.
+    let is_ambiguous = text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M");
+    // humantime panics if a sum is exactly 2^64 seconds. Twelve digits cannot make that sum.
+    if is_ambiguous || text.bytes().filter(u8::is_ascii_digit).count() > 12 {
+        return None;
+    }
+    let span = humantime::parse_duration(&text.to_lowercase()).ok()?;
+    span.as_millis().try_into().ok().filter(|_| span.subsec_nanos().is_multiple_of(1_000_000))
 }
 
 /// Writes the value in the largest unit that gives a whole number.
@@ -64,9 +74,12 @@ fn write(value: u64, units: &[(&str, u64)], f: &mut fmt::Formatter<'_>) -> fmt::
 impl FromStr for Span {
     type Err = InvalidUnit;
     fn from_str(text: &str) -> Result<Self, InvalidUnit> {
-        let invalid =
-            InvalidUnit { text: text.to_owned(), what: "duration", example: "500ms, 2s or 5m" };
-        parse(text, &SPANS).map(Self::millis).ok_or(invalid)
+        let invalid = InvalidUnit {
+            text: text.to_owned(),
+            what: "duration",
+            example: "500ms, 2seconds, 5minutes, 12hours, 30days or 6months",
+        };
+        printed_millis(text).or_else(|| typed_millis(text)).map(Self::millis).ok_or(invalid)
     }
 }
 
@@ -75,7 +88,9 @@ impl FromStr for Size {
     fn from_str(text: &str) -> Result<Self, InvalidUnit> {
         let invalid =
             InvalidUnit { text: text.to_owned(), what: "size", example: "512B, 16KiB or 64MiB" };
-        parse(text, &SIZES).map(Self).ok_or(invalid)
+        let text = text.replace(char::is_whitespace, "");
+        let has_unit = text.ends_with(char::is_alphabetic);
+        parse_size::parse_size(text).ok().filter(|_| has_unit).map(Self).ok_or(invalid)
     }
 }
 
@@ -124,11 +139,43 @@ mod tests {
     }
 
     #[test]
+    fn usual_spellings_are_read() {
+        for (text, same) in [
+            ("2w", "14d"),
+            ("1h30m", "90m"),
+            ("1.5s", "1500ms"),
+            (" 30 Days", "30d"),
+            ("6months", "15780096s"),
+        ] {
+            assert_eq!(text.parse::<Span>().unwrap().to_string(), same);
+        }
+        assert_eq!(format!("{}ms", u64::MAX).parse(), Ok(Span::millis(u64::MAX)));
+        for (text, bytes) in [
+            ("64MB", 64_000_000),
+            ("64Mi", 64 << 20),
+            ("1.5 gib", 3 << 29),
+            ("18446744073709551615B", u64::MAX),
+        ] {
+            assert_eq!(text.parse(), Ok(Size(bytes)));
+        }
+    }
+
+    #[test]
     fn a_number_without_its_unit_or_beyond_all_bounds_is_refused() {
-        for text in ["", "5", "ms", "-1s", "1.5s", "1 week", "99999999999999999999s"] {
+        for text in [
+            "",
+            "5",
+            "ms",
+            "-1s",
+            "1.5ms",
+            "6M",
+            "1,5h",
+            "18446744073709551615s 1000ms",
+            "99999999999999999999s",
+        ] {
             assert!(text.parse::<Span>().is_err(), "{text:?}");
         }
-        for text in ["64", "64MB", "64mib", "18446744073709551615GiB"] {
+        for text in ["64", "MB", "1,5GB", "-1MB", "18446744073709551615GiB"] {
             assert!(text.parse::<Size>().is_err(), "{text:?}");
         }
     }

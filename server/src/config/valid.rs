@@ -612,7 +612,8 @@ fn collector(address: &str) -> Result<Collector, ConfigError> {
 
 fn log_level(level: &str) -> Result<tracing::Level, ConfigError> {
     let named = ["error", "warn", "info", "debug", "trace"];
-    let known = named.contains(&level).then(|| level.parse().ok()).flatten();
+    let word = level.trim().to_lowercase().replace("warning", "warn");
+    let known = named.contains(&&*word).then(|| word.parse().ok()).flatten();
     let allowed = || format!("must be one of {}", named.join(", "));
     known.ok_or_else(|| ConfigError::invalid("log-level", format!("{level:?}"), allowed()))
 }

@@ -80,7 +80,10 @@ impl MasterSource {
     }
 
     /// Returns at least one key.
-    pub(super) async fn read_all(&self) -> io::Result<Vec<Master>> {
+    ///
+    /// # Errors
+    /// The source cannot be read, or holds something else than keys.
+    pub async fn read_all(&self) -> io::Result<Vec<Master>> {
         tokio::time::timeout(READ_WITHIN, self.ask()).await?
     }
 
@@ -108,8 +111,9 @@ impl MasterSource {
 }
 
 async fn parse(from: impl AsyncRead + Unpin) -> io::Result<Vec<Master>> {
-    let mut text = String::new();
-    from.take(TEXT_BYTES).read_to_string(&mut text).await?;
+    let mut bytes = Vec::new();
+    from.take(TEXT_BYTES).read_to_end(&mut bytes).await?;
+    let text = crate::text::decode(&bytes)?;
     let key = |word| Some(Master(from_hex(word)?[..].try_into().ok()?));
     let keys: Option<Vec<_>> = text.split_whitespace().map(key).collect();
     keys.filter(|keys| !keys.is_empty()).ok_or_else(|| io::Error::other(FORM))
