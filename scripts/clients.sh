@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
-# (client/cases/README.md). The nodes use the ports 21100 to 21171, and free ones from 10000 to 15999.
+# (client/cases/README.md). The nodes use the ports 21100 to 21191, and free ones from 10000 to 15999.
 #
 # Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
-# with examples/projection beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
+# with the examples beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
 # $POSTGRES or in its usual place, Debian's packages are unpacked into the temporary folder.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -81,7 +81,9 @@ check_typescript() {
     run_cases python3 typescript 21120
 }
 
-# Both mostly wait, so they run at the same time.
+# All mostly wait, so they run at the same time.
+python3 -u client/cases/check_regions.py rust 21180 >rust.log 2>&1 &
+rust=$!
 check_python >python.log 2>&1 &
 python=$!
 check_typescript >typescript.log 2>&1 &
@@ -89,5 +91,6 @@ typescript=$!
 failed=0
 wait $python || failed=1
 wait $typescript || failed=1
-tail -n +1 python.log typescript.log
+wait $rust || failed=1
+tail -n +1 rust.log python.log typescript.log
 exit $failed

@@ -1,4 +1,4 @@
-"""Runs regions.json with one installed package: `check_regions.py python|typescript PORT [PART OF A NAME]`."""
+"""Runs regions.json with one client: `check_regions.py python|typescript|rust PORT [PART OF A NAME]`."""
 import json
 import os
 import select
@@ -14,6 +14,11 @@ from cluster import SOON, Regions, running
 from gate import Gate
 
 HERE = Path(__file__).parent
+PROGRAMS = {
+    "python": [sys.executable, HERE / "region_steps.py"],
+    "typescript": ["node", "region_steps.mjs"],
+    "rust": [Path(os.environ["ANABRANCH"]).parent / "examples/region_steps"],
+}
 
 
 def fits(wanted: Any, found: Any) -> bool:
@@ -45,6 +50,7 @@ def check_case(case: list[dict[str, Any]], cluster: Regions, client: Popen[str])
     gate = Gate(cluster.ports["eu"][0])
     # The fourth port of a node is not in use.
     ports = {"eu": gate.port, "us": cluster.ports["us"][0], "nowhere": cluster.ports["eu"][0] + 3}
+    ports["behind_gate"] = cluster.ports["eu"][0]
     endpoints = {name: [f"http://127.0.0.1:{each}"] for name, each in ports.items()}
     for step in [{"do": "connect"}, *case]:
         if step["do"] == "gate":
@@ -64,12 +70,13 @@ def main(language: str, port: str, part: str = "") -> None:
         (cluster.folder / "master.key").touch(0o600)
         (cluster.folder / "master.key").write_text(os.urandom(32).hex())
         cluster.start(*cluster.ports)
-        program = [sys.executable, HERE / "region_steps.py"] if language == "python" else ["node", "region_steps.mjs"]
-        with running(*program, start_new_session=True) as client:
+        with running(*PROGRAMS[language], start_new_session=True) as client:
             try:
                 for name, case in json.loads((HERE / "regions.json").read_bytes()).items():
                     if part in name:
-                        check_case(case, cluster, client)
+                        # Rust's types rule out wrong arguments.
+                        steps = [step for step in case if language != "rust" or step.get("fails") != {"error": "Slip"}]
+                        check_case(steps, cluster, client)
                         print("ok ", name)
                 client.stdin.close()
                 assert client.wait(SOON) == 0

@@ -125,6 +125,7 @@ pub struct Append {
     retry_of: Option<RetryKey>,
     first_sent: Option<Duration>,
     retry_elsewhere: bool,
+    expect_elsewhere: bool,
     own_rights_only: bool,
     fail_fast: bool,
     done: Option<v1::append_request::Done>,
@@ -146,6 +147,7 @@ impl Append {
             retry_of: None,
             first_sent: None,
             retry_elsewhere: false,
+            expect_elsewhere: false,
             own_rights_only: false,
             fail_fast: false,
             done: None,
@@ -168,8 +170,8 @@ impl Append {
     ///
     /// The condition is checked in the client's own region, after that region has received everything
     /// that the [session](crate::Session) has seen. A revision that you have read therefore means the
-    /// events that you have read, even if another region showed them. An append with a condition is never
-    /// sent to another region.
+    /// events that you have read, even if another region showed them. An append with a condition is sent
+    /// to another region only with [`expect_elsewhere`](Self::expect_elsewhere).
     pub fn expect(self, expected: Expected) -> Self {
         let stream = self.stream.clone();
         self.expect_of(stream, expected)
@@ -178,6 +180,12 @@ impl Append {
     pub fn expect_of(mut self, stream: impl Into<String>, expected: Expected) -> Self {
         self.expectations.push(Expectation { stream: stream.into(), expected });
         self
+    }
+    /// Lets an append with a condition move to a fallback region. Off by default.
+    ///
+    /// Unless the stream has a home, two regions may then accept the same revision.
+    pub fn expect_elsewhere(self, expect_elsewhere: bool) -> Self {
+        Self { expect_elsewhere, ..self }
     }
     /// Waits until `regions` have stored the events durably, for at most `within` after they are durable
     /// in this region.
@@ -210,6 +218,8 @@ impl Append {
     /// A region remembers only a limited number of appends. If it has forgotten too much, it answers
     /// [`AppendError::Forgotten`] instead of writing twice. Retries inside this client and through
     /// [`retry_of`](Self::retry_of) set this automatically.
+    ///
+    /// Such an append goes to the client's own region, unless [`retry_elsewhere`](Self::retry_elsewhere) is set.
     pub fn first_sent(mut self, ago: Duration) -> Self {
         self.first_sent = Some(ago);
         self
@@ -323,10 +333,13 @@ impl Sending {
         let client = append.client;
         let now = Instant::now();
         let expects = append.expectations.iter().any(|e| e.expected != Expected::Any);
+        // Another region may not hold an earlier attempt yet, and would write again.
+        let is_repeat = append.first_sent.is_some();
+        let stays = (expects && !append.expect_elsewhere) || (is_repeat && !append.retry_elsewhere);
         let policy = Policy {
             deadline: Some(deadline),
             region_patience: client.options().region_patience,
-            may_move: client.regions().len() > 1 && !expects,
+            may_move: client.regions().len() > 1 && !stays,
             move_in_doubt: append.retry_elsewhere,
             waits_for_room: !append.fail_fast,
         };

@@ -117,7 +117,8 @@ impl Builder {
     ///
     /// Reads take the session with them, so they never show an older state. An append moves to another
     /// region only if it has no condition and the first region cannot have written it.
-    /// [`Append::retry_elsewhere`](crate::Append::retry_elsewhere) relaxes the second rule.
+    /// [`Append::retry_elsewhere`](crate::Append::retry_elsewhere) relaxes the second rule, and
+    /// [`Append::expect_elsewhere`](crate::Append::expect_elsewhere) the first.
     pub fn fallback_region<A: Into<String>>(
         mut self,
         name: impl Into<String>,

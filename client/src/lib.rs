@@ -54,6 +54,7 @@ mod event;
 mod failure;
 mod feed;
 mod groups;
+mod health;
 mod lane;
 mod login;
 mod nodes;
@@ -67,8 +68,10 @@ mod session;
 mod setting;
 mod streams;
 mod subscribe;
+pub mod testing;
 mod tls;
 mod transactions;
+mod update;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{
@@ -109,3 +112,4 @@ pub use streams::{ListedStream, StreamPage, Streams};
 pub use subscribe::{Message, Subscribe, Subscription};
 /// Status codes of refusals.
 pub use tonic::Code;
+pub use update::{Update, UpdateError};

@@ -95,14 +95,8 @@ impl Client {
     ) -> Result<(), ReadError> {
         let mut revision = 0;
         while let Some(part) = streams.chunks(STREAMS_AT_ONCE).next() {
-            let session_token = self.session().to_send();
-            let request =
-                &v1::DeletedIdsRequest { streams: part.to_vec(), revision, session_token };
-            let ask = |channel| async {
-                RetentionClient::new(channel).deleted_ids(request.clone()).await
-            };
             // Revisions differ between regions.
-            let page = self.ask(self.asking(false), ask).await?;
+            let page = self.deleted_page(part, revision, false).await?;
             for stream in &page.streams {
                 let ids = stream.ids.iter().filter_map(|id| id[..].try_into().ok());
                 ids.for_each(|id| found(&stream.name, EventId(id)));
@@ -111,6 +105,37 @@ impl Client {
             revision = page.revision;
         }
         Ok(())
+    }
+
+    /// Returns the number of deleted events of a stream from a revision on.
+    pub(crate) async fn count_deleted(
+        &self,
+        stream: &str,
+        mut revision: u64,
+        portable: bool,
+    ) -> Result<u64, ReadError> {
+        let mut count = 0;
+        loop {
+            let page = self.deleted_page(&[stream.to_owned()], revision, portable).await?;
+            count += page.streams.iter().map(|stream| stream.ids.len() as u64).sum::<u64>();
+            if page.streams_done > 0 {
+                return Ok(count);
+            }
+            revision = page.revision;
+        }
+    }
+
+    async fn deleted_page(
+        &self,
+        streams: &[String],
+        revision: u64,
+        portable: bool,
+    ) -> Result<v1::DeletedIdsResponse, ReadError> {
+        let session_token = self.session().to_send();
+        let request = &v1::DeletedIdsRequest { streams: streams.to_vec(), revision, session_token };
+        let ask =
+            |channel| async { RetentionClient::new(channel).deleted_ids(request.clone()).await };
+        self.ask(self.asking(portable), ask).await
     }
 
     /// Returns the rules of retention that apply.

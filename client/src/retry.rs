@@ -56,13 +56,13 @@ pub(crate) enum Step<E> {
 /// Waiting times that double with each failure, up to a limit. Each is drawn at random from the upper
 /// half of its range.
 #[derive(Debug, Default)]
-struct Backoff {
+pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
     /// Returns the next waiting time. `jitter` is in `[0, 1)`.
-    fn next(&mut self, jitter: f64) -> Duration {
+    pub(crate) fn next(&mut self, jitter: f64) -> Duration {
         let full = BACKOFF_MIN.saturating_mul(1 << self.failures.min(16)).min(BACKOFF_MAX);
         self.failures += 1;
         full.mul_f64(0.5 + jitter / 2.0)

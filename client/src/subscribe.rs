@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anabranch_core::{Cursor, ReadOrder};
 use anabranch_proto::v1::read_request::Target;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, ready};
 
 use crate::client::Client;
@@ -91,8 +92,15 @@ impl Subscribe {
     /// Returns the subscription. It connects when it is first polled.
     pub fn start(self) -> Subscription {
         let at = Progress::new(self.plan.first_cursor());
-        let frames = Feed::frames(self.client, self.plan);
-        Subscription { at, region: String::new(), events: VecDeque::new(), after: None, frames }
+        let frames = Feed::frames(self.client.clone(), self.plan);
+        Subscription {
+            client: self.client,
+            at,
+            region: String::new(),
+            events: VecDeque::new(),
+            after: None,
+            frames,
+        }
     }
 }
 
@@ -102,6 +110,7 @@ impl Subscribe {
 /// fallback regions. It continues at its cursor, without skipping or repeating an event. It holds at most
 /// one batch; the server waits for a slow reader. An error ends the subscription.
 pub struct Subscription {
+    client: Client,
     at: Progress,
     region: String,
     events: VecDeque<(Event, Option<Mark>)>,
@@ -129,6 +138,16 @@ impl Subscription {
     /// first message. The revisions and regional positions of the events are valid in this region.
     pub fn region(&self) -> Option<&str> {
         Some(&*self.region).filter(|region| !region.is_empty())
+    }
+    /// Asks the followed region which other regions it is cut off from. Their events are late.
+    ///
+    /// The future borrows nothing, so it can run beside [`next`](Self::next).
+    ///
+    /// # Errors
+    /// [`ReadError::Unavailable`] if no node or no leader answers within the client's patience for a region.
+    pub fn cut_off_from(&self) -> BoxFuture<'static, Result<Vec<String>, ReadError>> {
+        let there = self.client.in_region(&self.region);
+        Box::pin(there.unwrap_or_else(|| self.client.clone()).cut_off_from())
     }
     /// Returns the cursor after the last delivered message. It covers exactly the events that were
     /// delivered so far.

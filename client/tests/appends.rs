@@ -179,6 +179,20 @@ async fn an_append_without_a_condition_moves_to_a_fallback_region_if_it_was_neve
 }
 
 #[tokio::test]
+async fn an_append_that_may_have_been_sent_before_stays_in_the_own_region() {
+    let other = Node::start().await;
+    let (_kept, address) = support::vacant();
+    let builder = Client::builder().region("us", [address]);
+    let client = builder.fallback_region("eu", [other.address.clone()]).build().unwrap();
+    let again = || client.append("cart-1", event("Happened")).first_sent(Duration::MAX);
+    for moved in 0..2 {
+        again().timeout(SHORT).await.unwrap_err();
+        assert_eq!(other.appended().len(), moved);
+        assert_eq!(again().retry_elsewhere(true).await.unwrap().region(), "eu");
+    }
+}
+
+#[tokio::test]
 async fn durable_in_too_few_regions_is_neither_refused_nor_unknown() {
     let node = Node::start().await;
     let appended = v1::AppendResponse {

@@ -1,0 +1,148 @@
+//! A real, empty store for the tests of an application.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use anabranch_client::{event, testing::DevStore};
+//!
+//! let store = DevStore::start(1).await?;
+//! let client = store.client("eu")?.build()?;
+//! client.append("cart-1", event("Opened")).await?;
+//! # Ok(()) }
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Error, ErrorKind, Result};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+
+use crate::{Builder, Client};
+
+/// Ports to choose from. Systems use higher ones for outgoing connections.
+const PORTS: std::ops::Range<u16> = 10_000..16_000;
+/// Number of ports that three regions take.
+const PORTS_EACH: usize = 300;
+const START_WITHIN: Duration = Duration::from_secs(90);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A running `anabranch dev`. Dropping it ends the process, and removes its events.
+#[derive(Debug)]
+pub struct DevStore {
+    binary: PathBuf,
+    port: u16,
+    process: Child,
+    folder: TempDir,
+    endpoints: BTreeMap<String, Vec<String>>,
+}
+
+impl DevStore {
+    /// Starts 1 region (eu) or 3 (eu, us and asia) on free ports, and waits until they serve.
+    /// The program is `$ANABRANCH`, or else `anabranch` on the `PATH`.
+    ///
+    /// # Errors
+    /// If the program is missing, or does not start.
+    pub async fn start(regions: usize) -> Result<Self> {
+        let binary = std::env::var_os("ANABRANCH").unwrap_or_else(|| "anabranch".into());
+        Self::start_with(binary.as_ref(), regions).await
+    }
+
+    /// Does as [`start`](Self::start), with the program at `binary`.
+    pub async fn start_with(binary: &Path, regions: usize) -> Result<Self> {
+        for port in PORTS.step_by(PORTS_EACH) {
+            let mut store = Self::spawn(binary, regions, port)?;
+            let late =
+                |_| Error::other(format!("anabranch dev was not ready within {START_WITHIN:?}"));
+            match timeout(START_WITHIN, store.await_ready(regions)).await.map_err(late)? {
+                Err(error) if error.to_string().contains("in use") => {}
+                result => return result.map(|()| store),
+            }
+        }
+        Err(Error::new(ErrorKind::AddrInUse, format!("no ports in {PORTS:?} are free")))
+    }
+
+    /// Returns the addresses of the nodes of each region.
+    pub fn endpoints(&self) -> &BTreeMap<String, Vec<String>> {
+        &self.endpoints
+    }
+
+    /// Prepares a client of a region, with the others as fallback regions.
+    ///
+    /// # Errors
+    /// If the store has no such region.
+    pub fn client(&self, region: &str) -> Result<Builder> {
+        let unknown = || Error::other(format!("this store has no region {region:?}"));
+        let own = Client::builder().region(region, self.endpoints.get(region).ok_or_else(unknown)?);
+        let others = self.endpoints.iter().filter(|(name, _)| *name != region);
+        Ok(others.fold(own, |builder, (name, nodes)| builder.fallback_region(name, nodes)))
+    }
+
+    /// Cuts a region off from the others. Clients still reach it.
+    pub async fn cut(&self, region: &str) -> Result<()> {
+        self.command(&["cut", region]).await
+    }
+
+    /// Restores all links.
+    pub async fn heal(&self) -> Result<()> {
+        self.command(&["heal"]).await
+    }
+
+    async fn command(&self, words: &[&str]) -> Result<()> {
+        let mut command = tokio::process::Command::new(&self.binary);
+        let done =
+            command.arg("dev").args(words).arg(format!("--port={}", self.port)).output().await?;
+        if !done.status.success() {
+            return Err(Error::other(String::from_utf8_lossy(&done.stderr).trim()));
+        }
+        Ok(())
+    }
+
+    fn spawn(binary: &Path, regions: usize, port: u16) -> Result<Self> {
+        let folder = TempDir::with_prefix("anabranch-")?;
+        let missing = |error: Error| {
+            let advice = "put anabranch on the PATH, or its path into $ANABRANCH";
+            Error::new(error.kind(), format!("cannot run {}: {error}; {advice}", binary.display()))
+        };
+        let process = Command::new(binary)
+            .args(["dev", &format!("--regions={regions}"), &format!("--port={port}"), "--data"])
+            .arg(folder.path().join("data"))
+            .stdout(File::create(folder.path().join("out"))?)
+            .stderr(File::create(folder.path().join("log"))?)
+            .spawn()
+            .map_err(missing)?;
+        Ok(Self { binary: binary.to_owned(), port, process, folder, endpoints: BTreeMap::new() })
+    }
+
+    async fn await_ready(&mut self, regions: usize) -> Result<()> {
+        while self.endpoints.len() < regions.max(1) {
+            sleep(LOOK_EVERY).await;
+            if self.process.try_wait()?.is_some() {
+                let log = fs::read_to_string(self.folder.path().join("log"))?;
+                return Err(Error::other(format!("anabranch dev did not start: {}", log.trim())));
+            }
+            let out = fs::read_to_string(self.folder.path().join("out"))?;
+            self.endpoints =
+                out.split_inclusive('\n').filter_map(region_in).take(regions).collect();
+        }
+        Ok(())
+    }
+}
+
+impl Drop for DevStore {
+    fn drop(&mut self) {
+        // An error means that the process has ended already.
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+/// Reads a complete line of `anabranch dev` that names a region and its nodes.
+fn region_in(line: &str) -> Option<(String, Vec<String>)> {
+    let mut words =
+        line.strip_prefix(' ')?.strip_suffix('\n')?.split_whitespace().map(str::to_owned);
+    let name = words.next()?;
+    let nodes: Vec<_> = words.collect();
+    nodes.first()?.starts_with("http://").then_some((name, nodes))
+}

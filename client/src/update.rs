@@ -1,0 +1,154 @@
+//! Rounds of read, decide and append.
+
+use std::future::IntoFuture;
+use std::time::Duration;
+
+use anabranch_core::Refusal;
+use anabranch_proto::convert::Expected;
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use crate::append::{Appended, Regions};
+use crate::client::Client;
+use crate::error::{AppendError, ReadError};
+use crate::event::{Event, NewEvent};
+use crate::groups::Delivery;
+use crate::retry::Backoff;
+
+type Decide<'a> = Box<dyn FnMut(&[Event]) -> Vec<NewEvent> + Send + 'a>;
+
+/// Reasons why an update failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum UpdateError {
+    /// The stream could not be read. Nothing was written.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The append failed. A wrong revision means that other writers were faster until the time-out.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+/// Update that is being prepared. `.await` runs it, and gives `None` if there was nothing to append.
+#[must_use = "an update does nothing until it is awaited"]
+pub struct Update<'a> {
+    client: Client,
+    stream: String,
+    decide: Decide<'a>,
+    upcast: bool,
+    regions: Regions,
+    within: Duration,
+    timeout: Duration,
+    expect_elsewhere: bool,
+    done: Option<&'a Delivery>,
+}
+
+impl Client {
+    /// Reads a whole stream, and appends the events that `decide` returns for it, at the revision that was read.
+    ///
+    /// If another writer was faster, it begins again, so keep side effects out of `decide`. It never decides again
+    /// after an unknown outcome.
+    pub fn update<'a>(
+        &self,
+        stream: impl Into<String>,
+        decide: impl FnMut(&[Event]) -> Vec<NewEvent> + Send + 'a,
+    ) -> Update<'a> {
+        Update {
+            client: self.clone(),
+            stream: stream.into(),
+            decide: Box::new(decide),
+            upcast: false,
+            regions: Regions(1),
+            within: Duration::ZERO,
+            timeout: self.options().timeout,
+            expect_elsewhere: false,
+            done: None,
+        }
+    }
+}
+
+impl<'a> Update<'a> {
+    /// Does as [`Read::upcast`](crate::Read::upcast).
+    pub fn upcast(self, upcast: bool) -> Self {
+        Self { upcast, ..self }
+    }
+    /// Does as [`Append::acknowledge`](crate::Append::acknowledge).
+    pub fn acknowledge(self, regions: Regions, within: Duration) -> Self {
+        Self { regions, within, ..self }
+    }
+    /// Sets the time after which no new round begins, and the limit of each call. The default is the client's timeout.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+    /// Does as [`Append::expect_elsewhere`](crate::Append::expect_elsewhere).
+    pub fn expect_elsewhere(self, expect_elsewhere: bool) -> Self {
+        Self { expect_elsewhere, ..self }
+    }
+    /// Does as [`Append::done`](crate::Append::done), if there is something to append.
+    pub fn done(self, delivery: &'a Delivery) -> Self {
+        Self { done: Some(delivery), ..self }
+    }
+
+    async fn run(mut self) -> Result<Option<Appended>, UpdateError> {
+        let started = Instant::now();
+        let mut backoff = Backoff::default();
+        let mut refused = None;
+        loop {
+            let (history, is_of_own_region) = self.read().await?;
+            let seen = history.last().map_or(0, |last| last.revision + 1);
+            let mut next = seen;
+            // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
+            if refused == Some(seen) && (is_of_own_region || self.expect_elsewhere) {
+                next +=
+                    self.client.count_deleted(&self.stream, seen, self.expect_elsewhere).await?;
+            }
+            let events = (self.decide)(&history);
+            if events.is_empty() {
+                return Ok(None);
+            }
+            match self.append(events, next).await {
+                Err(AppendError::Refused(Refusal::WrongRevision { .. }))
+                    if started.elapsed() < self.timeout => {}
+                result => return Ok(Some(result?)),
+            }
+            refused = Some(seen);
+            sleep(backoff.next(self.client.jitter())).await;
+        }
+    }
+
+    /// Returns the events, and true if the client's own region has sent them all.
+    async fn read(&mut self) -> Result<(Vec<Event>, bool), ReadError> {
+        let read = self.client.read_stream(&self.stream).upcast(self.upcast);
+        let mut events = read.timeout(self.timeout).events();
+        let mut history = Vec::new();
+        let mut is_of_own_region = true;
+        while let Some(event) = events.next().await {
+            history.push(event?);
+            is_of_own_region &= events.region() == Some(&self.client.home().name);
+        }
+        Ok((history, is_of_own_region))
+    }
+
+    fn append(&self, events: Vec<NewEvent>, next: u64) -> crate::Append {
+        let append = self
+            .client
+            .append(&self.stream, events)
+            .expect(next.checked_sub(1).map_or(Expected::NoStream, Expected::Revision))
+            .expect_elsewhere(self.expect_elsewhere)
+            .acknowledge(self.regions, self.within)
+            .timeout(self.timeout);
+        match self.done {
+            Some(delivery) => append.done(delivery),
+            None => append,
+        }
+    }
+}
+
+impl<'a> IntoFuture for Update<'a> {
+    type Output = Result<Option<Appended>, UpdateError>;
+    type IntoFuture = BoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}
