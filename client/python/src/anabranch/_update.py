@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from ._errors import Conflict
+from ._nodes import Nodes
 from ._types import Appended, Event, Expected, NewEvent
 from .v1.retention_pb2 import DeletedIdsRequest
 
@@ -25,12 +26,21 @@ class Update:
         timeout = options.get("timeout")
         self._deadline = time.monotonic() + (client._calls.timeout if timeout is None else timeout)
         self._rounds = 0
-        self._last: int | None = None
-        self._if_empty: Expected = "no_stream"
+        # Revision after the last event that was read, and the deleted events that follow it.
+        self._seen: int | None = None
+        self._deleted = 0
 
     def read(self) -> list[Event]:
+        regions = self._client._calls.regions
+        began = regions.present
         history = list(self._client.read(self._stream, upcast=self._upcast))
-        self._last = history[-1].revision if history else None
+        seen = history[-1].revision + 1 if history else 0
+        may_move = self._options.get("expect_elsewhere")
+        self._deleted = 0
+        # Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
+        if seen == self._seen and (may_move or began is regions.present is regions.own):
+            self._deleted = self._count_deleted(seen, None if may_move else regions.own)
+        self._seen = seen
         return history
 
     def append(self, decided: Iterable[NewEvent]) -> None:
@@ -38,21 +48,24 @@ class Update:
         if not isinstance(decided, Iterable):
             raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
         events = list(decided)
-        expect = {self._stream: self._if_empty if self._last is None else self._last}
+        count = (self._seen or 0) + self._deleted
+        expect: dict[str, Expected] = {self._stream: count - 1 if count else "no_stream"}
         try:
             self.appended = self._client.append(events, expect=expect, **self._options) if events else None
             self.is_done = True
-        except Conflict as conflict:
+        except Conflict:
             if time.monotonic() >= self._deadline:
                 raise
-            actual = conflict.actual[self._stream]
-            if self._last is None and actual is not None and self._is_deleted(actual):
-                self._if_empty = actual
             self._rounds += 1
             time.sleep(random.uniform(0, 0.005 * 2 ** min(self._rounds, 6)))
 
-    def _is_deleted(self, revision: int) -> bool:
-        """Tells a stream that retention has emptied from one whose first events the read did not get yet."""
+    def _count_deleted(self, revision: int, only: Nodes | None) -> int:
+        calls = self._client._calls
         request = DeletedIdsRequest(streams=[self._stream], revision=revision)
-        answer, _ = self._client._calls.ask(lambda node: node.retention.DeletedIds, request)
-        return any(each.ids for each in answer.streams)
+        count = 0
+        while True:
+            page, _ = calls.ask(lambda node: node.retention.DeletedIds, request, calls.attempts(only=only))
+            count += sum(len(each.ids) for each in page.streams)
+            if page.streams_done:
+                return count
+            request.revision = page.revision
