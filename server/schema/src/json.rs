@@ -1,14 +1,17 @@
 //! Payloads in JSON, with JSON Schema.
-//!
-//! In general, no one can tell quickly if one schema allows all that another one does. So the comparison knows the
-//! usual keywords, and wants all others unchanged.
 
-use anabranch_core::json::{Json, Number};
+mod compare;
+mod normal;
+mod written;
+
+use anabranch_core::json::Json;
 use boon::{Compiler, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::{Map, Value};
 
 use crate::Broken;
 use crate::numbers::Rules;
+pub(crate) use compare::Comparison;
+use written::Written;
 
 /// Most parts in all types of a category, and their largest depth, once references are filled in. These limits bound
 /// the work and the stack of a check.
@@ -23,39 +26,15 @@ const WORK_MAX: usize = 4_000_000;
 const NAME: &str = "urn:schema";
 /// Noncharacter before the digits of a number that a [`Value`] would round.
 const DIGITS: char = '\u{ffff}';
-/// Keywords that allow and forbid nothing.
-const NOTES: [&str; 13] = [
-    "$schema",
-    "$id",
-    "$comment",
-    "$defs",
-    "definitions",
-    "title",
-    "description",
-    "default",
-    "examples",
-    "deprecated",
-    "readOnly",
-    "writeOnly",
-    "$anchor",
-];
-/// Keywords that change the meaning of their neighbours.
-const ENTANGLED: [&str; 7] = [
-    "patternProperties",
-    "prefixItems",
-    "unevaluatedProperties",
-    "unevaluatedItems",
-    "minContains",
-    "additionalItems",
-    "if",
-];
 
 pub(crate) struct JsonSchema {
     compiled: Schemas,
     index: SchemaIndex,
     numbers: Rules,
-    /// The schema, with the target of each `$ref` in place of its address.
-    filled: Value,
+    /// Value of `$schema`, or empty.
+    draft: String,
+    /// The schema in the form for comparisons.
+    normal: Value,
     /// Most values in a payload.
     values_max: usize,
 }
@@ -76,7 +55,9 @@ impl JsonSchema {
         numbers.register(&mut compiler).map_err(|error| wrong(*error))?;
         compiler.add_resource(NAME, given).map_err(wrong)?;
         let index = compiler.compile(NAME, &mut compiled).map_err(wrong)?;
-        Ok(Self { compiled, index, numbers, values_max: WORK_MAX / values(&filled), filled })
+        let draft = whole["$schema"].as_str().unwrap_or_default().to_owned();
+        let normal = normal::normal(&filled, &draft);
+        Ok(Self { compiled, index, numbers, draft, normal, values_max: WORK_MAX / values(&filled) })
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), Broken> {
@@ -105,14 +86,14 @@ impl JsonSchema {
         Err(Broken { path: first.instance_location.to_string(), ..broken })
     }
 
-    pub(crate) fn reads(&self, writer: &Self) -> Result<(), Broken> {
-        if self.filled.get("$schema") != writer.filled.get("$schema") {
+    pub(crate) fn reads(&self, writer: &Self, comparison: &mut Comparison) -> Result<(), Broken> {
+        if self.draft != writer.draft {
             return Err(Broken::new(
                 "$schema",
                 "the draft changes, and with it the meaning of keywords",
             ));
         }
-        allows(&self.filled, &writer.filled)
+        comparison.allows(&self.normal, &Written::of([&writer.normal]))
     }
 }
 
@@ -127,10 +108,6 @@ fn comparable(exact: &Json) -> Value {
         }
         _ => exact.rounded(),
     }
-}
-
-fn number(value: &Value) -> Option<Number> {
-    value.to_string().trim_matches(['"', DIGITS]).parse().ok()
 }
 
 fn values(whole: &Value) -> usize {
@@ -205,99 +182,4 @@ fn target<'a>(
             ),
         )
     })
-}
-
-/// Checks that `reader` allows all that `writer` does. Writers are taken to leave out properties that they do not
-/// name, so that an optional one can be added.
-fn allows(reader: &Value, writer: &Value) -> Result<(), Broken> {
-    if reader == writer || *reader == true || *writer == false {
-        return Ok(());
-    }
-    let (Value::Object(reader), Value::Object(writer)) = (reader, writer) else {
-        return Err(Broken::new("schema", "readers allow less than writers"));
-    };
-    let is_entangled =
-        ENTANGLED.iter().any(|key| reader.contains_key(*key) || writer.contains_key(*key));
-    for key in reader
-        .keys()
-        .chain(writer.keys().filter(|key| !reader.contains_key(*key)))
-        .filter(|key| !NOTES.contains(&key.as_str()))
-    {
-        let differs = || {
-            Broken::new(
-                key,
-                format!(
-                    "readers have {}, writers have {}",
-                    shown(reader.get(key)),
-                    shown(writer.get(key))
-                ),
-            )
-        };
-        match (key.as_str(), reader.get(key), writer.get(key)) {
-            (_, read, written) if read == written => {}
-            _ if is_entangled => return Err(differs()),
-            ("properties", ..) => {
-                allows_properties(reader, writer).map_err(|broken| broken.within(key))?
-            }
-            (_, None, _) => {}
-            ("items" | "additionalProperties" | "$ref", Some(read), written) => {
-                allows(read, written.unwrap_or(&Value::Bool(true)))
-                    .map_err(|broken| broken.within(key))?;
-            }
-            (_, Some(read), Some(written)) if is_wider(key, read, written) => {}
-            _ => return Err(differs()),
-        }
-    }
-    Ok(())
-}
-
-fn allows_properties(
-    reader: &Map<String, Value>,
-    writer: &Map<String, Value>,
-) -> Result<(), Broken> {
-    let named = [reader, writer].into_iter().filter_map(|side| side.get("properties")?.as_object());
-    for name in named.flat_map(Map::keys) {
-        let [read, written] = [reader, writer].map(|side| {
-            side.get("properties")
-                .and_then(|all| all.get(name))
-                .or(side.get("additionalProperties"))
-        });
-        let may_name_it = ["$ref", "allOf", "anyOf", "oneOf"]
-            .iter()
-            .any(|key| writer.contains_key(*key))
-            || writer.get("required").is_some_and(|all| listed(all).iter().any(|one| one == name));
-        if let (Some(read), Some(written)) =
-            (read, written.or(may_name_it.then_some(&Value::Bool(true))))
-        {
-            allows(read, written).map_err(|broken| broken.within(name))?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns true if a keyword is known to allow more with the value `read` than with `written`.
-fn is_wider(key: &str, read: &Value, written: &Value) -> bool {
-    let reads = |one| listed(read).contains(one);
-    match key {
-        "minimum" | "exclusiveMinimum" | "minLength" | "minItems" | "minProperties" => {
-            number(read) <= number(written)
-        }
-        "maximum" | "exclusiveMaximum" | "maxLength" | "maxItems" | "maxProperties" => {
-            number(read) >= number(written)
-        }
-        "required" => listed(read).iter().all(|one| listed(written).contains(one)),
-        "enum" => listed(written).iter().all(reads),
-        "type" => listed(written)
-            .iter()
-            .all(|one| reads(one) || (one == "integer" && listed(read).contains(&"number".into()))),
-        _ => false,
-    }
-}
-
-fn listed(value: &Value) -> &[Value] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
-}
-
-fn shown(value: Option<&Value>) -> String {
-    value.map_or_else(|| "none".to_owned(), |value| value.to_string().replace(DIGITS, ""))
 }

@@ -23,7 +23,7 @@ use anabranch_core::json::Json;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use serde::Deserialize;
 
-use json::JsonSchema;
+use json::{Comparison, JsonSchema};
 use upcast::Upcasters;
 
 /// Beginning of the name of the stream that holds a category's schemas. The category follows.
@@ -96,9 +96,9 @@ impl Shape {
         pool.get_message_by_name(name).map(Self::Protobuf).ok_or_else(missing)
     }
 
-    fn reads(&self, written: &Self) -> Result<(), Broken> {
+    fn reads(&self, written: &Self, comparison: &mut Comparison) -> Result<(), Broken> {
         match (self, written) {
-            (Self::Json(reader), Self::Json(writer)) => reader.reads(writer),
+            (Self::Json(reader), Self::Json(writer)) => reader.reads(writer, comparison),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::reads(reader, writer),
             _ => Err(Broken::new("format", "it changes between JSON and protobuf")),
         }
@@ -164,10 +164,11 @@ impl Schema {
     /// Checks that readers with this schema can read all events that `writer` knows.
     fn reads(&self, writer: &Self) -> Result<(), Broken> {
         let Some(known) = &self.types else { return Ok(()) };
+        let mut comparison = Comparison::default();
         let written = writer.types.iter().flatten().map(|(kind, shape)| (kind, Some(shape)));
         for (kind, shape) in written.chain(writer.upcasters.kinds().map(|kind| (kind, None))) {
             let result = match (known.get(kind), shape) {
-                (Some(reader), Some(written)) => reader.reads(written),
+                (Some(reader), Some(written)) => reader.reads(written, &mut comparison),
                 _ if self
                     .upcasters
                     .newest(kind)

@@ -1,3 +1,4 @@
+mod changes;
 mod exact;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
