@@ -118,9 +118,14 @@ impl Api {
         }
     }
 
-    fn routes(&self) -> Routes {
+    pub(super) fn routes(&self) -> Routes {
+        let bytes_max = self.gateway.settings().limits.message_bytes();
         Routes::new(ClusterServer::new(self.clone()))
-            .add_service(EventsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
+            .add_service(
+                EventsServer::new(self.clone())
+                    .max_decoding_message_size(bytes_max)
+                    .max_encoding_message_size(usize::MAX),
+            )
             .add_service(AggregatesServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(ConflictsServer::new(self.clone()).max_encoding_message_size(usize::MAX))
             .add_service(AccessServer::new(self.clone()))

@@ -45,6 +45,7 @@ mod subjects;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod translated;
 mod upcast;
 mod withheld;
 
@@ -52,8 +53,10 @@ pub use beside::Beside;
 pub use elsewhere::{Elsewhere, answer_call};
 pub use groups::is_repeat;
 pub use guarded::Guarded;
+pub use metered::leaving;
 pub use refusal::of_read;
 pub use serve::serve;
+pub use translated::Services;
 
 use std::sync::Arc;
 

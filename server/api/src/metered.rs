@@ -20,7 +20,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
-use leaving::leaving;
+pub use leaving::leaving;
 pub(super) use leaving::one_by_one;
 
 /// Number of bytes that an open call counts as, even if nothing is sent.

@@ -28,7 +28,7 @@ struct Answer {
 }
 
 /// Wraps an answer's body so that its bytes are counted. `call` is held as long as it answers.
-pub(super) fn leaving(body: Body, account: &Arc<Account>, call: Held) -> Body {
+pub fn leaving(body: Body, account: &Arc<Account>, call: Held) -> Body {
     // A status in the headers must end the stream.
     if body.is_end_stream() {
         return body;

@@ -28,6 +28,8 @@ pub enum Secured {
     Offered(LiveTls),
     /// TLS for those who begin with it, and HTTP/1.1.
     ForBrowsers(LiveTls),
+    /// TLS for those who begin with it, and either version of HTTP. The server must refuse the others if it needs TLS.
+    ForHttp(LiveTls, Callers),
 }
 
 impl Secured {
@@ -59,7 +61,8 @@ impl Secured {
 
     async fn accept(&self, mut connection: Connection) -> io::Result<Connection> {
         let address = connection.remote().address;
-        let is_optional = matches!(self, Self::Offered(_) | Self::ForBrowsers(_));
+        let is_optional =
+            matches!(self, Self::Offered(_) | Self::ForBrowsers(_) | Self::ForHttp(..));
         if is_optional && connection.peek().await? != HANDSHAKE {
             return Ok(connection);
         }
@@ -67,6 +70,14 @@ impl Secured {
             Self::No => return Ok(connection),
             Self::Always(tls, callers) => (tls, tls.now().tcp_server_config(*callers)),
             Self::Offered(tls) => (tls, tls.now().tcp_server_config(Callers::Anonymous)),
+            Self::ForHttp(tls, callers) => {
+                let mut config = tls.now().tcp_server_config(*callers);
+                let older = [b"http/1.1", b"http/1.0"];
+                config
+                    .iter_mut()
+                    .for_each(|config| config.alpn_protocols.extend(older.map(Vec::from)));
+                (tls, config)
+            }
             Self::ForBrowsers(tls) => {
                 let mut config = tls.now().tcp_server_config(Callers::Anonymous);
                 config.iter_mut().for_each(|config| config.alpn_protocols.clear());
