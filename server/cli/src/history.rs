@@ -1,30 +1,38 @@
-//! History files: events as newline-delimited JSON, plain or compressed with zstd.
+//! History files: events as JSON or CSV, plain or compressed. An export is newline-delimited JSON.
 //!
 //! ```json
 //! {"region":"eu","time":1312242084,"stream":"file-LICENSE","type":"FileChanged","data":{"added":202}}
 //! ```
 //!
-//! `region` is the region in which the event happened. `time` is its time, in seconds since 1970. `data`
+//! `region` is the region in which the event happened. `time` is its time, as a date or in seconds since 1970. `data`
 //! is the payload, byte for byte as written in the file. A payload that is not valid JSON is written as
 //! `data_hex` instead. `metadata` holds text pairs and is optional. So are `ms`, the milliseconds after `time`,
-//! and `id`. An export also writes the [`Source`] of each event.
+//! `region`, `time` and `id`. An export also writes the [`Source`] of each event.
 
+mod fields;
+mod objects;
+mod rows;
+mod scanner;
 mod source;
 mod table;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 use serde_json::value::RawValue;
 use tempfile::{NamedTempFile, TempPath};
 
 use anabranch_core::{EventId, Origin};
-use anabranch_server::hex::{from_hex, to_hex};
+use anabranch_server::hex::to_hex;
 
+use crate::input::Input;
+use objects::Objects;
+use rows::Rows;
+use scanner::{Problem, Scanner};
 pub use source::Source;
 use table::Table;
 
@@ -35,6 +43,10 @@ pub struct Entry {
     pub region: String,
     /// Time of the event, in milliseconds since 1970.
     pub unix_ms: u64,
+    /// True if the file names no region. `region` is then the one that reads the file.
+    pub lacks_region: bool,
+    /// True if the file names no time. `unix_ms` is then 0, and the event gets the time of its append.
+    pub lacks_time: bool,
     /// Stream of the event.
     pub stream: String,
     /// Type of the event.
@@ -44,6 +56,7 @@ pub struct Entry {
     /// Metadata of the event.
     pub metadata: BTreeMap<String, String>,
     /// Line of the event in the file, from 1; 0 for an entry that is still to be written.
+    /// In an array and in indented JSON, each event counts as one line.
     pub line: u64,
     /// Id of the event, if the file gives one.
     pub id: Option<EventId>,
@@ -65,31 +78,24 @@ impl Entry {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Serialize)]
 struct Line<'a> {
     region: String,
     time: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     ms: Option<u16>,
     stream: String,
     r#type: String,
-    #[serde(borrow, default, deserialize_with = "there")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     data_hex: Option<String>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<Source>,
-}
-
-/// Reads a value that is present, even if it is `null`.
-fn there<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 /// Error that ends the reading or writing of a history file.
@@ -110,14 +116,8 @@ pub enum HistoryError {
         path: PathBuf,
         /// Line that was being read, from 1.
         line: u64,
-        /// Error of the system or of zstd.
+        /// Error of the system or of a decoder.
         source: io::Error,
-    },
-    /// The file is a table, which lacks the sources of events.
-    #[error("{path} is a Parquet file, which cannot be imported; export to .ndjson.zst for that")]
-    Parquet {
-        /// Path of the file.
-        path: PathBuf,
     },
     /// The line is not a valid event.
     #[error("{path}, line {line}: {problem}")]
@@ -139,104 +139,88 @@ pub enum HistoryError {
     },
 }
 
-/// Longest line that is accepted, in bytes. Every allowed event fits.
-const LINE_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Time from which a number is surely not in seconds. It means the year 5138, or 1973 in milliseconds.
-const SECONDS_END: u64 = 100_000_000_000;
-/// Bytes that some editors put before UTF-8 text.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// First bytes of a zstd frame.
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Compression level of zstd for exports. History is compressed once and read often.
 const ZSTD_LEVEL: i32 = 9;
 
 /// History file that is being read. Iterates over its entries in order, and ends after the first error.
 pub struct HistoryFile {
     path: PathBuf,
-    reader: Box<dyn BufRead + Send>,
-    line: u64,
-    text: Vec<u8>,
+    region: String,
+    scanner: Scanner,
+    form: Form,
+    /// [`Entry::line`] of the current entry.
+    number: u64,
     ended: bool,
 }
 
+enum Form {
+    Unknown,
+    Json(Objects),
+    Csv(Box<Rows>),
+}
+
 impl HistoryFile {
-    /// Opens a file. Recognises compression by the first bytes, not by the file name.
-    ///
-    /// # Errors
-    /// [`HistoryError::Open`], [`HistoryError::Parquet`].
-    pub fn open(path: &Path) -> Result<Self, HistoryError> {
-        let failed = |source| HistoryError::Open { path: path.to_owned(), source };
-        let file = File::open(path).map_err(failed)?;
-        let mut plain = BufReader::new(file);
-        if plain.fill_buf().map_err(failed)?.starts_with(b"PAR1") {
-            return Err(HistoryError::Parquet { path: path.to_owned() });
-        }
-        let compressed = plain.fill_buf().map_err(failed)?.starts_with(&ZSTD_MAGIC);
-        let reader: Box<dyn BufRead + Send> = if compressed {
-            Box::new(BufReader::new(
-                zstd::stream::read::Decoder::with_buffer(plain).map_err(failed)?,
-            ))
-        } else {
-            Box::new(plain)
+    /// Begins to read. Events without a region get `region`.
+    pub(crate) fn open(input: &Input, region: &str) -> Result<Self, HistoryError> {
+        let path = input.name.clone();
+        let reader =
+            input.text().map_err(|source| HistoryError::Open { path: path.clone(), source })?;
+        let scanner = Scanner { reader, line: 1, start: 1 };
+        Ok(Self {
+            path,
+            region: region.to_owned(),
+            scanner,
+            form: Form::Unknown,
+            number: 0,
+            ended: false,
+        })
+    }
+
+    fn read(&mut self) -> Result<Option<Entry>, Problem> {
+        let from = &mut self.scanner;
+        let entry = match &mut self.form {
+            Form::Json(objects) => objects.next(from),
+            Form::Csv(rows) => rows.next(from),
+            Form::Unknown => {
+                self.form = Form::of(from)?;
+                return self.read();
+            }
         };
-        let path = path.to_owned();
-        let text = Vec::new();
-        Ok(Self { path, reader, line: 0, text, ended: false })
+        self.number = (self.number + 1).max(if self.form.is_free() { 0 } else { from.start });
+        let Some(mut entry) = entry? else { return Ok(None) };
+        entry.line = self.number;
+        if entry.lacks_region {
+            entry.region.clone_from(&self.region);
+        }
+        Ok(Some(entry))
     }
 
-    /// Reads the next line that is not empty into `text`. Returns false at the end.
-    fn read_line(&mut self) -> Result<bool, HistoryError> {
-        loop {
-            self.text.clear();
-            self.line += 1;
-            let mut bounded = (&mut self.reader).take(LINE_BYTES_MAX);
-            let read = bounded.read_until(b'\n', &mut self.text).map_err(|source| {
-                HistoryError::Read { path: self.path.clone(), line: self.line, source }
-            })?;
-            if read == 0 {
-                return Ok(false);
-            }
-            if read as u64 == LINE_BYTES_MAX && !self.text.ends_with(b"\n") {
-                let problem = format!("longer than {LINE_BYTES_MAX} bytes");
-                return Err(self.bad_line(problem));
-            }
-            if self.text.starts_with(BYTE_ORDER_MARK) {
-                self.text.drain(..BYTE_ORDER_MARK.len());
-            }
-            if !self.text.trim_ascii().is_empty() {
-                return Ok(true);
-            }
+    /// Returns the error for a problem with the current entry.
+    pub fn bad_line(&self, mut problem: String) -> HistoryError {
+        let line = self.scanner.start;
+        if self.number > 0 && self.number != line {
+            problem = format!("event {}: {problem}", self.number);
         }
+        HistoryError::Line { path: self.path.clone(), line, problem }
+    }
+}
+
+impl Form {
+    fn of(from: &mut Scanner) -> Result<Self, Problem> {
+        // A tab may be the first separator of a header, so the white space of this line is kept.
+        let blank = from.until(|byte| !byte.is_ascii_whitespace())?;
+        Ok(match from.peek()? {
+            // A line may begin with a byte order mark.
+            None | Some(b'{' | b'[' | 0xef) => Self::Json(Objects::default()),
+            Some(_) => {
+                let indent = blank.rsplit(['\n', '\r']).next().unwrap_or_default();
+                Self::Csv(Box::new(Rows::begin(from, indent)?))
+            }
+        })
     }
 
-    fn entry(&self) -> Result<Entry, HistoryError> {
-        let line: Line<'_> =
-            serde_json::from_slice(&self.text).map_err(|error| self.bad_line(plain(&error)))?;
-        let payload = match (line.data, line.data_hex) {
-            (Some(json), None) => Bytes::copy_from_slice(json.get().as_bytes()),
-            (None, Some(hex)) => from_hex(&hex)
-                .ok_or_else(|| self.bad_line("data_hex is not hexadecimal text".to_owned()))?,
-            (Some(_), Some(_)) => {
-                return Err(self.bad_line("has both data and data_hex".to_owned()));
-            }
-            (None, None) => return Err(self.bad_line("missing field `data`".to_owned())),
-        };
-        let Line { region, time, ms, stream, r#type: kind, metadata, id, source, .. } = line;
-        // An export has any time that a client gave its event.
-        if time >= SECONDS_END && source.is_none() {
-            return Err(self.bad_line(format!("time must be in seconds since 1970, but {time} looks like milliseconds or a smaller unit")));
-        }
-        let unix_ms = time.saturating_mul(1_000).saturating_add(ms.unwrap_or(0).into());
-        if ms > Some(999) || i64::try_from(unix_ms).is_err() {
-            return Err(self.bad_line("time or ms is too large".to_owned()));
-        }
-        let bad_id = || self.bad_line("id is not a UUID".to_owned());
-        let id = id.map(|text| source::parse_id(&text).ok_or_else(bad_id)).transpose()?;
-        Ok(Entry { region, unix_ms, stream, kind, payload, metadata, line: self.line, id, source })
-    }
-
-    fn bad_line(&self, problem: String) -> HistoryError {
-        HistoryError::Line { path: self.path.clone(), line: self.line, problem }
+    fn is_free(&self) -> bool {
+        matches!(self, Self::Json(objects) if objects.is_free_form)
     }
 }
 
@@ -247,20 +231,18 @@ impl Iterator for HistoryFile {
         if self.ended {
             return None;
         }
-        let next = match self.read_line() {
-            Ok(true) => self.entry(),
-            Ok(false) => {
-                self.ended = true;
-                return None;
+        let next = self.read().map_err(|problem| match problem {
+            Problem::Read(source) => {
+                HistoryError::Read { path: self.path.clone(), line: self.scanner.line, source }
             }
-            Err(error) => Err(error),
-        };
-        self.ended = next.is_err();
-        Some(next)
+            Problem::Text(problem) => self.bad_line(problem),
+        });
+        self.ended = !matches!(next, Ok(Some(_)));
+        next.transpose()
     }
 }
 
-/// History file that is being written. It is compressed if its name ends in `.zst`, and a table if
+/// History file that is being written. It is compressed if its name ends in `.zst` or `.gz`, and a table if
 /// its name ends in `.parquet`.
 pub struct HistoryWriter {
     path: PathBuf,
@@ -272,6 +254,7 @@ pub struct HistoryWriter {
 enum Sealing {
     Table(Box<Table>),
     Plain(BufWriter<Box<dyn Write + Send>>),
+    Gzip(flate2::write::GzEncoder<BufWriter<Box<dyn Write + Send>>>),
     Zstd(zstd::stream::write::Encoder<'static, BufWriter<Box<dyn Write + Send>>>),
 }
 
@@ -282,6 +265,7 @@ impl HistoryWriter {
     /// [`HistoryError::Write`].
     pub fn create(path: &Path) -> Result<Self, HistoryError> {
         let failed = |source| HistoryError::Write { path: path.to_owned(), source };
+        let ending = ending(path).map_err(failed)?;
         let (file, draft) = match (path.symlink_metadata(), path.parent()) {
             (Ok(old), Some(folder)) if old.is_file() => {
                 let (file, draft) = NamedTempFile::new_in(folder).map_err(failed)?.into_parts();
@@ -290,7 +274,7 @@ impl HistoryWriter {
             }
             _ => (File::create(path).map_err(failed)?, None),
         };
-        if path.extension().is_some_and(|ending| ending == "parquet") {
+        if ending == "parquet" {
             let table = Table::new(file).map_err(io::Error::other).map_err(failed)?;
             return Ok(Self {
                 path: path.to_owned(),
@@ -299,10 +283,12 @@ impl HistoryWriter {
             });
         }
         let plain = BufWriter::new(Box::new(file) as Box<dyn Write + Send>);
-        let writer = if path.extension().is_some_and(|ending| ending == "zst") {
-            Sealing::Zstd(zstd::stream::write::Encoder::new(plain, ZSTD_LEVEL).map_err(failed)?)
-        } else {
-            Sealing::Plain(plain)
+        let writer = match ending.as_str() {
+            "zst" | "zstd" => Sealing::Zstd(zstd::Encoder::new(plain, ZSTD_LEVEL).map_err(failed)?),
+            "gz" | "gzip" => {
+                Sealing::Gzip(flate2::write::GzEncoder::new(plain, flate2::Compression::default()))
+            }
+            _ => Sealing::Plain(plain),
         };
         Ok(Self { path: path.to_owned(), writer, draft })
     }
@@ -321,6 +307,7 @@ impl HistoryWriter {
         let written = match &mut self.writer {
             Sealing::Table(table) => table.add(entry).map_err(io::Error::other),
             Sealing::Plain(plain) => plain.write_all(&render(entry)),
+            Sealing::Gzip(gzip) => gzip.write_all(&render(entry)),
             Sealing::Zstd(zstd) => zstd.write_all(&render(entry)),
         };
         written.map_err(|source| HistoryError::Write { path: self.path.clone(), source })
@@ -334,11 +321,27 @@ impl HistoryWriter {
         let finish = match self.writer {
             Sealing::Table(table) => table.finish().map_err(io::Error::other),
             Sealing::Plain(mut plain) => plain.flush(),
+            Sealing::Gzip(gzip) => gzip.finish().and_then(|mut plain| plain.flush()),
             Sealing::Zstd(zstd) => zstd.finish().and_then(|mut plain| plain.flush()),
         };
         let replace = |()| self.draft.map_or(Ok(()), |draft| Ok(draft.persist(&self.path)?));
         finish.and_then(replace).map_err(|source| HistoryError::Write { path: self.path, source })
     }
+}
+
+/// Returns the ending of a name in lower case. Refuses one that promises a format which is not written.
+fn ending(path: &Path) -> io::Result<String> {
+    const OTHERS: &str = "csv tsv xls xlsx ods xml yaml yml sql sqlite avro orc arrow parquet zip 7z tar tgz bz2 xz lz4";
+    let of = |path: &Path| path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let last = of(path);
+    let is_packed = ["zst", "zstd", "gz", "gzip"].contains(&last.as_str());
+    let format = if is_packed { of(&path.with_extension("")) } else { last.clone() };
+    if last != "parquet" && OTHERS.split(' ').any(|other| other == format) {
+        return Err(io::Error::other(
+            "an export cannot have this format; end the name in .ndjson, .ndjson.zst, .ndjson.gz or .parquet",
+        ));
+    }
+    Ok(last)
 }
 
 /// Returns the line of an entry, with its line break.
@@ -366,13 +369,18 @@ fn render(entry: &Entry) -> Vec<u8> {
     text
 }
 
-/// Returns serde_json's message without its line number, which is always 1 here.
-fn plain(error: &serde_json::Error) -> String {
-    let text = error.to_string();
-    match text.rsplit_once(" at line ") {
-        Some((problem, _)) => format!("{problem} (column {})", error.column()),
-        None => text,
+/// Returns serde_json's message about a text that begins in line `start`.
+fn plain(error: &serde_json::Error, start: u64) -> String {
+    match error.line() as u64 {
+        ..=1 => format!("{} (column {})", cause(error), error.column()),
+        line => format!("{} (line {}, column {})", cause(error), start + line - 1, error.column()),
     }
+}
+
+/// Returns serde_json's message without its place.
+fn cause(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    text.rsplit_once(" at line ").map_or(&*text, |(cause, _)| cause).to_owned()
 }
 
 #[cfg(test)]
@@ -388,7 +396,7 @@ mod tests {
         (dir, path)
     }
     fn read(path: &Path) -> Vec<Result<Entry, HistoryError>> {
-        HistoryFile::open(path).unwrap().collect()
+        HistoryFile::open(&Input::open(path).unwrap(), "eu").unwrap().collect()
     }
     fn entry(payload: &'static [u8]) -> Entry {
         Entry {
@@ -400,7 +408,7 @@ mod tests {
             kind: "K".into(),
             payload: Bytes::from_static(payload),
             metadata: BTreeMap::from([("trace".into(), "\"x\"".into())]),
-            line: 0,
+            ..Entry::default()
         }
     }
 
@@ -426,7 +434,7 @@ mod tests {
     fn a_bad_line_is_named_and_ends_the_reading() {
         for (bad, says) in [
             ("{", "EOF while parsing an object"),
-            (r#"{"region":"eu"}"#, "missing field `time`"),
+            (r#"{"region":"eu"}"#, "missing field `stream`"),
             (r#"{"region":"eu","time":1,"stream":"s","type":"t"}"#, "missing field `data`"),
             (
                 r#"{"region":"eu","time":1,"stream":"s","type":"t","data":1,"x":1}"#,
@@ -480,7 +488,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let payloads: [&[u8]; 6] =
             [b"{\"a\": 1}", b"", b"\xff\x00", b"{\"a\":\n1}", b" 1", b"null"];
-        for name in ["out.ndjson", "out.ndjson.zst"] {
+        for name in ["out.ndjson", "out.ndjson.zst", "out.ndjson.gz"] {
             let path = dir.path().join(name);
             let mut writer = HistoryWriter::create(&path).unwrap();
             for payload in payloads {
@@ -495,6 +503,6 @@ mod tests {
             }
         }
         let packed = std::fs::read(dir.path().join("out.ndjson.zst")).unwrap();
-        assert!(packed.starts_with(&ZSTD_MAGIC));
+        assert!(packed.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]));
     }
 }

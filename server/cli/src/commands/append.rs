@@ -42,7 +42,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 1)]
     regions: u32,
     /// Longest time to wait for other regions, in seconds; 0 only reports how many have it already
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>, default_value_t = 10)]
     within: u64,
     /// Only prepare the event under this name; `anabranch transactions commit` appends it
     #[arg(long, value_name = "NAME", conflicts_with_all = ["expect", "regions", "json"])]
@@ -64,10 +64,10 @@ pub struct Expected(pub Expect);
 impl FromStr for Expected {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self(match text {
+        Ok(Self(match text.trim().to_lowercase().as_str() {
             "any" => Expect::Any,
-            "none" => Expect::NoStream,
-            "exists" => Expect::Exists,
+            "none" | "no_stream" | "no-stream" | "nostream" => Expect::NoStream,
+            "exists" | "stream_exists" | "stream-exists" | "streamexists" => Expect::Exists,
             number => Expect::Revision(
                 number.parse().map_err(|_| "write any, none, exists or a revision".to_owned())?,
             ),
@@ -142,9 +142,11 @@ fn payload(data: &str, content_type: &str) -> Result<Vec<u8>> {
         }
         text => bytes.extend_from_slice(text.as_bytes()),
     }
-    if content_type == JSON {
-        let json = serde_json::from_slice::<serde::de::IgnoredAny>(&bytes);
-        json.context("--data is not valid JSON; name another type with --content-type")?;
+    let check = |bytes: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(bytes);
+    // Valid JSON is stored byte for byte.
+    if content_type == JSON && (check(&bytes).is_err() || str::from_utf8(&bytes).is_err()) {
+        bytes = anabranch_server::text::decode(&bytes).context("read --data")?.into_bytes();
+        check(&bytes).context("--data is not valid JSON; name another type with --content-type")?;
     }
     Ok(bytes)
 }

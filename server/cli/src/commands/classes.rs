@@ -92,7 +92,7 @@ pub struct End {
 struct Wait {
     /// Wait until all regions have confirmed the change, for at most this many seconds (30 if
     /// no number is given)
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "30")]
     wait: Option<u32>,
     /// Print the result as JSON

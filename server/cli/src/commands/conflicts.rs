@@ -31,7 +31,7 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 struct Which {
     /// Only conflicts in this category: `cart` has the streams `cart-1` and `cart-2`
-    #[arg(long, value_name = "NAME", conflicts_with = "stream")]
+    #[arg(long, value_name = "NAME", conflicts_with = "stream", value_parser = super::read::category)]
     category: Option<String>,
     /// Only conflicts in this stream
     #[arg(long, value_name = "NAME")]

@@ -299,7 +299,7 @@ impl TlsOptions {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).with_context(|| format!("read {}", path.display()))
+    crate::input::read(path).map(String::into_bytes)
 }
 
 /// Returns a node's refusal as an error, with the address of the node.

@@ -37,7 +37,7 @@ const NO_SOURCES: &str = "the file does not say which events were concurrent, be
 /// written. `anabranch import` reads the file. docs/export.md has an introduction.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File to write, compressed if its name ends in .zst, or a table for queries if it ends in .parquet;
+    /// File to write, compressed if its name ends in .zst or .gz, or a table for queries if it ends in .parquet;
     /// `-` writes to standard output
     file: PathBuf,
     /// regional: all events, in the order in which this region received them; global: the same file from
@@ -202,5 +202,5 @@ fn entry(event: Event) -> Entry {
         let anabranch_client::Source { context, identity, place } = *source;
         Source { dot, stamp, place, context, identity }
     });
-    Entry { region, unix_ms, stream, kind, payload, metadata, line: 0, id, source }
+    Entry { region, unix_ms, stream, kind, payload, metadata, id, source, ..Entry::default() }
 }

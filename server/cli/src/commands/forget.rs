@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long)]
     check: bool,
     /// Longest time to wait for all nodes, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, conflicts_with = "check")]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, default_value_t = 30, conflicts_with = "check")]
     wait: u32,
     #[command(flatten)]
     connect: Connect,

@@ -53,7 +53,7 @@ pub enum Command {
     Reset {
         #[command(flatten)]
         group: Named,
-        /// First event: start, end, time:MS (milliseconds since 1970), or savepoint:NAME
+        /// First event: start, end, the date of its append, time:MS (milliseconds since 1970), or savepoint:NAME
         #[arg(value_name = "WHERE", value_parser = place)]
         to: Place,
     },
@@ -117,7 +117,7 @@ pub struct Create {
     #[arg(long)]
     regional: bool,
     /// Time that a worker has for an event
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, default_value_t = 30)]
     settle_within: u32,
     /// Number of failed attempts after which an event is parked
     #[arg(long, value_name = "N", default_value_t = 10)]
@@ -174,9 +174,9 @@ fn place(text: &str) -> Result<Place, String> {
     if let Some(name) = text.strip_prefix("savepoint:") {
         return Ok(Place::Savepoint(name.to_owned()));
     }
-    match super::read::from(text) {
+    match super::read::from(text).or_else(|_| crate::date::date(text).map(From::Time)) {
         Ok(from @ (From::Start | From::End | From::Time(_))) => Ok(Place::At(from)),
-        _ => Err("write start, end, time:MS or savepoint:NAME".to_owned()),
+        _ => Err("write start, end, a date, time:MS or savepoint:NAME".to_owned()),
     }
 }
 

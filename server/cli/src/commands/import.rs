@@ -3,28 +3,32 @@
 mod aggregates;
 mod difference;
 mod earlier;
+mod foresee;
 mod gone;
+mod identity;
 mod links;
 mod originals;
 mod own;
+mod repeats;
 mod replay;
 mod send;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::io::BufRead;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::history::Entry;
+use crate::input::Input;
 use crate::screen::Progress;
-use anabranch_client::{AppendError, Client, EventId, ProducerId};
+use anabranch_client::{AppendError, Client, ProducerId};
 use anabranch_core::event::category;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::{Event, RegionName};
 use anabranch_proto::convert::shard_count;
 use anabranch_server::gateway::Append;
 use anabranch_server::kurrentdb::subject;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use indicatif::HumanCount;
 use serde_json::json;
 
@@ -34,6 +38,7 @@ use super::{Exit, kurrentdb};
 use earlier::Earlier;
 use links::Links;
 use own::{Fate, Own};
+use repeats::Repeats;
 use replay::{Checked, Step};
 use send::{Batch, Sender};
 
@@ -42,7 +47,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Append the events of a history file, or of a running KurrentDB
 ///
-/// The file holds newline-delimited JSON, plain or compressed with zstd:
+/// The file holds newline-delimited JSON, a JSON array or CSV, plain or compressed with gzip or zstd.
+/// Region and time are optional:
 ///
 /// {"region":"eu","time":1312242084,"stream":"file-A","type":"FileChanged","data":{..}}
 ///
@@ -60,7 +66,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// schemas of its store. The command names everything that is different here. See docs/export.md.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// File to import
+    /// File to import; `-` reads standard input
     #[arg(required_unless_present = "from")]
     file: Option<PathBuf>,
     /// Copy from the KurrentDB with this connection string; see docs/kurrentdb.md
@@ -81,6 +87,9 @@ pub struct Args {
     /// Start at this line; lines are counted from 1
     #[arg(long, value_name = "LINE", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     from_line: u64,
+    /// Take lines without time and id for the equal events that another file has brought
+    #[arg(long, conflicts_with = "from")]
+    skip_equal: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -181,19 +190,24 @@ pub async fn run(args: Args) -> Result<Exit> {
         (file, None) => file.as_ref().expect("clap asks for one of the two"),
     };
     let mut own = Own::new(&args.map_region)?;
-    let fingerprint = fingerprint(path)?;
+    let input = Input::open(path)?;
+    let fingerprint = fingerprint(&input)?;
     let client = args.connect.client().await?;
     let mut links = Links::default();
     let mut earlier = Earlier::default();
-    let file = Checked::read(path, |entry| {
+    let mut repeats = Repeats::default();
+    let here = client.status().await?.region;
+    let file = Checked::read(input, &here, |entry| {
         own.note(entry);
         links.note(entry);
         if !args.appends(entry) {
             return Ok(());
         }
         earlier.note(entry);
+        repeats.note(entry);
         check(entry)
     })?;
+    earlier.repeats = repeats.lines()?;
     links.locate(&client, &file).await?;
     let status = client.status().await?;
     let shards = shard_count(status.shards);
@@ -201,6 +215,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let events = status.position * u64::from(shards);
     earlier.note_originals(&file, &status.frontier.unwrap_or_default().try_into()?)?;
     earlier.locate(&client, events, &file, &sender.remarks).await?;
+    foresee::check(&args, &client, &file, &earlier, &sender.remarks).await?;
     let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
     sender.tally.print(args.json);
     match imported {
@@ -241,8 +256,10 @@ async fn import(
 fn check(entry: &Entry) -> Result<(), String> {
     let mut event = Event::bare(entry.stream.clone(), &entry.kind, entry.payload.clone());
     event.metadata.clone_from(&entry.metadata);
-    // The time of the line replaces it.
-    event.metadata.remove(TIME_KEY);
+    if !entry.lacks_time {
+        // The time of the line replaces it.
+        event.metadata.remove(TIME_KEY);
+    }
     subject::check(&event.kind, &event.metadata)?;
     Append::check_event(&event).map_err(|wrong| wrong.to_string())
 }
@@ -319,14 +336,10 @@ async fn append_events(
 }
 
 /// Returns the hash of the file as it is on disk.
-fn fingerprint(path: &Path) -> Result<blake3::Hash> {
-    let failed = || format!("read {}", path.display());
-    let file = std::fs::File::open(path).with_context(failed)?;
-    if !file.metadata().with_context(failed)?.is_file() {
-        bail!("{} is not a regular file; an import must read it several times", path.display());
-    }
+fn fingerprint(input: &Input) -> Result<blake3::Hash> {
+    let failed = || format!("read {}", input.name.display());
     let mut hasher = blake3::Hasher::new();
-    let mut reader = BufReader::with_capacity(1 << 20, file);
+    let mut reader = input.bytes();
     loop {
         let part = reader.fill_buf().with_context(failed)?;
         if part.is_empty() {
@@ -347,27 +360,6 @@ fn producer_id(file: &blake3::Hash, args: &Args) -> ProducerId {
         hasher.update(region.as_bytes());
     }
     ProducerId(half(&hasher.finalize()))
-}
-
-/// Makes the id of the event's number and content, so that the lines of a file that has grown are
-/// recognised.
-fn event_id(entry: &Entry, number: u64) -> EventId {
-    ids_by_line(entry)(number)
-}
-
-/// Returns [`event_id`] as a function of the number. The content is hashed once.
-fn ids_by_line(entry: &Entry) -> impl Fn(u64) -> EventId {
-    let mut hasher = blake3::Hasher::new_derive_key("anabranch import event");
-    let texts = [&entry.region, &entry.stream, &entry.kind].map(|text| text.as_bytes());
-    let metadata = entry.metadata.iter().flat_map(|(key, value)| [key, value]);
-    let metadata = metadata.map(|text| text.as_bytes());
-    for part in texts.into_iter().chain([&entry.payload[..]]).chain(metadata) {
-        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
-    }
-    let seconds = (entry.unix_ms / 1_000).to_le_bytes();
-    move |number| {
-        EventId(half(&hasher.clone().update(&number.to_le_bytes()).update(&seconds).finalize()))
-    }
 }
 
 /// Returns a hash of the type and payload of an event.
@@ -400,6 +392,7 @@ mod tests {
     #[test]
     fn ids_depend_on_line_and_content_and_on_nothing_else() {
         let file = blake3::hash(b"file");
+        let event_id = |entry: &Entry, line| identity::Ids::of(entry).at(line);
         let id = |line, payload| event_id(&entry(line, payload), line);
         assert_eq!(id(1, "a"), id(1, "a"));
         assert_ne!(id(1, "a"), id(2, "a"));

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anabranch_client::Session;
+use anabranch_server::text;
 use anyhow::{Context, Result};
 
 /// Session that several commands share
@@ -30,10 +31,7 @@ impl KeptSession {
     }
 
     fn load(&self, file: &Path) -> Result<()> {
-        let Some(token) = load(file)? else { return Ok(()) };
-        self.session
-            .merge(&token)
-            .with_context(|| format!("{} does not hold a session", file.display()))
+        load(file, "session", |token| Ok(self.session.merge(token)?)).map(drop)
     }
 }
 
@@ -59,10 +57,18 @@ pub fn check_writable(file: &Path) -> Result<()> {
     std::fs::remove_file(&new).with_context(|| format!("remove {}", new.display()))
 }
 
-/// Returns the content of a file, or `None` if the file does not exist.
-pub fn load(file: &Path) -> Result<Option<Vec<u8>>> {
+/// Decodes a file that holds a `thing`. Returns `None` if it does not exist, or is empty, as after `mktemp`.
+pub fn load<T>(file: &Path, thing: &str, decode: impl Fn(&[u8]) -> Result<T>) -> Result<Option<T>> {
     match std::fs::read(file) {
-        Ok(bytes) => Ok(Some(bytes)),
+        Ok(bytes) if text::decode(&bytes).is_ok_and(|text| text.trim().is_empty()) => Ok(None),
+        Ok(bytes) => {
+            // The content is not text, but an editor may have added the end of a line.
+            let mut shorter =
+                ["\n", "\r\n"].iter().filter_map(|end| bytes.strip_suffix(end.as_bytes()));
+            let found = decode(&bytes)
+                .or_else(|error| shorter.find_map(|bytes| decode(bytes).ok()).ok_or(error));
+            found.map(Some).with_context(|| format!("{} does not hold a {thing}", file.display()))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("read {}", file.display())),
     }

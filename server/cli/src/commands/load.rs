@@ -42,7 +42,7 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
     carts: u32,
     /// Stop after this time, in seconds
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>)]
     seconds: Option<u64>,
     #[command(flatten)]
     connect: Connect,

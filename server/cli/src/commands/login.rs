@@ -1,14 +1,16 @@
 //! Passwords and tokens. Neither is taken from a flag, because other users of a machine can see flags.
 
-use std::io::{IsTerminal, stdin};
+use std::io::{BufRead, BufReader, IsTerminal, stdin};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use anabranch_client::Login;
+use anabranch_server::text;
 use anyhow::{Context, Result, bail};
 use console::Term;
 
 use super::WrongUsage;
+use crate::input;
 
 const PASSWORD: &str = "ANABRANCH_PASSWORD";
 
@@ -29,11 +31,9 @@ impl LoginOptions {
     /// Returns the password or token. Asks for a password only once.
     pub fn read(&self) -> Result<Login> {
         if let Some(file) = self.token_file.clone() {
-            let first = std::fs::read_to_string(&file)
-                .with_context(|| format!("read {}", file.display()))?;
+            let first = input::read(&file)?;
             // The file may be missing or empty for a moment while it is replaced.
-            let newest =
-                move || std::fs::read_to_string(&file).ok().filter(|token| !token.is_empty());
+            let newest = move || input::read(&file).ok().filter(|token| !token.is_empty());
             return Ok(Login::token(move || newest().unwrap_or_else(|| first.clone())));
         }
         let Some(user) = self.user.as_ref().filter(|user| !user.is_empty()) else {
@@ -53,7 +53,10 @@ impl LoginOptions {
 /// Asks for a new password twice, or reads one line if the input is not a terminal.
 pub fn new_password(user: &str) -> Result<String> {
     if !stdin().is_terminal() {
-        return Ok(stdin().lines().next().context("the standard input has no password")??);
+        let mut line = Vec::new();
+        text::to_utf8(Box::new(BufReader::new(stdin())))?.read_until(b'\n', &mut line)?;
+        let line = text::decode(&line).context("read the password")?;
+        return Ok(line.lines().next().context("the standard input has no password")?.to_owned());
     }
     let password = ask(&format!("new password of {user}"))?;
     anyhow::ensure!(password == ask("the same again")?, "the two passwords differ");

@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     /// Longest time for new nodes to catch up, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>, default_value_t = 60)]
     within: u64,
     /// Print the result as JSON
     #[arg(long)]
@@ -104,13 +104,11 @@ impl Region {
         let config = Config::read(config)?;
         let region = RegionName::new(&config.region)
             .with_context(|| format!("region {:?} of the configuration", config.region))?;
-        let read =
-            |path: &Path| std::fs::read(path).with_context(|| format!("read {}", path.display()));
+        let read = crate::input::read;
         let tls = ClientTlsConfig::new()
             .identity(Identity::from_pem(read(&config.tls.cert)?, read(&config.tls.key)?))
             .domain_name(region_server_name(&region));
-        let identity = TlsIdentity::from_files(&config.tls.ca, &config.tls.cert, &config.tls.key)?
-            .trusting(None, config.tls.withdrawn.as_deref())?;
+        let identity = config.tls.identity()?.trusting(None, config.tls.withdrawn.as_deref())?;
         Ok(Self {
             shards: config.shards,
             nodes: config.nodes,

@@ -40,7 +40,7 @@ pub struct Target {
     #[arg(long, value_name = "NAME")]
     pub stream: Option<String>,
     /// Read all streams of a category: `cart` has the streams `cart-1` and `cart-2`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = category)]
     pub category: Option<String>,
     /// Read all streams
     #[arg(long)]
@@ -68,13 +68,37 @@ pub struct Choice {
 }
 
 impl Choice {
+    /// Notes on standard error if `--from` is a position that no event has yet. It may be meant as a date.
+    pub async fn note_if_beyond(&self, client: &Client) {
+        if let Some(From::Position(from)) = self.bounds.place()
+            && let Ok(status) = client.status().await
+            && status.shards <= 1
+            && from > status.position
+        {
+            eprintln!(
+                "note: {from} is a position beyond the end, which is {}; write a date as 2015-03-10",
+                status.position
+            );
+        }
+    }
+
     pub fn filter(&self) -> Filter {
         self.bounds.filter().types(self.types.clone()).stream_prefixes(self.prefix.clone())
     }
 }
 
+pub fn category(text: &str) -> Result<String, String> {
+    if text.contains('-') {
+        let prefix = text.trim_end_matches('*');
+        return Err(format!(
+            "has a '-', so no stream belongs to it; a category ends before the first '-'. To read by the start of a name, use --all --prefix {prefix}"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
 pub fn order(text: &str) -> Result<Order, String> {
-    match text {
+    match text.trim().to_lowercase().as_str() {
         "regional" => Ok(Order::Regional),
         "global" => Ok(Order::Global),
         _ => Err("write regional or global".to_owned()),
@@ -86,9 +110,12 @@ pub fn from(text: &str) -> Result<From, String> {
         text.parse::<u64>()
             .map_err(|_| "write start, end, a position, revision:N or time:MS".to_owned())
     };
+    let text = &text.trim().to_lowercase();
     match text.split_once(':') {
         Some(("revision", revision)) => number(revision).map(From::Revision),
-        Some(("time", unix_ms)) => number(unix_ms).map(From::Time),
+        Some(("time", unix_ms)) => {
+            number(unix_ms).or_else(|_| crate::date::date(unix_ms)).map(From::Time)
+        }
         Some(("position", position)) => number(position).map(From::Position),
         None if text == "start" => Ok(From::Start),
         None if text == "end" => Ok(From::End),
@@ -120,6 +147,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     if let Some(from) = args.choice.bounds.place() {
         read = read.from(from);
     }
+    args.choice.note_if_beyond(&client).await;
     let mut events = read.events();
     let mut out = BufWriter::new(io::stdout().lock());
     let mut count = 0;

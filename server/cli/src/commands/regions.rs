@@ -120,7 +120,7 @@ pub struct Change {
     #[arg(long)]
     dry_run: bool,
     /// Longest time for the change, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = WITHIN_S)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, default_value_t = WITHIN_S)]
     within: u32,
     #[command(flatten)]
     reach: Reach,

@@ -28,8 +28,8 @@ pub struct Args {
     /// Part that was lost
     #[arg(long = "as", value_name = "PART")]
     scope: Scope,
-    /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z; only for an installation
-    #[arg(long = "until", value_name = "TIME", value_parser = super::times::date)]
+    /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z (UTC without an offset); only for an installation
+    #[arg(long = "until", value_name = "TIME", value_parser = crate::date::date)]
     until_ms: Option<u64>,
     /// Also restore the keys of subjects from this file; fail if it lacks one that the events need
     #[arg(long, value_name = "FILE")]

@@ -1,7 +1,10 @@
 //! `anabranch retention`.
 
-use anabranch_client::{Rule, Scope};
+mod confirm;
+
+use anabranch_client::{Client, Rule, Scope};
 use anabranch_server::config::Span;
+use anabranch_server::env::{Clock, SystemClock};
 use anyhow::Result;
 
 use super::connect::{Connect, explain};
@@ -20,9 +23,12 @@ pub enum Command {
         /// Number of the newest events that each stream keeps
         #[arg(long, value_name = "N", required_unless_present = "max_age")]
         max_events: Option<u64>,
-        /// Age at which an event is deleted, for example 12h or 30d
+        /// Age at which an event is deleted, for example 12hours, 30days or 6months; `m` means minutes
         #[arg(long, value_name = "AGE")]
         max_age: Option<Span>,
+        /// Do not ask before existing events are deleted. Without a terminal, the command never asks
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Remove a rule. Deleted events do not come back
     Clear(Streams),
@@ -44,13 +50,14 @@ pub struct Streams {
 }
 
 impl Streams {
-    async fn set(self, rule: Rule) -> Result<()> {
-        let scope = self
-            .stream
-            .map(Scope::Stream)
-            .or(self.category.map(Scope::Category))
-            .expect("one is required");
-        self.connect.client().await?.set_retention(scope.clone(), rule).await.map_err(explain)?;
+    fn scope(&self) -> Scope {
+        let stream = self.stream.clone().map(Scope::Stream);
+        stream.or(self.category.clone().map(Scope::Category)).expect("one is required")
+    }
+
+    async fn set(&self, client: &Client, rule: Rule) -> Result<()> {
+        let scope = self.scope();
+        client.set_retention(scope.clone(), rule).await.map_err(explain)?;
         show(&scope, rule);
         Ok(())
     }
@@ -66,13 +73,19 @@ fn show(scope: &Scope, rule: Rule) {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::Set { streams, max_events, max_age } => {
+        Command::Set { streams, max_events, max_age, yes } => {
             let rule = Rule::new(max_events, max_age.map(|age| age.0.as_millis() as u64));
-            streams
-                .set(rule.map_err(|zero| WrongUsage(format!("a limit {}", zero.problem)))?)
-                .await?;
+            let rule = rule.map_err(|zero| WrongUsage(format!("a limit {}", zero.problem)))?;
+            let client = streams.connect.client().await?;
+            if !yes {
+                confirm::confirm(&client, &streams.scope(), rule, SystemClock::new().unix_ms())
+                    .await?;
+            }
+            streams.set(&client, rule).await?;
         }
-        Command::Clear(streams) => streams.set(Rule::default()).await?,
+        Command::Clear(streams) => {
+            streams.set(&streams.connect.client().await?, Rule::default()).await?
+        }
         Command::List(connect) => {
             let rules = connect.client().await?.retention().await.map_err(explain)?;
             println!("rules: {}", rules.len());

@@ -43,9 +43,14 @@ pub enum Command {
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::Set { category, file, descriptors, connect } => {
-            let schema = serde_json::from_slice::<Map>(&read(&file)?);
+            let schema = serde_json::from_str::<Map>(&crate::input::read(&file)?);
             let mut schema =
                 schema.with_context(|| format!("{} is not a JSON object", file.display()))?;
+            if schema.get("types").is_some_and(has_unchecked_format) {
+                eprintln!(
+                    "note: `format` is not checked; use `pattern`, or name draft 7 in `$schema`"
+                );
+            }
             if let Some(file) = descriptors {
                 schema
                     .insert("descriptors".to_owned(), BASE64_STANDARD.encode(read(&file)?).into());
@@ -67,6 +72,18 @@ pub async fn run(command: Command) -> Result<Exit> {
             println!("{}", harmless(&Json::from_slice(&newest.payload)?.to_string()));
             Ok(Exit::Done)
         }
+    }
+}
+
+/// Returns true if a schema has a `format` that is only a comment, as it is in all drafts after 7.
+fn has_unchecked_format(schema: &Json) -> bool {
+    match schema {
+        _ if schema["$schema"].as_str().is_some_and(|draft| draft.contains("draft-0")) => false,
+        Json::Object(all) => {
+            schema["format"].as_str().is_some() || all.values().any(has_unchecked_format)
+        }
+        Json::Array(all) => all.iter().any(has_unchecked_format),
+        _ => false,
     }
 }
 

@@ -4,10 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_server::config::{Config, Overrides};
+use anabranch_server::config::{Config, ConfigError, Overrides};
 use anabranch_server::env::{
     OffsetClock, RealStorage, forbid_core_dumps, memory_granted, raise_open_files,
 };
+use anabranch_server::keys::MasterSource;
 use anabranch_server::node::{Certificates, Environment, INHERITED_OPEN, Node, looks_inherited};
 use anabranch_server::telemetry::log_to_stderr;
 use anyhow::{Context, Result};
@@ -26,7 +27,7 @@ pub struct Args {
     /// Configuration file; docs/configuration.md lists its keys
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
-    /// Check the configuration and the certificate files, print the values in effect, and exit
+    /// Check the configuration and the files of certificates and keys, print the values in effect, and exit
     #[arg(long)]
     check: bool,
     /// For tests only: shifts the wall clock by the milliseconds in this file, which is read again and
@@ -90,6 +91,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let config = config.with_memory_granted(memory_granted());
     if args.check {
         Certificates::read(&config)?.check(&config)?;
+        check_key_files(&effective).await?;
         if is_open {
             eprintln!("warning: {OPEN}");
         } else if looks_inherited(&config, &RealStorage) {
@@ -139,6 +141,33 @@ pub async fn run(args: Args) -> Result<Exit> {
         () = stop.asked() => Ok(Exit::Failed),
         () = node.drain() => Ok(exit),
     }
+}
+
+/// Reads the files with keys. Commands that print keys are not run, because they may have effects.
+async fn check_key_files(config: &Config) -> Result<(), ConfigError> {
+    for (key, file, most) in [
+        ("master-key-file", &config.master_key_file, 1),
+        ("disk-key-file", &config.disk_key_file, usize::MAX),
+    ] {
+        let Some(file) = file else { continue };
+        let allowed = match MasterSource::File(file.clone()).read_all().await {
+            Ok(keys) if keys.len() <= most => continue,
+            Ok(_) => "must hold only one key".to_owned(),
+            Err(error) => format!("cannot be read: {error}"),
+        };
+        return Err(ConfigError::Invalid {
+            key: key.to_owned(),
+            value: file.display().to_string(),
+            allowed,
+        });
+    }
+    // A node starts without these files, and looks for them again later.
+    for (name, issuer) in &config.access.issuers {
+        if let Some(Err(error)) = issuer.keys_file.as_deref().map(crate::input::read) {
+            eprintln!("warning: access.issuers.{name}.keys-file: {error:#}");
+        }
+    }
+    Ok(())
 }
 
 fn environment(clock_offset: Option<PathBuf>) -> Result<Environment> {

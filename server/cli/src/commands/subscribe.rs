@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anabranch_client::{Client, From, Message, Subscribe, Subscription};
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::Exit;
@@ -69,6 +69,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     if args.conflicts {
         subscribe = subscribe.with_conflicts();
     }
+    args.choice.note_if_beyond(&client).await;
     let saved = args.cursor_file.as_deref().map(saved).transpose()?.flatten();
     if let Some(from) = saved.or(args.choice.bounds.place_forwards()) {
         subscribe = subscribe.from(from);
@@ -175,10 +176,7 @@ fn say_blocked(known: &mut Vec<String>, now: Vec<String>) {
 
 /// Returns the place where the last run ended, or `None` if there was none.
 fn saved(file: &Path) -> Result<Option<From>> {
-    let from = |bytes: Vec<u8>| {
-        From::saved(&bytes).with_context(|| format!("{} does not hold a cursor", file.display()))
-    };
-    load(file)?.map(from).transpose()
+    load(file, "cursor", |bytes| Ok(From::saved(bytes)?))
 }
 
 fn save(args: &Args, subscription: &Subscription) -> Result<()> {

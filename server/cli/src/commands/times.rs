@@ -1,7 +1,9 @@
-//! The flags `--from` and `--to`.
+//! The flags `--from` and `--to`, and those that take seconds.
 
 use anabranch_client::{Filter, From};
-use chrono::{DateTime, NaiveDate, NaiveTime};
+use anabranch_server::config::Span;
+
+use crate::date::date;
 
 /// Start and end of a read
 #[derive(Debug, clap::Args)]
@@ -10,7 +12,7 @@ pub struct Bounds {
     /// milliseconds since 1970). With a date as for --to: only events that happened then or later
     #[arg(long, value_name = "WHERE", value_parser = start)]
     from: Option<Start>,
-    /// Only events that happened before this: 2015-03-11 (0:00 UTC), or 2015-03-11T08:30:00+01:00
+    /// Only events that happened before this: 2015-03-11 or '2015-03-11 08:30' (in UTC), or 2015-03-11T08:30:00+01:00
     #[arg(long, value_name = "DATE", value_parser = date)]
     to: Option<u64>,
 }
@@ -52,21 +54,19 @@ impl Bounds {
 }
 
 fn start(text: &str) -> Result<Start, String> {
-    if text.contains('-') {
-        date(text).map(Start::Date)
-    } else {
-        super::read::from(text).map(Start::Place)
+    match super::read::from(text) {
+        Ok(from) => Ok(Start::Place(from)),
+        Err(places) => date(text).map(Start::Date).map_err(|dates| format!("{places}; or {dates}")),
     }
 }
 
-/// Reads a date, or a time as in RFC 3339. Returns milliseconds since 1970.
-pub fn date(text: &str) -> Result<u64, String> {
-    let day = text.parse::<NaiveDate>().map(|day| day.and_time(NaiveTime::MIN).and_utc());
-    let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
-    let unix_ms = time.ok().and_then(|time| time.timestamp_millis().try_into().ok());
-    unix_ms.ok_or_else(|| {
-        "write a date from 1970 on, such as 2015-03-11 or 2015-03-11T08:30:00Z".to_owned()
-    })
+/// Reads a number of seconds, or a duration with its unit.
+pub fn seconds<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let seconds = text.trim().parse::<u64>().or_else(|_| match text.parse::<Span>() {
+        Ok(Span(span)) if span.subsec_nanos() == 0 => Ok(span.as_secs()),
+        _ => Err("write whole seconds, such as 30, 30s or 5minutes"),
+    })?;
+    T::try_from(seconds).map_err(|_| "it is too long".to_owned())
 }
 
 #[cfg(test)]
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(start("2015"), Ok(Start::Place(From::Position(2015))));
         assert_eq!(start("2015-03-10"), Ok(Start::Date(1_425_945_600_000)));
         assert_eq!(date("2015-03-10T01:00:00.5+01:00"), Ok(1_425_945_600_500));
-        for bad in ["2015-02-29", "1969-12-31", "2015-03", "2015-03-10T01:00:00", ""] {
+        for bad in ["2015-02-29", "1969-12-31", "2015-03", ""] {
             assert!(date(bad).is_err(), "{bad}");
         }
     }

@@ -36,7 +36,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Longest time to wait until all regions hold the same events, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>, default_value_t = 10)]
     wait: u64,
     /// Compare this region with the KurrentDB that it was imported from, instead of with other regions
     #[arg(long, value_name = "esdb://…")]

@@ -395,7 +395,7 @@ fn keep(file: &Path, planned: &Config) -> anyhow::Result<Config> {
         file.display()
     );
     // A file of an earlier version does not name the section at all.
-    let wants_users = kept.access.enabled && std::fs::read_to_string(file)?.contains("[access]");
+    let wants_users = kept.access.enabled && crate::input::read(file)?.contains("[access]");
     ensure!(
         !wants_users,
         "{} turns access control on; start such a node with `anabranch serve`",

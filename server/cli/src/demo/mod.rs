@@ -50,8 +50,7 @@ const FIRST_PORT: u16 = 7_100;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = wan::help())]
 pub struct DemoArgs {
-    /// Replay the events of this file, each in its own region; the file is newline-delimited JSON, plain
-    /// or compressed with zstd
+    /// Replay the events of this file, each in its own region; it has any form that `import` reads
     #[arg(long, value_name = "FILE")]
     pub input: Option<PathBuf>,
     /// Keep the regions running after the report, until Ctrl-C

@@ -7,14 +7,16 @@ use std::time::Duration;
 use anabranch_client::event;
 use anabranch_core::RegionName;
 use anabranch_core::event::part_of;
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::Ids;
 use super::proof::FileCounts;
+use super::wan::DEFAULT_REGIONS;
 use super::workload::{Batch, Refused, Writer};
 use crate::history::{Entry, HistoryFile};
+use crate::input::Input;
 
 /// Most events in one append.
 const BATCH_EVENTS: usize = 500;
@@ -49,10 +51,10 @@ impl History {
         let mut counts = FileCounts::default();
         let mut lanes = BTreeMap::<_, Vec<Entry>>::new();
         let mut events = 0;
-        for entry in HistoryFile::open(path)? {
-            let entry = entry?;
-            let region = RegionName::new(&entry.region)
-                .with_context(|| format!("{}, line {}", path.display(), entry.line))?;
+        let mut file = HistoryFile::open(&Input::open(path)?, DEFAULT_REGIONS[0])?;
+        while let Some(entry) = file.next().transpose()? {
+            let region =
+                RegionName::new(&entry.region).map_err(|wrong| file.bad_line(wrong.to_string()))?;
             if !regions.contains(&region) {
                 regions.push(region.clone());
             }
@@ -119,7 +121,10 @@ fn batch(ids: &mut Ids, entries: &[Entry], events_max: usize) -> (Batch, usize) 
         if batch.events() > 0 && (bytes > BATCH_BYTES || streams.len() > BATCH_STREAMS) {
             break;
         }
-        let mut new = event(entry.kind.clone()).happened_ms(entry.unix_ms);
+        let mut new = event(entry.kind.clone());
+        if !entry.lacks_time {
+            new = new.happened_ms(entry.unix_ms);
+        }
         for (key, value) in &entry.metadata {
             new = new.metadata(key.clone(), value.clone());
         }

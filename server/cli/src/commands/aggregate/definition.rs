@@ -1,6 +1,5 @@
 //! `anabranch aggregate define` and `list`.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anabranch_client::{DefineError, DefinitionStatus};
@@ -20,7 +19,7 @@ use crate::commands::{Exit, WrongUsage};
 /// definition again has no effect.
 #[derive(Debug, clap::Args)]
 pub struct Define {
-    /// Definition, in a file that ends in .toml or .json; `-` reads JSON from standard input
+    /// File with the definition, in TOML or JSON; `-` reads standard input
     file: PathBuf,
     /// Print the result as JSON
     #[arg(long)]
@@ -77,20 +76,17 @@ pub async fn define(args: Define) -> Result<Exit> {
 
 /// Returns the definition as JSON.
 fn read(file: &Path) -> Result<String> {
-    if file.as_os_str() == "-" {
-        let mut text = String::new();
-        std::io::stdin().read_to_string(&mut text).context("read standard input")?;
-        return Ok(text);
+    let ending = file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    if ["yaml", "yml"].contains(&ending.as_str()) {
+        return Err(WrongUsage(format!(
+            "{}: write the definition in TOML or JSON",
+            file.display()
+        ))
+        .into());
     }
-    let is_toml = match file.extension().and_then(|extension| extension.to_str()) {
-        Some("toml") => true,
-        Some("json") => false,
-        _ => {
-            let problem = format!("{}: the file name must end in .toml or .json", file.display());
-            return Err(WrongUsage(problem).into());
-        }
-    };
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let text = crate::input::read(file)?;
+    // No TOML text begins with a brace.
+    let is_toml = ending != "json" && !text.trim_start().starts_with('{');
     if is_toml { of_toml(&text).with_context(|| file.display().to_string()) } else { Ok(text) }
 }
 

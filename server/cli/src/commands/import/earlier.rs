@@ -4,34 +4,47 @@
 //! before it. Such a line is matched with a stored event of the same content, and takes that event's id. Each stored event
 //! stands for one line, so equal lines stay different events.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use anabranch_client::{Client, EventId, Read, ReadError};
 use anabranch_core::Context;
-use anabranch_proto::convert::TRACEPARENT;
+use anabranch_core::happened::TIME_KEY;
+use anabranch_core::retention::TOMBSTONED;
 use anyhow::Result;
 use tonic::Code;
 
 use super::gone::Gone;
+use super::identity::{Content, content, content_in_first_release, content_today, is_marked};
 use super::originals::Originals;
 use super::replay::{Checked, Step};
-use super::send::label;
 use super::{Remarks, half, own};
 use crate::history::Entry;
 
 /// Number of events that can be read in the time of one call.
 const EVENTS_OF_A_CALL: u64 = 100;
 
-/// Hash of an event without its id.
-type Content = [u8; 16];
+/// Event that a line may stand for.
+struct Stored {
+    content: Content,
+    /// True if its time is not a whole second.
+    has_ms: bool,
+}
 
 /// Lines of a file that are stored already.
 #[derive(Default)]
 pub struct Earlier {
     /// Stored events that no line has taken yet, by stream.
-    streams: BTreeMap<String, HashMap<EventId, Content>>,
+    streams: BTreeMap<String, HashMap<EventId, Stored>>,
     /// Id of the event that each line has taken.
     lines: HashMap<u64, EventId>,
+    /// Lines whose ids release 0.2 has given to events at another millisecond.
+    displaced: HashSet<u64>,
+    /// Lines that repeat an earlier one, with its id.
+    pub repeats: HashSet<u64>,
+    /// Streams of the file that have a tombstone.
+    pub closed: HashSet<String>,
+    /// True if the file lacks events without a time that were imported into its streams. So it has not just grown.
+    pub has_other_file: bool,
     gone: Gone,
     originals: Originals,
 }
@@ -86,10 +99,18 @@ impl Earlier {
         if !self.streams.is_empty() || !self.gone.is_empty() {
             self.match_ids(file)?;
         }
-        remarks.count(self.match_contents(file)?, "events were imported before, from other lines");
+        remarks.count(
+            self.match_contents(file)?,
+            "events were imported before, from other lines or in another form",
+        );
         let unsure = self.gone.match_lines(file, &mut self.lines)?;
         remarks.count(unsure, "lines count as new, but their streams have deleted events that no line was matched with");
         Ok(())
+    }
+
+    /// Returns true if nothing was found that matters to a line.
+    pub fn is_first(&self) -> bool {
+        self.lines.is_empty() && self.closed.is_empty()
     }
 
     /// Gives a line the id under which it is stored.
@@ -97,8 +118,11 @@ impl Earlier {
         if let Some(id) = self.lines.get(&step.entry.line) {
             step.id = *id;
             step.is_stored = true;
+        } else if self.displaced.contains(&step.entry.line) {
+            step.id = instead_of(step.id);
         }
-        step.is_gone = self.gone.has(&step.entry.stream, step.id);
+        step.is_gone =
+            self.gone.has(&step.entry.stream, step.id) || self.repeats.contains(&step.entry.line);
         step.is_stored |= step.is_gone;
     }
 
@@ -111,14 +135,17 @@ impl Earlier {
                 event => event?,
             };
             self.originals.compare(&event);
+            if event.kind == TOMBSTONED && self.streams.contains_key(&event.stream) {
+                self.closed.insert(event.stream.clone());
+            }
             if let Some(id) = event.own_id.filter(|_| event.is_forgotten()) {
                 self.gone.add(&event.stream, id);
             } else if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id)
             {
-                stored.insert(
-                    id,
-                    content(&event.stream, &event.kind, &event.payload, &event.metadata),
-                );
+                let content = content(&event.stream, &event.kind, &event.payload, &event.metadata);
+                let has_ms = event.metadata.contains_key(TIME_KEY)
+                    && !event.happened_ms().is_multiple_of(1_000);
+                stored.insert(id, Stored { content, has_ms });
             }
         }
         Ok(true)
@@ -127,7 +154,13 @@ impl Earlier {
     /// Matches the lines that have not moved. They go first, so that a new line never has the id of a stored event.
     fn match_ids(&mut self, file: &Checked) -> Result<()> {
         for entry in file.open()? {
-            let Step { entry, id, .. } = Step::alone(entry?);
+            let Step { entry, mut id, .. } = Step::alone(entry?);
+            let holder = self.streams.get(&entry.stream).and_then(|stored| stored.get(&id));
+            let is_whole_second = !entry.lacks_time && entry.unix_ms.is_multiple_of(1_000);
+            if entry.id.is_none() && is_whole_second && holder.is_some_and(|held| held.has_ms) {
+                self.displaced.insert(entry.line);
+                id = instead_of(id);
+            }
             let stored = self.streams.get_mut(&entry.stream).and_then(|stored| stored.remove(&id));
             let is_gone = self.gone.take(&entry.stream, id);
             if (stored.is_some() || is_gone) && entry.source.is_none() {
@@ -140,7 +173,9 @@ impl Earlier {
     /// Matches the other lines, and returns their number. A repeated run must choose the same ids, so they are sorted.
     fn match_contents(&mut self, file: &Checked) -> Result<u64> {
         let left = std::mem::take(&mut self.streams).into_values().flatten();
-        let mut left = BTreeSet::from_iter(left.map(|(id, content)| (content, id.0)));
+        let mut left = BTreeSet::from_iter(
+            left.map(|(id, Stored { content, .. })| (is_marked(id, &content), content, id.0)),
+        );
         let mut moved = 0;
         let mut entries = file.open()?;
         while !left.is_empty()
@@ -150,49 +185,23 @@ impl Earlier {
             {
                 continue;
             }
-            let find = |hash| left.range((hash, [0; 16])..=(hash, [0xff; 16])).next().copied();
+            let find = |hash| {
+                left.range((entry.lacks_time, hash, [0; 16])..=(entry.lacks_time, hash, [0xff; 16]))
+                    .next()
+                    .copied()
+            };
             let found = find(content_today(entry.clone()));
             if let Some(found) = found.or_else(|| find(content_in_first_release(&entry))) {
                 left.remove(&found);
-                self.lines.insert(entry.line, EventId(found.1));
+                self.lines.insert(entry.line, EventId(found.2));
                 moved += 1;
             }
         }
+        self.has_other_file = left.last().is_some_and(|(is_marked, ..)| *is_marked);
         Ok(moved)
     }
 }
 
-/// Hashes a line as this release stores it.
-fn content_today(mut entry: Entry) -> Content {
-    own::carry(&mut entry);
-    label(&mut entry);
-    content(&entry.stream, &entry.kind, &entry.payload, &entry.metadata)
-}
-
-/// Hashes a line as release 0.1 has stored it, with other keys for its time and region.
-fn content_in_first_release(entry: &Entry) -> Content {
-    let mut metadata = entry.metadata.clone();
-    metadata.insert("time".to_owned(), (entry.unix_ms / 1_000).to_string());
-    metadata.insert("region".to_owned(), entry.region.clone());
-    content(&entry.stream, &entry.kind, &entry.payload, &metadata)
-}
-
-/// Hashes an event, without the metadata that a node may add.
-fn content(
-    stream: &str,
-    kind: &str,
-    payload: &[u8],
-    metadata: &BTreeMap<String, String>,
-) -> Content {
-    let pairs = metadata
-        .iter()
-        .map(|(key, value)| [key.as_str(), value])
-        .filter(|[key, _]| *key != TRACEPARENT);
-    let mut hasher = blake3::Hasher::new();
-    for part in
-        [stream, kind].into_iter().chain(pairs.flatten()).map(str::as_bytes).chain([payload])
-    {
-        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
-    }
-    half(&hasher.finalize())
+fn instead_of(id: EventId) -> EventId {
+    EventId(half(&blake3::hash(&id.0)))
 }

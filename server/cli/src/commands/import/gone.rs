@@ -9,7 +9,7 @@ use anabranch_client::{Client, EventId, ReadError};
 use anyhow::Result;
 use tonic::Code;
 
-use super::ids_by_line;
+use super::identity::Ids as LineIds;
 use super::replay::Checked;
 use crate::history::Entry;
 
@@ -119,10 +119,11 @@ impl Gone {
 
     /// Takes the id that a line had at about the distance `around`. Also returns the exact distance.
     fn search(&mut self, entry: &Entry, around: i64, reach: u64) -> Option<(i64, EventId)> {
-        let id_at = ids_by_line(entry);
+        let former = LineIds::former(entry);
         (0..=reach.cast_signed())
             .flat_map(|step| [around - step, around + step + 1])
-            .filter_map(|shift| Some((shift, id_at(entry.line.checked_add_signed(shift)?))))
+            .filter_map(|shift| Some((shift, entry.line.checked_add_signed(shift)?)))
+            .flat_map(|(shift, line)| former.iter().map(move |ids| (shift, ids.at(line))))
             .find(|(_, id)| self.take(&entry.stream, *id))
     }
 }

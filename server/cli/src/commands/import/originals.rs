@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use anabranch_client::Event;
 use anabranch_core::{Context, Dot};
 
-use super::content;
+use super::identity::meaning;
 use crate::history::Entry;
 
 /// Events of a file that the region holds under their own dots.
@@ -22,7 +22,7 @@ impl Originals {
     /// Notes a line. Returns true if the region holds its dot, so that its stream must be read.
     pub fn note(&mut self, entry: &Entry, held: &Context) -> bool {
         let Some(dot) = dot_of(entry).filter(|dot| held.covers_dot(dot)) else { return false };
-        let line = (entry.stream.clone(), content(&entry.kind, &entry.payload));
+        let line = (entry.stream.clone(), meaning(&entry.kind, &entry.payload));
         self.wanted.insert(dot.clone(), line);
         true
     }
@@ -31,7 +31,7 @@ impl Originals {
     pub fn compare(&mut self, event: &Event) {
         if let Some((stream, hash)) = self.wanted.remove(&event.dot)
             && stream == event.stream
-            && (event.is_forgotten() || hash == content(&event.kind, &event.payload))
+            && (event.is_forgotten() || hash == meaning(&event.kind, &event.payload))
         {
             self.found.insert(event.dot.clone());
         }

@@ -8,12 +8,13 @@
 //! remembers an event until the next event of every origin holds it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
 
 use anabranch_core::{Context, Dot, EventId, Origin, Seq, rights};
 
-use super::{event_id, own};
+use super::identity::Ids;
+use super::own;
 use crate::history::{Entry, HistoryError, HistoryFile};
+use crate::input::Input;
 
 /// Most origins in a file. Each needs an open file.
 const ORIGINS_MAX: usize = 256;
@@ -22,7 +23,9 @@ const RECENT_MIN: usize = if cfg!(test) { 1 } else { 4_096 };
 
 /// History file whose lines are all valid.
 pub struct Checked {
-    path: PathBuf,
+    input: Input,
+    /// Region of the import.
+    region: String,
     /// Last number and last line of each origin. `None` stands for lines without a source.
     ends: BTreeMap<Option<Origin>, (Option<Seq>, u64)>,
     /// Number of entries.
@@ -32,14 +35,15 @@ pub struct Checked {
 impl Checked {
     /// Reads the whole file, and shows each entry to `look`, which may name a problem with it.
     pub fn read(
-        path: &Path,
+        input: Input,
+        region: &str,
         mut look: impl FnMut(&Entry) -> Result<(), String>,
     ) -> Result<Self, HistoryError> {
-        let mut checked = Self { path: path.to_owned(), ends: BTreeMap::new(), entries: 0 };
-        for entry in HistoryFile::open(path)? {
-            let entry = entry?;
-            let bad =
-                |problem| HistoryError::Line { path: path.to_owned(), line: entry.line, problem };
+        let mut checked =
+            Self { input, region: region.to_owned(), ends: BTreeMap::new(), entries: 0 };
+        let mut file = checked.open()?;
+        while let Some(entry) = file.next().transpose()? {
+            let bad = |problem| file.bad_line(problem);
             let seq = entry.source.as_ref().map(|source| source.dot.seq);
             let before = checked.ends.insert(entry.origin().cloned(), (seq, entry.line));
             if let Some((Some(earlier), line)) = before
@@ -60,7 +64,7 @@ impl Checked {
 
     /// Opens the file again, to read it in its own order.
     pub fn open(&self) -> Result<HistoryFile, HistoryError> {
-        HistoryFile::open(&self.path)
+        HistoryFile::open(&self.input, &self.region)
     }
 
     /// Returns true for an export in which no origin has a gap.
@@ -105,7 +109,7 @@ pub struct Step {
     pub id: EventId,
     /// True if an earlier import is known to have brought it.
     pub is_stored: bool,
-    /// True if it was deleted or forgotten since.
+    /// True if it was deleted or forgotten since, or repeats a line with its id. It must not be appended.
     pub is_gone: bool,
     /// True if its region did not hold the event before it in its stream.
     pub is_concurrent: bool,
@@ -117,7 +121,7 @@ impl Step {
     /// Returns the step of an event that no other event matters to.
     pub fn alone(entry: Entry) -> Self {
         let given = own::id_for_lists(&entry).or(entry.id);
-        let id = given.unwrap_or_else(|| event_id(&entry, entry.line));
+        let id = given.unwrap_or_else(|| Ids::of(&entry).at(entry.line));
         Self { entry, id, is_stored: false, is_gone: false, is_concurrent: false, is_retry: false }
     }
 }
@@ -221,7 +225,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, lines.iter().map(Value::to_string).collect::<Vec<_>>().join("\n"))
             .unwrap();
-        Checked::read(file.path(), |_| Ok(()))?.replay()
+        Checked::read(Input::open(file.path()).unwrap(), "eu", |_| Ok(()))?.replay()
     }
 
     #[test]

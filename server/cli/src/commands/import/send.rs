@@ -12,8 +12,9 @@ use anabranch_core::{Limits, Origin, ShardId};
 use anabranch_server::kurrentdb::subject;
 use anyhow::{Context, Result};
 
+use super::identity::meaning;
 use super::replay::Step;
-use super::{Remarks, TIMEOUT, Tally, content};
+use super::{Remarks, TIMEOUT, Tally};
 use crate::history::Entry;
 
 /// Bytes after which a batch is sent, even if it holds few events.
@@ -49,8 +50,12 @@ pub fn label(entry: &mut Entry) -> bool {
 /// Adds time, region and origin to the metadata. Returns false if the event's own metadata leaves no room.
 fn try_label(entry: &mut Entry) -> bool {
     let mut all = entry.metadata.clone();
-    all.insert(TIME_KEY.to_owned(), entry.unix_ms.to_string());
-    all.insert(REGION_KEY.to_owned(), entry.region.clone());
+    if !entry.lacks_time {
+        all.insert(TIME_KEY.to_owned(), entry.unix_ms.to_string());
+    }
+    if !entry.lacks_region {
+        all.insert(REGION_KEY.to_owned(), entry.region.clone());
+    }
     if let Some(source) = &entry.source {
         all.entry(ORIGIN_KEY.to_owned()).or_insert_with(|| source.dot.to_string());
     }
@@ -151,7 +156,7 @@ impl Sender {
             match there.get(&(stream.as_str(), step.id)) {
                 _ if step.is_gone => self.tally.known += 1,
                 None => missing.push(step),
-                Some(found) if *found == content(kind, payload) => self.tally.known += 1,
+                Some(found) if *found == meaning(kind, payload) => self.tally.known += 1,
                 Some(_) => {
                     self.remarks.lose(&format!("line {line}: another event of {stream} has its id"))
                 }
@@ -191,7 +196,7 @@ impl Sender {
                 && let Some(event) = events.next().await.transpose()?
             {
                 if let Some(id) = ids.take(&event.id()) {
-                    there.insert((stream, id), content(&event.kind, &event.payload));
+                    there.insert((stream, id), meaning(&event.kind, &event.payload));
                 }
             }
         }

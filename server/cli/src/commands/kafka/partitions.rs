@@ -41,10 +41,7 @@ impl Partitions {
                 stream: format!("{PREFIX}{name}"),
                 kind: "Partitions".to_owned(),
                 payload: partitions.to_string().into(),
-                metadata: BTreeMap::new(),
-                line: 0,
-                id: None,
-                source: None,
+                ..Entry::default()
             }));
         }
         Ok(lines)

@@ -9,7 +9,7 @@ use anabranch_proto::kurrentdb::read_response::Content;
 use anabranch_proto::kurrentdb::streams_client::StreamsClient;
 use anabranch_proto::kurrentdb::{self as wire, Empty};
 use anabranch_server::kurrentdb::event::named;
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
@@ -89,10 +89,7 @@ pub struct Recorded(Streaming<wire::ReadResponse>);
 
 impl Source {
     pub async fn connect(address: &Address) -> Result<Self> {
-        let pem = address
-            .authority
-            .as_ref()
-            .map(|file| std::fs::read(file).with_context(|| format!("read {}", file.display())));
+        let pem = address.authority.as_deref().map(crate::input::read);
         let tls = pem
             .transpose()?
             .map(|pem| ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)));
