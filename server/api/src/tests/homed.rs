@@ -197,6 +197,32 @@ async fn a_region_that_is_cut_off_says_that_the_home_is_out_of_reach_and_the_hom
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_append_reaches_its_home_through_a_third_region() {
+    let world = World::start().await;
+    world.declare(EU).await;
+    world.cut(ASIA, EU);
+    world.until("the session has ended", || !world.is_connected(ASIA)).await;
+    let until = Instant::now() + SOON;
+    // On a busy machine, a region may be silent for a moment.
+    let append = async |message: v1::AppendRequest| loop {
+        match world.append(ASIA, message.clone()).await {
+            Err(status) if matches!(reason(&status), Reason::HomeUnreachable(_)) => {
+                assert!(Instant::now() < until, "{status:?}");
+                sleep(Duration::from_millis(20)).await;
+            }
+            result => return result,
+        }
+    };
+    let first = append(tagged(1, 1)).await.unwrap().first;
+    assert_eq!(first.clone().unwrap().origin.unwrap().region, "eu");
+    assert_eq!(append(tagged(1, 1)).await.unwrap().first, first);
+    let refused = append(strict("bed-1", Expected::NoStream(NoStream {}))).await.unwrap_err();
+    assert!(matches!(reason(&refused), Reason::WrongRevisions(_)), "{refused:?}");
+    append(strict("bed-1", Expected::Revision(0))).await.unwrap();
+    world.all_hold("bed-1", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_hand_over_while_other_regions_append_loses_nothing_and_repeats_nothing() {
     const EACH: u64 = 25;
     let world = World::start().await;

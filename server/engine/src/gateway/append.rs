@@ -286,8 +286,7 @@ impl Gateway {
                     if hops < HOPS_MAX =>
                 {
                     again.submission.grow_older(began.elapsed());
-                    let carried =
-                        self.append_in_region(shard, &stream, &home, again, hops, deadline);
+                    let carried = self.append_at_home(shard, &stream, &home, again, hops, deadline);
                     return Box::pin(super::forward::once_shown(shard, deadline, carried)).await;
                 }
                 (

@@ -7,6 +7,8 @@
 //! answer is lost on the way, the outcome is as unknown as that of an append that was passed on within a
 //! region ([`forward`]).
 
+mod relay;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -53,6 +55,13 @@ const NAME_TOLD: usize = 80;
 /// Time to wait before the next attempt while too many appends are under way to the home.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// One step of an append towards its home.
+struct Leg<'a> {
+    to: &'a RegionName,
+    /// Number of regions that the append was carried to before.
+    hops: u32,
+}
+
 /// Refuses because the home of `stream` cannot be asked from region `own`. Nothing was written.
 fn unreachable(stream: &str, home: &Home, own: &RegionName, why: impl Display) -> Refusal {
     let why = format!(
@@ -83,7 +92,8 @@ impl Gateway {
         hops: u32,
         deadline: Instant,
     ) -> Result<Appended, Failed> {
-        let result = self.carry(shard, stream, home, append, hops, deadline).await;
+        let leg = Leg { to: &home.region, hops };
+        let result = self.carry(shard, stream, home, append, leg, deadline).await;
         self.carried().count_to(&home.region, result.is_ok());
         if let Err(error) = &result {
             tracing::debug!(home = %home.region, %error, "not appended at home");
@@ -97,7 +107,7 @@ impl Gateway {
         stream: &str,
         home: &Home,
         mut append: Append,
-        hops: u32,
+        Leg { to, hops }: Leg<'_>,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
         let own = self.identity().region();
@@ -109,7 +119,7 @@ impl Gateway {
         append.seen.merge(&shard.state().frontier());
         append.seen_within = Some(within);
         let question = CarriedAppend { hops: hops + 1, request: wire::append(append) }.encode();
-        let answer = gossip.ask(&home.region, shard.id(), question, within).await;
+        let answer = gossip.ask(to, shard.id(), question, within).await;
         let answer = answer.map_err(|error| of_ask(&error, stream, home, own, began.elapsed()))?;
         let leader = leader_of(shard).unwrap_or_default();
         outcome(answer, stream, home, own, &leader, began.elapsed())
