@@ -252,6 +252,7 @@ impl Api {
     }
 
     fn whose(&self, pass: &Pass, category: String, stream: String) -> Result<Target, Status> {
+        crate::read::check_category(&category)?;
         let target = match (category.is_empty(), stream.is_empty()) {
             (true, true) => Target::All,
             (false, true) => Target::Category(self.name("category", category)?),

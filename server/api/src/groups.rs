@@ -304,9 +304,7 @@ impl Api {
         if filter.times.is_some() {
             return Err(invalid("filter", "selects by time, which a group cannot do", 0, 0));
         }
-        if wire.category.contains('-') {
-            return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
-        }
+        crate::read::check_category(&wire.category)?;
         let settings = Settings {
             category: wire.category,
             types: filter.types,

@@ -38,7 +38,7 @@ pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
 
 /// Facts that a reader wants with each event.
 #[derive(Clone, Copy)]
-struct Extras {
+pub(super) struct Extras {
     annotating: Option<Annotating>,
     with_sources: bool,
 }
@@ -55,14 +55,23 @@ impl Api {
     ) -> Result<Frames, Status> {
         let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
         let mut spec = self.spec(request)?;
+        // KurrentDB's `$ce-a-b` comes with a filter, and is not found.
+        if let (Target::Category(name), None) = (&spec.target, &filter) {
+            check_category(name)?;
+        }
         spec.filter = filter.unwrap_or(spec.filter);
         spec.runs &= !with_conflicts && !with_sources && !upcast;
         let annotating = with_conflicts.then_some(Annotating {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
+        let extras = Extras { annotating, with_sources };
+        if upcast && !spec.filter.types.is_empty() {
+            let frames = self.upcast_by_type(Arc::clone(&pass), spec, extras, trace).await?;
+            return Ok(self.while_allowed(pass, Vec::new(), frames));
+        }
         let reader = self.gateway.read(&pass, spec).await.map_err(not_read)?;
-        let frames = self.frames(reader, Extras { annotating, with_sources }, trace);
+        let frames = self.frames(reader, extras, trace);
         let frames = self.while_allowed(pass, Vec::new(), frames);
         if !upcast {
             return Ok(frames);
@@ -115,7 +124,11 @@ impl Api {
     }
 
     /// Begins the span of a frame with events. It links to the traces in which they were appended.
-    fn trace_frame(&self, reader: Option<TraceParent>, content: &Content) -> Option<Span> {
+    pub(super) fn trace_frame(
+        &self,
+        reader: Option<TraceParent>,
+        content: &Content,
+    ) -> Option<Span> {
         let span = self.gateway.traces().begin("read", reader.filter(|_| content.events() > 0))?;
         span.set("anabranch.events", content.events() as i64);
         let writer = |placed: &PlacedEvent| {
@@ -200,12 +213,21 @@ impl Api {
         };
         Ok(Filter {
             times,
+            with_settings: false,
             reader: None,
             type_test: None,
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })
     }
+}
+
+/// Refuses a category that can never have events.
+pub(super) fn check_category(name: &str) -> Result<(), Status> {
+    if name.contains('-') {
+        return Err(invalid("category", "has a '-', so no stream belongs to it", 0, 0));
+    }
+    Ok(())
 }
 
 /// Reads what a caller has seen. No bytes mean nothing.
@@ -245,7 +267,7 @@ pub(super) fn events_in(response: &v1::ReadResponse) -> usize {
     batch.events.len() + batch.runs.iter().map(|run| run.revisions.len()).sum::<usize>()
 }
 
-async fn answer(
+pub(super) async fn answer(
     frame: Frame,
     payloads: Vec<Plain>,
     shards: &Shards,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use json_patch::PatchOperation;
 use serde::Deserialize;
 
-use crate::Broken;
 use crate::patch::Patch;
+use crate::{Broken, Schema};
 
 /// Most upcasters in a row.
 const STEPS_MAX: usize = 8;
@@ -75,5 +75,17 @@ impl Upcasters {
 
     fn steps(&self, kind: &str) -> impl Iterator<Item = &Upcaster> + use<'_> {
         std::iter::successors(self.0.get(kind), |step| self.0.get(&step.to))
+    }
+}
+
+impl Schema {
+    /// Returns true if the upcasters for `kind` lead to one of `types`, or through it.
+    pub fn leads_to(&self, kind: &str, types: &[String]) -> bool {
+        self.upcasters.steps(kind).any(|step| types.contains(&step.to))
+    }
+
+    /// Returns the types that [lead to](Self::leads_to) one of `types`.
+    pub fn old_types_of(&self, types: &[String]) -> Vec<&String> {
+        self.upcasters.kinds().filter(|kind| self.leads_to(kind, types)).collect()
     }
 }

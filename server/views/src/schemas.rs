@@ -1,10 +1,13 @@
 //! Schemas of categories. Each is read from the log when it is first needed, and again when its stream has grown.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::ShardId;
+use anabranch_core::event::category;
+use anabranch_log::index::{Direction, Wanted};
 use anabranch_log::store::StoreError;
 use anabranch_schema::{STREAM_PREFIX, Schema};
 use parking_lot::Mutex;
@@ -65,4 +68,23 @@ impl Schemas {
         kept.insert(key, current.clone());
         Ok(current)
     }
+}
+
+/// Returns at least the categories whose schema was set at one of these positions. Waits for the disk.
+pub fn set_within(view: &impl View, positions: Range<u64>) -> Result<Vec<String>, StoreError> {
+    if positions.is_empty() {
+        return Ok(Vec::new());
+    }
+    let since = positions.start;
+    // Subscribers ask for each frame, and the index is cheaper than a listing.
+    if since > 0 {
+        let wanted = [Wanted::Category(category(STREAM_PREFIX))];
+        let found = view.store().candidates(&[&wanted], positions, Direction::Forward, 1)?;
+        if found.runs.is_empty() && found.rest.is_empty() {
+            return Ok(Vec::new());
+        }
+    }
+    let listing = view.region(|region| region.listing());
+    let streams = listing.grown_since(STREAM_PREFIX, since);
+    Ok(streams.map(|(stream, _)| stream[STREAM_PREFIX.len()..].to_owned()).collect())
 }

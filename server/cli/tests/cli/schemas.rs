@@ -1,5 +1,7 @@
 //! Schemas with real processes, and the commands of docs/schemas.md.
 
+mod by_type;
+
 use anabranch_client::event;
 
 use crate::groups::{client, only};

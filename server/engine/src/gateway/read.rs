@@ -92,6 +92,11 @@ fn seen_in_all(seen: &Context, shards: &[&Shard]) -> Result<Context, Refusal> {
 }
 
 impl Reading {
+    /// Does the same as [`Reader::uncount`].
+    pub fn uncount(&mut self, events: usize) {
+        self.reader.uncount(events);
+    }
+
     /// Does the same as [`Reader::next`], and adds the payload of each event of a batch. Runs are sent as they are stored.
     #[anabranch_base::boxed]
     pub async fn next_frame(&mut self) -> Result<Option<(Frame, Vec<Plain>)>, ReadError> {

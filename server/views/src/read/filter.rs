@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Permissions, Verb};
 use anabranch_core::event::category;
+use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
 use anabranch_core::{Context, Origin, Seq};
 use anabranch_log::index::{Candidates, Direction, Wanted};
 use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
@@ -25,6 +26,8 @@ pub struct Filter {
     pub stream_prefixes: Vec<String>,
     /// Times of events, in milliseconds since 1970. An event's own time counts, or else that of its stamp.
     pub times: Option<Range<u64>>,
+    /// True if a category also has the streams `$$STREAM`, with the settings of its streams. Needs one shard.
+    pub with_settings: bool,
     /// Rules of the reader, unless it may read everything.
     pub reader: Option<Arc<Permissions>>,
 }
@@ -102,6 +105,9 @@ impl Selection {
     pub(super) fn new(target: Target, filter: Filter) -> Self {
         let streams = match &target {
             Target::Stream(name) => vec![Name::Stream(name.clone())],
+            Target::Category(name) if filter.with_settings => {
+                [name.clone(), [SETTINGS_PREFIX, name].concat()].map(Name::Category).into()
+            }
             Target::Category(name) => vec![Name::Category(name.clone())],
             Target::All => Name::of_prefixes(&filter.stream_prefixes),
         };
@@ -130,6 +136,9 @@ impl Selection {
         let Filter { types, type_test, stream_prefixes: prefixes, .. } = &self.filter;
         let targeted = match &self.target {
             Target::Stream(name) => name == stream,
+            Target::Category(name) if self.filter.with_settings => {
+                name == category(settings_of(stream).unwrap_or(stream))
+            }
             Target::Category(name) => name == category(stream),
             Target::All => true,
         };

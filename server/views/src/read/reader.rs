@@ -189,6 +189,11 @@ impl<V: View> Reader<V> {
         self
     }
 
+    /// Takes events of the last frame off the count for `max_events`, because the caller has dropped them.
+    pub fn uncount(&mut self, events: usize) {
+        self.left = self.left.map(|left| left + events as u64);
+    }
+
     /// Returns the next frame, or None at the end of a bounded read.
     ///
     /// Do not call it again after an error.
@@ -200,7 +205,7 @@ impl<V: View> Reader<V> {
     /// If an earlier call was cancelled, because its future was dropped before its end.
     pub async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         self.held = None;
-        if self.phase == Phase::Done {
+        if self.phase == Phase::Done || self.left == Some(0) {
             return Ok(None);
         }
         let is_asleep = self.has_ended && (self.passed.is_some() || self.listening.is_quiet());
@@ -308,9 +313,6 @@ impl<V: View> Reader<V> {
     fn count(&mut self, events: usize) {
         if let Some(left) = &mut self.left {
             *left = left.saturating_sub(events as u64);
-            if *left == 0 {
-                self.phase = Phase::Done;
-            }
         }
     }
 

@@ -1,0 +1,164 @@
+//! Reads with `upcast` and a filter of types. They also find the events that become one of these types.
+//!
+//! The index knows only stored types. So the reader asks for every type that may become a wanted one, and the events
+//! that do not are dropped here. A new schema may add such types. The frame that was read without them is then
+//! discarded, and the read begins again at the cursor before it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anabranch_base::env::blocking;
+use anabranch_base::traces::TraceParent;
+use anabranch_core::event::category;
+use anabranch_core::limits::HEARTBEAT_DEFAULT;
+use anabranch_engine::gateway::Pass;
+use anabranch_engine::gateway::read::Reading;
+use anabranch_proto::convert::refusal_status;
+use anabranch_proto::v1;
+use anabranch_proto::v1::read_response::{Frame as WireFrame, Heartbeat};
+use anabranch_views::read::{Content, From, Spec, Target};
+use anabranch_views::schemas;
+use futures_util::{StreamExt, stream};
+use tonic::Status;
+
+use crate::Api;
+use crate::read::{Extras, Frames, answer, not_read};
+use crate::refusal::of_read;
+
+/// Such a read in progress.
+struct ByType {
+    api: Api,
+    pass: Arc<Pass>,
+    extras: Extras,
+    trace: Option<TraceParent>,
+    /// Types that the caller has asked for.
+    wanted: Arc<[String]>,
+    /// Rest of the read. Its filter has stored types.
+    spec: Spec,
+    /// `None` only while it is replaced.
+    reader: Option<Reading>,
+    /// Position in the first shard up to which schemas were looked for.
+    checked: u64,
+    is_caught_up: bool,
+}
+
+impl Api {
+    #[anabranch_base::boxed]
+    pub(crate) async fn upcast_by_type(
+        &self,
+        pass: Arc<Pass>,
+        mut spec: Spec,
+        extras: Extras,
+        trace: Option<TraceParent>,
+    ) -> Result<Frames, Status> {
+        // A new schema wakes no reader, so it is noticed with the next heartbeat at the latest.
+        spec.heartbeat = spec.heartbeat.min(HEARTBEAT_DEFAULT);
+        let mut read = ByType {
+            api: self.clone(),
+            pass,
+            extras,
+            trace,
+            wanted: spec.filter.types.clone().into(),
+            spec,
+            reader: None,
+            checked: 0,
+            is_caught_up: false,
+        };
+        read.widen().await?;
+        read.open().await?;
+        let frames = stream::try_unfold(read, |mut read| async move {
+            let next = tokio::select! {
+                biased;
+                status = read.api.clone().over() => Err(status),
+                next = read.next() => next,
+            };
+            next.map(|next| next.map(|response| (response, read)))
+        });
+        Ok(frames.boxed())
+    }
+}
+
+impl ByType {
+    #[anabranch_base::boxed]
+    async fn open(&mut self) -> Result<(), Status> {
+        loop {
+            // The old reader must first give back its share of the quota.
+            self.reader = None;
+            let reader = self.api.gateway.read(&self.pass, self.spec.clone()).await;
+            self.reader = Some(reader.map_err(not_read)?);
+            // It has waited for the session, which may hold a schema.
+            if !self.widen().await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds the types that new schemas turn into wanted ones. Returns true if there are any.
+    #[anabranch_base::boxed]
+    async fn widen(&mut self) -> Result<bool, Status> {
+        let shard = self.api.gateway.shards().first();
+        let categories = match &self.spec.target {
+            Target::Stream(name) | Target::Category(name) => vec![category(name).to_owned()],
+            Target::All => {
+                let state = Arc::clone(shard.state());
+                let end = state.region(|region| region.position());
+                let new = std::mem::replace(&mut self.checked, end)..end;
+                let changed = blocking(move || schemas::set_within(&*state, new)).await;
+                changed.map_err(|error| of_read(error.into()))?
+            }
+        };
+        let categories = categories.iter().map(String::as_str).collect();
+        let schemas = self.api.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
+        let types = &mut self.spec.filter.types;
+        let old = schemas.values().flat_map(|schema| schema.old_types_of(&self.wanted));
+        let added: BTreeSet<_> = old.filter(|kind| !types.contains(kind)).collect();
+        types.extend(added.iter().copied().cloned());
+        Ok(!added.is_empty())
+    }
+
+    #[anabranch_base::boxed]
+    async fn next(&mut self) -> Result<Option<v1::ReadResponse>, Status> {
+        let (frame, payloads) = loop {
+            let Some(next) = self.reader().next_frame().await.map_err(of_read)? else {
+                return Ok(None);
+            };
+            // A bounded read ends before any later schema. The end has moved, so a read cannot begin there again.
+            if self.spec.follow && self.spec.from != From::End && self.widen().await? {
+                self.open().await?;
+            } else if !(self.is_caught_up && next.0.content == Content::CaughtUp) {
+                break next;
+            }
+        };
+        match frame.content {
+            Content::CaughtUp => self.is_caught_up = true,
+            Content::FellBehind => self.is_caught_up = false,
+            Content::Batch(_) | Content::Runs(_) | Content::Heartbeat { .. } => {}
+        }
+        let found = frame.content.events();
+        // Any other beginning may still lie ahead of the cursor.
+        if (found > 0 || matches!(self.spec.from, From::Start | From::End | From::Cursor(_)))
+            && let Some(cursor) = &frame.cursor
+        {
+            self.spec.from = From::Cursor(cursor.clone());
+        }
+        let _span = self.api.trace_frame(self.trace, &frame.content);
+        let shards = self.api.gateway.shards();
+        let mut response = answer(frame, payloads, shards, self.extras).await?;
+        if let Some(WireFrame::Batch(batch)) = &mut response.frame {
+            let events = std::mem::take(&mut batch.events);
+            let wanted = Some(Arc::clone(&self.wanted));
+            batch.events = self.api.upcast_wanted(shards.first(), events, wanted).await?;
+            let kept = batch.events.len();
+            self.reader().uncount(found - kept);
+            self.spec.max_events = self.spec.max_events.map(|left| left - kept as u64);
+            if kept == 0 && found > 0 {
+                response.frame = Some(WireFrame::Heartbeat(Heartbeat::default()));
+            }
+        }
+        Ok(Some(response))
+    }
+
+    fn reader(&mut self) -> &mut Reading {
+        self.reader.as_mut().expect("the read has ended if it could not be opened")
+    }
+}
