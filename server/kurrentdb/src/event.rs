@@ -20,6 +20,7 @@ use tonic::Status;
 
 use super::error::missing;
 use super::link::PIN;
+use super::marker::DELETES;
 use super::subject;
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
@@ -204,6 +205,7 @@ pub(super) fn recorded(
     });
     pairs.remove(IMPORTED_FROM);
     pairs.remove(PIN);
+    pairs.remove(DELETES);
     pairs.remove(TRACEPARENT);
     let binary = pairs.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
     let metadata = match binary.or_else(|| pairs.remove(METADATA).map(String::into_bytes)) {

@@ -3,11 +3,13 @@
 pub(super) use anabranch_views::read::names::{Filter, Wanted};
 
 use anabranch_core::event::category;
+use anabranch_core::retention::settings_of;
 use anabranch_proto::{kurrentdb as wire, v1};
 use anabranch_views::read::names::FilterError;
 use tonic::Status;
 
 use super::event::type_of;
+use super::marker::DELETES;
 
 /// Events that a client reads, as it names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +41,12 @@ impl<'a> Source<'a> {
     pub(super) fn has(self, event: &v1::RecordedEvent) -> bool {
         match self {
             Self::All => true,
-            Self::Category(name) => category(&event.stream) == name && event.stream != name,
+            Self::Category(name) => {
+                let deleted =
+                    settings_of(&event.stream).filter(|_| event.metadata.contains_key(DELETES));
+                let stream = deleted.unwrap_or(&event.stream);
+                category(stream) == name && stream != name
+            }
             Self::Type(name) => event.r#type == name && !event.stream.starts_with('$'),
             Self::Stream(name) => event.stream == name,
         }

@@ -14,6 +14,7 @@ mod error;
 pub mod event;
 mod filter;
 pub mod link;
+mod marker;
 mod position;
 mod read;
 mod records;

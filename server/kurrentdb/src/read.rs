@@ -11,7 +11,7 @@ use anabranch_core::conflict::Declaration;
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::happened::{TIME_KEY, parse_time};
-use anabranch_core::retention::{Rule, Scope, TOMBSTONED, settings_of};
+use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED, settings_of};
 use anabranch_core::{Context, Cursor, Incarnation, ReadOrder};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::read::is_deleted_by_now;
@@ -21,6 +21,7 @@ use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::well_known::Timestamp;
 use anabranch_proto::{kurrentdb as wire, v1};
+use anabranch_views::read;
 use anabranch_views::retention::too_many;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -34,6 +35,7 @@ use super::filter::{Filter, Source, compile, lets_pass, wanted};
 use super::position::{Log, Place, Side};
 use super::show::Show;
 use super::streams::position;
+use super::subscriptions::check_not_internal;
 use super::write::State;
 use passed::Passed;
 
@@ -200,14 +202,19 @@ impl KurrentDb {
                 let sends_all = matches!(Source::of(&source), Source::All | Source::Stream(_))
                     && overdue.until_ms == 0
                     && overdue.too_many.is_empty();
-                request.max_events = if sends_all { left } else { 0 };
+                let most = left.saturating_add(self.markers_max(&source));
+                request.max_events = if sends_all { most } else { 0 };
                 Filter::default()
             }
         };
         let filter = Arc::new(filter);
         let is_all = source == Source::ALL;
         let passed = (is_all && checkpoints.is_some()).then(|| Passed::before(&request));
-        let coarse = is_all.then(|| filter.coarse());
+        let coarse = match Source::of(&source) {
+            Source::All => Some(filter.coarse()),
+            Source::Category(_) => Some(read::Filter { with_settings: true, ..Default::default() }),
+            Source::Type(_) | Source::Stream(_) => None,
+        };
         let frames =
             self.api.handle_read(Arc::clone(&pass), None, request, coarse).await.map_err(plain)?;
         let uuids = Uuids::asked(options.uuids);
@@ -266,6 +273,7 @@ impl KurrentDb {
     /// Returns the state of a stream that the caller may read, and that is not closed for good.
     async fn readable(&self, pass: &Pass, stream: &str) -> Result<State, Status> {
         pass.check_on(Verb::Read, stream).map_err(refused)?;
+        check_not_internal(stream)?;
         let of = settings_of(stream).unwrap_or(stream);
         if self.state().region(|region| region.retention().deleted().is_tombstoned(of)) {
             return Err(deleted(stream));
@@ -456,7 +464,10 @@ impl Reading {
             self.last =
                 Some((if source.has_links() { position } else { event.revision }, position));
             let looked_at = self.passed.as_mut().map_or(1, |passed| passed.event(&event));
-            if passes && source.has(&event) && !self.overdue.has(&event) {
+            let is_hidden = self.way != Way::Following
+                && event.r#type == DELETED
+                && matches!(source, Source::Stream(_));
+            if passes && !is_hidden && source.has(&event) && !self.overdue.has(&event) {
                 event.payload = self.settings.take().unwrap_or(event.payload);
                 messages.push(Due::Event(event));
                 self.left -= 1;

@@ -3,15 +3,17 @@
 //! Clients keep the settings of `STREAM` as JSON in the stream `$$STREAM`. That event decides nothing here. The same
 //! append has the records of retention that say the same, and every region applies those alike (ADR 0024).
 //!
-//! A deletion sets `$tb` to its highest value, as KurrentDB does. It leaves the stream itself alone, so revisions go on
-//! without a gap.
+//! A deletion sets `$tb` to its highest value, as KurrentDB does. Unless it needs a marker, it leaves the stream
+//! itself alone, so revisions go on without a gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::retention::{Record, Rule, SETTINGS_PREFIX, SETTINGS_TYPE, Scope, TOMBSTONED};
+use anabranch_core::retention::{
+    DELETED, Record, Rule, SETTINGS_PREFIX, SETTINGS_TYPE, Scope, TOMBSTONED,
+};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Context, Event, Origin, Seq, Stamp};
 use anabranch_engine::gateway::Call;
@@ -132,18 +134,28 @@ pub(super) fn is_soft_deleted(
     stream: &str,
     last: u64,
 ) -> Result<bool, StoreError> {
-    Ok(last_kept(view, stream, last)?.is_none()
-        && settings_in_force(view, stream)?
+    Ok(match last_kept(view, stream, last)? {
+        Kept::Event(_) => false,
+        Kept::Marker => true,
+        Kept::Nothing => settings_in_force(view, stream)?
             .truncate_before()
-            .is_ok_and(|before| before == ALL_REVISIONS))
+            .is_ok_and(|before| before == ALL_REVISIONS),
+    })
 }
 
-/// Returns the highest revision up to `last` that is not deleted. Deleted events of another region may follow it.
-pub(super) fn last_kept(
-    view: &impl View,
-    stream: &str,
-    last: u64,
-) -> Result<Option<u64>, StoreError> {
+/// End of the part of a stream that is not deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// The last event that is not a marker has this revision.
+    Event(u64),
+    /// Only markers are left.
+    Marker,
+    Nothing,
+}
+
+/// Returns the last event up to `last` that is not deleted. Deleted events of another region may follow it.
+pub(super) fn last_kept(view: &impl View, stream: &str, last: u64) -> Result<Kept, StoreError> {
+    let mut kept = Kept::Nothing;
     let mut open = 0..last + 1;
     let mut events = 1;
     while !open.is_empty() {
@@ -154,14 +166,17 @@ pub(super) fn last_kept(
             events,
             1024 * 1024,
         )?;
-        if let Some(kept) = page.iter().find(|one| !is_deleted(view, one)) {
-            return Ok(Some(kept.revision));
+        for one in page.iter().filter(|one| !is_deleted(view, one)) {
+            if *one.event.kind != *DELETED {
+                return Ok(Kept::Event(one.revision));
+            }
+            kept = Kept::Marker;
         }
         let end = page.last().map_or(0, |oldest| oldest.revision);
         open = first_kept(view, stream, end)..end;
         events = 256;
     }
-    Ok(None)
+    Ok(kept)
 }
 
 fn own_event(stream: String, kind: &str, payload: Bytes) -> Event {
@@ -235,9 +250,14 @@ impl KurrentDb {
             let mut at_home = Expectation { stream: stream.to_owned(), expected: Expected::Any };
             // Clients read the settings, change one, and write all of them back.
             if before > 0 && self.settings(stream).await?.truncate_before().ok() != Some(before) {
-                let (cut, expected) = self.cut_before(stream, before).await?;
-                all.push(deletion(stream, cut));
-                at_home.expected = expected;
+                if before == ALL_REVISIONS {
+                    let deletes = self.whole_deletion(stream, &mut all[events.len() - 1]);
+                    all.push(deletes);
+                } else {
+                    let (cut, expected) = self.cut_before(stream, before).await?;
+                    all.push(deletion(stream, cut));
+                    at_home.expected = expected;
+                }
             }
             match self.write(call, deadline, all, vec![on_settings, at_home]).await {
                 Err(Fault::Wrong(wrong))
@@ -271,7 +291,7 @@ impl KurrentDb {
     /// Returns the events before a revision, and the state of the stream in which that is true.
     async fn cut_before(&self, stream: &str, revision: u64) -> Result<(Context, Expected), Status> {
         let actual = self.state_of(stream).await?;
-        if revision == ALL_REVISIONS || matches!(actual, State::Tombstoned(_)) {
+        if matches!(actual, State::Tombstoned(_)) {
             return Ok((self.everything(), Expected::Any));
         }
         let end = actual.revision().map_or(0, |last| last + 1);
@@ -283,7 +303,7 @@ impl KurrentDb {
         Ok((cut, if revision > end { actual.exactly() } else { Expected::Any }))
     }
 
-    fn everything(&self) -> Context {
+    pub(super) fn everything(&self) -> Context {
         self.state().region(|region| every_event_of(origins(region)))
     }
 
@@ -314,11 +334,9 @@ impl KurrentDb {
         }
         let mut settings = self.settings(&stream).await?;
         settings.set(TRUNCATE_BEFORE, Some(ALL_REVISIONS));
-        let events = vec![
-            own_event(of_settings, SETTINGS_TYPE, settings.payload()),
-            deletion(&stream, self.everything()),
-        ];
-        self.write(call, self.deadline(call), events, vec![check]).await
+        let mut settings = own_event(of_settings, SETTINGS_TYPE, settings.payload());
+        let deletes = self.whole_deletion(&stream, &mut settings);
+        self.write(call, self.deadline(call), vec![settings, deletes], vec![check]).await
     }
 
     /// Deletes all events of a stream, and closes it for good.

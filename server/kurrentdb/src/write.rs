@@ -11,7 +11,7 @@ use anabranch_base::admission::Held;
 use anabranch_base::env::blocking;
 use anabranch_core::event::ContentHash;
 use anabranch_core::region::{Known, RequestKey};
-use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
+use anabranch_core::retention::{DELETED, SETTINGS_PREFIX, settings_of};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
 use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Pass};
@@ -24,7 +24,8 @@ use tonic::Status;
 
 use super::error::{keeps_changing, plain, unreadable};
 use super::event::LINK;
-use super::settings::{is_soft_deleted, last_kept};
+use super::marker::only_markers_follow;
+use super::settings::{Kept, is_soft_deleted, last_kept};
 use super::{KurrentDb, link, subject};
 
 /// Number of events at the end of a stream in which a retry without an expected revision is looked for.
@@ -146,19 +147,19 @@ impl KurrentDb {
 
     /// Returns the state of a stream at this node.
     pub(super) async fn state_of(&self, stream: &str) -> Result<State, Status> {
-        let (head, is_tombstoned, has_settings) = self.state().region(|region| {
+        let (head, is_tombstoned, may_be_deleted) = self.state().region(|region| {
             let has_settings = region.stream(&[SETTINGS_PREFIX, stream].concat()).is_some();
             (
                 region.stream(stream),
                 region.retention().deleted().is_tombstoned(stream),
-                has_settings,
+                has_settings || !region.retention().deleted().of_stream(stream).is_empty(),
             )
         });
         let Some(last) = head.map(|head| head.next_revision - 1) else { return Ok(State::Absent) };
         if is_tombstoned {
             return Ok(State::Tombstoned(last));
         }
-        if !has_settings {
+        if !may_be_deleted {
             return Ok(State::At(last));
         }
         let state = Arc::clone(self.state());
@@ -310,14 +311,16 @@ impl KurrentDb {
         if wrong.is_empty() { Ok(expectations) } else { Err(Fault::Wrong(wrong)) }
     }
 
-    /// Returns true if only deleted events follow the expected one. A client cannot read their revisions.
+    /// Returns true if only deleted events and markers follow the expected one. A client cannot read their revisions.
     async fn is_last_shown(
         &self,
         stream: &str,
         expected: Expected,
         actual: State,
     ) -> Result<bool, Status> {
-        let (Expected::Revision(revision), State::At(last)) = (expected, actual) else {
+        let (Expected::Revision(revision), State::At(last) | State::Deleted(last)) =
+            (expected, actual)
+        else {
             return Ok(false);
         };
         if self.state().region(|region| region.retention().deleted().of_stream(stream).is_empty()) {
@@ -325,8 +328,11 @@ impl KurrentDb {
         }
         let state = Arc::clone(self.state());
         let stream = stream.to_owned();
-        let kept = blocking(move || last_kept(&*state, &stream, last)).await.map_err(unreadable)?;
-        Ok(kept == Some(revision))
+        let is_last = move || match actual {
+            State::Deleted(_) => only_markers_follow(&*state, &stream, revision, last),
+            _ => last_kept(&*state, &stream, last).map(|kept| kept == Kept::Event(revision)),
+        };
+        blocking(is_last).await.map_err(unreadable)
     }
 
     /// Waits for the event that has made an append fail. A client reads the stream next, and must find it.
@@ -449,7 +455,7 @@ fn only_to(stream: &str, events: &[Event]) -> bool {
 }
 
 /// Returns the last of the events with these ids, if all of them are within `open`, in this order. Deleted
-/// events in the middle of the stream do not count as revisions.
+/// events and markers in the middle of the stream do not count as revisions.
 fn find(
     view: &impl View,
     stream: &str,
@@ -468,7 +474,11 @@ fn find(
             match ids {
                 [only] if one.event.id == Some(*only) => return Ok(Some(one)),
                 [next, rest @ ..] if one.event.id == Some(*next) => ids = rest,
-                _ if is_in_the_middle && is_deleted(view, &one) => open.end += 1,
+                _ if is_in_the_middle
+                    && (is_deleted(view, &one) || *one.event.kind == *DELETED) =>
+                {
+                    open.end += 1
+                }
                 _ => {}
             }
         }

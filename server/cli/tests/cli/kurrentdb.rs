@@ -1,6 +1,7 @@
 //! KurrentDB's protocol at real nodes, and moving in from it. `scripts/kurrentdb.sh` has the real clients.
 
 mod consumers;
+mod deletions;
 mod filters;
 mod imports;
 mod places;

@@ -241,6 +241,19 @@ impl PersistentSubscriptions for KurrentDb {
     }
 }
 
+/// Refuses the streams in which KurrentDB keeps the state of a subscription. "Not found" would say that nothing is parked.
+pub(super) fn check_not_internal(stream: &str) -> Result<(), Status> {
+    let names = stream
+        .strip_prefix("$persistentsubscription-")
+        .and_then(|rest| rest.strip_suffix("-parked").or(rest.strip_suffix("-checkpoint")))
+        .and_then(|names| names.rsplit_once("::"));
+    let Some((source, group)) = names else { return Ok(()) };
+    Err(Status::unimplemented(format!(
+        "Anabranch does not have {stream:.120}; for progress and parked events, run `anabranch groups describe {}`",
+        group_name(source, group)
+    )))
+}
+
 impl KurrentDb {
     /// Sends every client to the leader, as KurrentDB does. So one node knows all connections of a region.
     async fn enter_at_leader<T>(&self, request: &mut Request<T>) -> Result<Call, Status> {
