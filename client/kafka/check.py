@@ -13,6 +13,7 @@ from inspect import isgenerator
 from threading import Semaphore, Thread
 
 import epochs
+import fences
 import groups
 import kinds
 import logins
@@ -28,7 +29,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [epochs, lost, restores, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [fences, epochs, lost, restores, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)

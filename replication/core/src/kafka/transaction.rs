@@ -181,6 +181,16 @@ impl Transaction {
         self.changed_ms = self.changed_ms.min(now_ms);
     }
 
+    /// Fences all producers so far, because the newest changes of this state may be lost. A commit that is under way goes on.
+    pub fn fence_all(&mut self) {
+        if self.status == Status::Open {
+            self.abort();
+        }
+        // Any later epoch may have been in use. After the last one comes a new id.
+        self.producer = self.producer.map(|old| Producer { epoch: i16::MAX, ..old });
+        self.former = None;
+    }
+
     /// Returns the work that is left, if a commit is under way.
     pub fn commit(&self) -> Option<Commit> {
         (self.status == Status::Committing).then(|| Commit {

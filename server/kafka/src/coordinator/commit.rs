@@ -73,6 +73,7 @@ impl Coordinator {
         let (mut slot, _) = self.transactions.lock(id).await?;
         let (mut open, place) = Open::<Transaction>::of(gateway, question, slot.take()).await?;
         let is_known = place.head.is_some();
+        open.fence(gateway, question).await?;
         // A region on standby can neither stage nor copy.
         if is_known && is_on_standby(gateway) {
             let any = || {

@@ -120,7 +120,7 @@ struct Open<T> {
     began: Option<Instant>,
     /// True once the other regions are known to have heard of the group.
     is_heard_of: bool,
-    /// Number of changes of regions that were decided at the group's last request.
+    /// Number of changes of regions that were decided at the last request.
     changes: Option<usize>,
 }
 

@@ -1,0 +1,78 @@
+"""A transaction whose end was lost is never committed in part."""
+
+from cluster import SOON, Cluster, eventually
+from confluent_kafka import KafkaException, Producer
+from librdkafka import Region, keyed, send, values
+from restores import Restorable
+from world import World
+
+TOPIC = "transfers"
+
+
+class Renewable(Cluster):
+    def settings_of(self, region: str) -> str:
+        return "guest = true" if region in self.used_ids else ""
+
+    def renew(self, region: str, by: str) -> None:
+        self.destroy(region)
+        self.start_node(region, 1)
+        eventually(f"{region} is renewed", lambda: self.operate(by, f"regions renew {region}").returncode == 0)
+
+
+def begun(region: Region, id: str, value: str) -> Producer:
+    producer = region.transactional(id)
+    producer.begin_transaction()
+    send(producer, TOPIC, keyed([value]))
+    return producer
+
+
+def assert_fenced(region: Region, producers: dict[str, Producer]) -> None:
+    for id, producer in producers.items():
+        try:
+            producer.commit_transaction(SOON)
+        except KafkaException as error:
+            assert error.args[0].fatal(), error
+        else:
+            raise AssertionError(f"{id} was committed")
+        begun(region, id, id).commit_transaction(SOON)
+    assert values(region.read(TOPIC, len(producers))) == list(producers)
+
+
+def a_restore_fences_transactional_producers(_: World) -> str:
+    with Restorable(21400, "restore-fences", sizes={"eu": 1}) as cluster:
+        cluster.start("eu")
+        eu = Region(cluster, "eu")
+        eu.create(TOPIC)
+        producers = {id: begun(eu, id, "debit") for id in ["half", "aborted", "replaced"]}
+        cluster.back_up("backup")
+        producers["aborted"].abort_transaction(SOON)
+        producers["aborted"].begin_transaction()
+        producers["replaced"] = begun(eu, "replaced", "debit")
+        for producer in producers.values():
+            send(producer, TOPIC, keyed(["credit"]))
+        cluster.restore("backup")
+        assert_fenced(eu, producers)
+    return "also one of an epoch that the backup lacks"
+
+
+def a_seal_fences_transactional_producers(_: World) -> str:
+    with Renewable(21404, "seal-fences", sizes={"eu": 1, "us": 1, "asia": 1}) as cluster:
+        cluster.start(*cluster.ports)
+        world = World(cluster)
+        world.settle(*world.regions)
+        world.log_topic(TOPIC, world.us)
+        half, unharmed = begun(world.eu, "half", "debit"), begun(world.us, "unharmed", "whole")
+        world.settle(world.eu)
+        cluster.kill("us", "asia")
+        send(half, TOPIC, keyed(["credit"]))
+        cluster.kill("eu")
+        cluster.start("us", "asia")
+        cluster.seal("eu", by="us")
+        cluster.renew("eu", by="us")
+        assert_fenced(world.eu, {"half": half})
+        unharmed.commit_transaction(SOON)
+        assert values(world.us.read(TOPIC, 2)) == ["half", "whole"]
+    return "but not those of other regions"
+
+
+CHECKS = [a_seal_fences_transactional_producers, a_restore_fences_transactional_producers]
