@@ -376,6 +376,11 @@ impl Log {
         Rewrite::begin(Arc::clone(&self.shared), first)
     }
 
+    /// Drops the durable records before `end` from memory.
+    pub(crate) fn uncache(&self, end: u64) {
+        self.shared.state.lock().evict_before(end, 0);
+    }
+
     /// Returns the range of records that readers see. Its start has no meaning while the range is empty.
     pub fn range(&self) -> Range<u64> {
         self.shared.state.lock().range.clone()

@@ -254,8 +254,13 @@ impl State {
 
     /// Drops durable records from memory beyond the cache's limit, oldest first.
     pub(crate) fn evict(&mut self, cache_bytes: usize) {
-        let durable_end = self.durable_end();
-        while cache_bytes < self.tail_bytes && self.tail_start < durable_end {
+        self.evict_before(u64::MAX, cache_bytes);
+    }
+
+    /// Does as [`evict`](Self::evict), but keeps the records from `end` on.
+    pub(crate) fn evict_before(&mut self, end: u64, cache_bytes: usize) {
+        let end = end.min(self.durable_end());
+        while cache_bytes < self.tail_bytes && self.tail_start < end {
             let Some(record) = self.tail.pop_front() else { return };
             self.tail_bytes -= record.stored_bytes();
             self.tail_start = record.index + 1;

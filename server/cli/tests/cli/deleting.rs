@@ -73,6 +73,26 @@ async fn deleted_bytes_leave_the_disk_and_never_reach_a_region_that_was_away() {
 }
 
 #[tokio::test]
+async fn a_new_backup_lacks_the_bytes_that_have_left_the_disk() {
+    let (dir, mut eu) = one_region();
+    eu.stop();
+    eu.configure("log = { segment-size = \"64KiB\", compact-every = \"100ms\" }");
+    eu.start();
+    let client = client("eu", &eu);
+    for (stream, text) in [("gone-1", "secret"), ("kept-1", "public")] {
+        client.append(stream, event("Noted").payload(text.repeat(20_000))).await.unwrap();
+    }
+    client.delete("gone-1").await.unwrap();
+    eventually("the bytes are gone", || !is_in_log(&eu, "secret"));
+    let backup = dir.path().join("backup").display().to_string();
+    crate::done(["backup", "create", &backup, "--config", &eu.config()]);
+    let has = |text| {
+        std::process::Command::new("grep").args(["-rq", text, &backup]).status().unwrap().success()
+    };
+    assert_eq!(["secret", "public"].map(has), [false, true]);
+}
+
+#[tokio::test]
 async fn compacted_events_of_a_lost_region_come_through_another_one_only_if_an_operator_says_so() {
     let (_dir, [mut asia, mut eu, mut us]) = three_regions();
     us.stop();

@@ -163,6 +163,10 @@ impl Compactor {
     pub fn step(&mut self, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let Some(mut pass) = self.passes.pop() else { return Ok(()) };
         let log = &self.store.shared.log;
+        if pass.replaces || pass.rewrite.is_some() {
+            // Backups and new nodes would still get the deleted payloads from there.
+            log.uncache(pass.entries.end);
+        }
         if pass.replaces {
             return self.replace_object(pass, give_way);
         }
