@@ -499,11 +499,7 @@ impl Run {
             seat.deaths().into_iter().map(move |why| (at, why))
         });
         let mut deaths: Vec<Death> = ended
-            .map(|(at, why)| Death {
-                excuse: excuse(at, &why).or_else(|| self.wear.excuse(at, &why)),
-                node: at.to_string(),
-                why,
-            })
+            .map(|(at, why)| Death { excuse: excuse(at, &why), node: at.to_string(), why })
             .collect();
         let panics = panics::take().into_iter();
         deaths.extend(panics.map(|why| Death {

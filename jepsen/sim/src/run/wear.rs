@@ -36,18 +36,6 @@ impl Wear {
         Self { random: seeds::rng(seed, "wear"), counts: BTreeMap::new() }
     }
 
-    /// Returns the excuse of a node that cannot start: its index was damaged, and the archive is down.
-    pub fn excuse(&self, at: NodeAt, why: &str) -> Option<String> {
-        let is_damaged = DERIVED.iter().any(|&(_, ending, what)| {
-            ending.ends_with("idx")
-                && self.counts.get(&(what, at, 0)).is_some_and(|count| *count > 0)
-        });
-        let lacks_archive = why.starts_with("the node did not start")
-            && why.contains("from the archive: host unreachable");
-        (is_damaged && lacks_archive)
-            .then(|| "a damaged index while the archive is down".to_owned())
-    }
-
     /// Flips bits. On a node that is down, also cuts files short and deletes them.
     pub fn damage(&mut self, cluster: &mut Cluster, plan: &Plan) {
         // A node must stop if it can read neither a head nor the events behind it.

@@ -15,7 +15,7 @@ use anabranch_log::derived::Checkpoints;
 use anabranch_log::derived::heads::{HeadFiles, HeadOptions};
 use anabranch_log::disk::Disk;
 use anabranch_log::store::{Store, StoreError, StoreOptions};
-use anabranch_log::{Log, LogOptions};
+use anabranch_log::{Log, LogOptions, ReadError};
 use anabranch_raft::{GroupConfig, Identity, RaftGroup, StartError, Timings};
 use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
@@ -23,6 +23,7 @@ use anabranch_views::states::SharedStates;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use super::fitness::Watch;
 use super::inlet::Inlet;
@@ -40,6 +41,9 @@ const JOBS_WAITING: usize = 4096;
 const JOBS_BYTES: usize = 64 * 1024 * 1024;
 /// Largest table of stream heads, however much memory there is. A start loads up to one table.
 const HEAD_TABLE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Longest time that a start waits for the archive, and the pause between its attempts.
+const ARCHIVE_WITHIN: Duration = Duration::from_secs(60);
+const ARCHIVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Settings of a shard.
 #[derive(Debug, Clone)]
@@ -182,9 +186,8 @@ impl Shard {
         }
         let drive = parts.storage.drive(writer);
         drive.map_err(|source| OpenError::Writer { shard, source })?;
-        let loaded = load(shard, &*parts.checkpoints);
-        let loaded = loaded.filter(|loaded| loaded.index < opened.range.end);
-        let (state, head_files, resume) = open_state(&config, &parts, &log, loaded)
+        let (state, head_files, resume) = await_state(&config, &parts, &log, opened.range.end)
+            .await
             .map_err(|source| OpenError::Store { shard, source })?;
         let state =
             Arc::new(state.with_keys(parts.keys.clone()).with_siblings(parts.siblings.clone()));
@@ -334,6 +337,29 @@ impl Shard {
             );
         }
         Ok(())
+    }
+}
+
+/// Does as [`open_state`]. Waits for the archive, if an index file must be rebuilt from it.
+async fn await_state(
+    config: &ShardConfig,
+    parts: &ShardParts,
+    log: &Log,
+    log_end: u64,
+) -> Result<(ShardState, Arc<HeadFiles>, Option<bytes::Bytes>), StoreError> {
+    let deadline = Instant::now() + ARCHIVE_WITHIN;
+    loop {
+        let loaded =
+            load(config.shard, &*parts.checkpoints).filter(|loaded| loaded.index < log_end);
+        match open_state(config, parts, log, loaded) {
+            Err(StoreError::Log(error @ ReadError::Archive { .. }))
+                if Instant::now() < deadline =>
+            {
+                tracing::warn!(%error, "the start waits for the archive");
+            }
+            result => return result,
+        }
+        sleep(ARCHIVE_PAUSE).await;
     }
 }
 
