@@ -135,7 +135,13 @@ impl Source for Outlet {
             region: region.clone(),
             addresses: gossip.to_vec(),
         };
-        self.state.region(|region| region.membership().invited().map(peer).collect())
+        self.state.region(|region| {
+            let members = region.membership();
+            // A guest that took the lost events of a sealed region could not be admitted.
+            let is_sealed = region.status() == Some(Status::Sealed);
+            let is_shunned = |name| is_sealed && members.status(name) == Some(Status::Guest);
+            members.invited().filter(|(name, _)| !is_shunned(name)).map(peer).collect()
+        })
     }
 
     fn is_sealed(&self, name: &RegionName) -> bool {
