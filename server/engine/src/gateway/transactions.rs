@@ -210,7 +210,8 @@ fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
     // A node that catches up can get the stub before the decision.
     if prepare.event.is_stub() {
         return Err(Refusal::no_leader(
-            "the transaction is decided, but this node lacks the decision",
+            "the transaction is decided, but this node lacks the decision; \
+             if a restore has lost it, the events are compacted and you can only abort",
         ));
     }
     match plain(shard.state().keys(), &prepare.event).map_err(unreadable)? {
