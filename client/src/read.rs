@@ -132,7 +132,7 @@ impl Read {
         self.plan.with_sources = true;
         self
     }
-    /// Returns old events in their newest form, by the upcasters of their schema. The filter sees the stored types.
+    /// Returns old events in their newest form, by the upcasters of their schema. A filter matches old and new types.
     pub fn upcast(mut self, upcast: bool) -> Self {
         self.plan.upcast = upcast;
         self

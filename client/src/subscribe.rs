@@ -66,7 +66,7 @@ impl Subscribe {
         self.plan.with_conflicts = true;
         self
     }
-    /// Returns old events in their newest form, by the upcasters of their schema. The filter sees the stored types.
+    /// Returns old events in their newest form, by the upcasters of their schema. A filter matches old and new types.
     pub fn upcast(mut self, upcast: bool) -> Self {
         self.plan.upcast = upcast;
         self

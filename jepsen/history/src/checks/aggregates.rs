@@ -1,8 +1,8 @@
 //! Law 5, for aggregates: the aggregates that a node serves are the fold of the events that its region shows,
 //! by the definition that is in force there.
 //!
-//! Source: DESIGN.md laws 2 and 5 and section 7. The definition with the highest version is in force; if two
-//! have the same version, the later one in global order.
+//! Source: docs/guarantees.md, laws 2 and 5; ADR 0009. The definition with the highest version is in force; if
+//! two have the same version, the later one in global order.
 //!
 //! Each field is a function of the set of events (`defined.rs`): the number of requests, however often each
 //! was sent; a union; the last value by stamp; the greatest value. Ordered fields fold the events one after

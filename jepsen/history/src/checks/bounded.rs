@@ -1,7 +1,8 @@
 //! Bounded counters never fall below zero, in any region, at any time. No region spends rights that belong to
 //! another region.
 //!
-//! Source: DESIGN.md law 7; ADR 0010 ("in every causal cut each region's rights are at or above zero").
+//! Source: docs/guarantees.md, law 7; ADR 0010 ("in every causal cut each region's rights are at or above
+//! zero").
 //!
 //! In every prefix of every region's log and of the global order, the rights of each region to a counter are
 //! at or above zero. So their sum is too. Every acknowledged change is present exactly once, and the rights

@@ -1,8 +1,8 @@
 //! Law 5, for conflicts: every node lists all pairs of concurrent events that its region shows, each pair
 //! once. In global order, all nodes list the same.
 //!
-//! Source: DESIGN.md laws 3 and 5 and section 7. The events that a region held when it made an event are the
-//! ones before that event in the region's own log. So the regional orders alone tell which events are
+//! Source: docs/guarantees.md, laws 3 and 5; ADR 0011. The events that a region held when it made an event are
+//! the ones before that event in the region's own log. So the regional orders alone tell which events are
 //! concurrent. The check does not need anything that nodes say about conflicts.
 //!
 //! It cannot see: pairs with events of a lost region or of an earlier life of a region, because the log of

@@ -1,10 +1,9 @@
 //! Law 9: a subscriber that resumes from its cursor, in any region, receives every event after the cursor. No
 //! event is skipped, and none comes twice.
 //!
-//! Source: DESIGN.md law 9. Subscribers move between regions with their cursors. In global order, a
-//! subscriber must receive exactly the final order (of its category), position by position. In regional
-//! order, it must receive every event once, the events of each origin in their order, and no event before its
-//! causes.
+//! Source: docs/guarantees.md, law 9. Subscribers move between regions with their cursors. In global order, a
+//! subscriber must receive exactly the final order (of its category), position by position. In regional order,
+//! it must receive every event once, the events of each origin in their order, and no event before its causes.
 //!
 //! It cannot see: whether a category's subscriber misses anything after the loss of a region where it had
 //! been, because its cursor may cover events that no region holds any more. Nor whether a subscriber that

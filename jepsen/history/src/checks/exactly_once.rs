@@ -2,10 +2,9 @@
 //! sequence, or same event ids) gets the first result. This also holds if the retry went to another node, or
 //! to another region that has the first append.
 //!
-//! Source: DESIGN.md law 2, README "Exactly once" and "What it does not promise". If an append was sent to
-//! two regions before they heard from each other, both logs contain it, under two identities. So a second
-//! copy breaks the law only in two cases: it has the same origin as the first, or its region held the other
-//! copy when it wrote this one.
+//! Source: docs/guarantees.md, law 2 and "Where they end". If an append was sent to two regions before they
+//! heard from each other, both logs contain it, under two identities. So a second copy breaks the law only in
+//! two cases: it has the same origin as the first, or its region held the other copy when it wrote this one.
 //!
 //! A region may have forgotten the first append. It then refuses the retry as forgotten, and writes nothing.
 //! In some simulated runs regions remember so little that this happens.

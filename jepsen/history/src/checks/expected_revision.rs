@@ -1,9 +1,8 @@
 //! Law 7: within an origin, conditional appends are linearizable.
 //!
-//! Source: DESIGN.md law 7; README "Expected revisions are regional"; reliability table P1. An expectation is
-//! about a stream in the region that was asked. Imported events raise the revisions there too. The log of
-//! that region is the order in which everything took effect there. So the law comes down to four rules, for
-//! appends to one stream and to several streams:
+//! Source: docs/guarantees.md, law 7. An expectation is about a stream in the region that was asked. Imported
+//! events raise the revisions there too. The log of that region is the order in which everything took effect
+//! there. So the law comes down to four rules, for appends to one stream and to several streams:
 //!
 //! - Every expectation held in the log just before the append, on every stream that was named.
 //! - Acknowledged revisions are the revisions in the log.

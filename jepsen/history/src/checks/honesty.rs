@@ -1,9 +1,9 @@
 //! Law 11: a refused append is in no log, every event in a log was written by a client, and its content is
 //! unchanged.
 //!
-//! Source: DESIGN.md law 11. Three related checks are elsewhere. `durable.rs` checks that every acknowledged
-//! write is present or reported lost. `atomic.rs` checks that a write with an unknown outcome is present as a
-//! whole or not at all. `expected_revision.rs` checks that conflicts tell the truth.
+//! Source: docs/guarantees.md, law 11. Three related checks are elsewhere. `durable.rs` checks that every
+//! acknowledged write is present or reported lost. `atomic.rs` checks that a write with an unknown outcome is
+//! present as a whole or not at all. `expected_revision.rs` checks that conflicts tell the truth.
 //!
 //! It cannot see: an unknown outcome that could have been known. Nor a refusal with a wrong reason, unless
 //! the reason is a conflict.

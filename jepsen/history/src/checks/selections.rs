@@ -1,9 +1,9 @@
 //! Law 11, for reads: a read of a stream, a category, a prefix or some types returns the same events as a read of
 //! everything.
 //!
-//! Source: DESIGN.md law 11 and section 10. Indexes, filters and skipped segments may change how fast an
-//! answer comes, but never the answer. The check compares each partial read at the end of the run with the
-//! full read of the same region, in order.
+//! Source: docs/guarantees.md, law 11; ADR 0040. Indexes, filters and skipped segments may change how fast an
+//! answer comes, but never the answer. The check compares each partial read at the end of the run with the full
+//! read of the same region, in order.
 //!
 //! It cannot see: streams that were not chosen, and reads from a cursor (`walks.rs`, `cursor.rs`). Events
 //! that arrived after the full read are ignored.

@@ -2,9 +2,9 @@
 //! every event once and skips none. A read that reaches the end shows everything that its session has written
 //! or seen.
 //!
-//! Source: DESIGN.md laws 8 and 9. In regional order, a walk must show the first events of each origin in the
-//! category, in their order. In global order, it must show the beginning of the final order, position by
-//! position.
+//! Source: docs/guarantees.md, laws 8 and 9. In regional order, a walk must show the first events of each
+//! origin in the category, in their order. In global order, it must show the beginning of the final order,
+//! position by position.
 //!
 //! It cannot see: walks in global order that should have come further, because that order waits. Nor events
 //! of an origin that no region shows, if the region that wrote them was lost or rebuilt.

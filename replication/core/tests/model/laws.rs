@@ -1,4 +1,4 @@
-//! The laws (DESIGN.md section 3), checked against the plain record of each site.
+//! The laws (docs/guarantees.md), checked against the plain record of each site.
 
 use anabranch_core::command::PlacedBundle;
 use anabranch_core::event::Request;
