@@ -128,6 +128,7 @@ struct Inner {
     raft: Serving,
     console: Option<Serving>,
     kafka: Option<Serving>,
+    http: Option<Serving>,
     traces: Traces,
 }
 
@@ -171,6 +172,10 @@ impl Node {
         };
         let kafka = match config.listen.kafka {
             Some(address) => Some((listen(net, "kafka", address).await?, address.port())),
+            None => None,
+        };
+        let http = match config.listen.http {
+            Some(address) => Some(listen(net, "http", address).await?),
             None => None,
         };
         let folder = open_folder(&config, &environment).await?;
@@ -255,7 +260,13 @@ impl Node {
             let services = console::Services::new(api.services());
             serve_console(
                 listener,
-                console::Parts { readings, services, gateway: gateway.clone(), tls: tls.clone() },
+                console::Parts {
+                    readings,
+                    services,
+                    gateway: gateway.clone(),
+                    tls: tls.clone(),
+                    takes_appends: config.console_appends,
+                },
             )
         });
         let kafka = kafka.map(|(listener, port)| {
@@ -270,6 +281,7 @@ impl Node {
                 },
             )
         });
+        let http = http.map(|listener| serve_http(listener, api.clone(), &config));
         let api = serve_api(api_listener, global, api, &failed);
         let inner = Inner {
             config,
@@ -284,6 +296,7 @@ impl Node {
             raft,
             console,
             kafka,
+            http,
             traces,
         };
         let node = Self { inner: Arc::new(inner) };
@@ -679,6 +692,12 @@ fn serve_kafka(listener: Box<dyn Listener>, parts: kafka::Parts) -> Serving {
     let stop = CancellationToken::new();
     let task = tokio::spawn(kafka::serve(listener, parts, stop.clone().cancelled_owned()));
     Serving { stop, task: Mutex::new(Some(task)) }
+}
+
+fn serve_http(listener: Box<dyn Listener>, api: Api, config: &ValidConfig) -> Serving {
+    let stop = CancellationToken::new();
+    let serving = anabranch_http::serve(listener, api, config.http_origins.clone(), stop.clone());
+    Serving { stop, task: Mutex::new(Some(tokio::spawn(serving))) }
 }
 
 /// Serves the console. If it fails, the node continues: events matter more than figures.

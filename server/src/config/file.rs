@@ -40,6 +40,12 @@ pub struct Config {
     /// True if KurrentDB's clients get positions below 2^53, also in an installation that release 0.2 or 0.1 has founded.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub kurrentdb_short_positions: bool,
+    /// True if users may append events in the console.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub console_appends: bool,
+    /// Origins whose pages may use the HTTP API in a browser (CORS).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub http_origins: Vec<String>,
     /// Ids of the first members of the region; all of `nodes` if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bootstrap: Vec<u64>,
@@ -124,6 +130,9 @@ pub struct Listen {
     /// Address for Kafka's clients. Without it, they are not served.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<String>,
+    /// Address of the HTTP/JSON API. Without it, that is not served.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http: Option<String>,
 }
 
 /// Certificates, in PEM files.
@@ -292,6 +301,8 @@ impl Config {
         throttle_after: None,
         membership_on_api: false,
         kurrentdb_short_positions: false,
+        console_appends: false,
+        http_origins: Vec::new(),
         bootstrap: Vec::new(),
         log_level: String::new(),
         log_format: LogFormat::Text,
@@ -307,6 +318,7 @@ impl Config {
             console: None,
             global: None,
             kafka: None,
+            http: None,
         },
         tls: Tls {
             ca: PathBuf::new(),

@@ -7,6 +7,7 @@ mod access;
 mod error;
 mod file;
 mod memory;
+mod origins;
 mod overrides;
 #[cfg(test)]
 mod tests;

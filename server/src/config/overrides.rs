@@ -40,6 +40,9 @@ pub struct Overrides {
     /// served without it
     #[arg(long, env = "ANABRANCH_LISTEN_CONSOLE", value_name = "IP:PORT")]
     pub listen_console: Option<String>,
+    /// Address to listen on for the HTTP/JSON API, ip:port. It is not served without it
+    #[arg(long, env = "ANABRANCH_LISTEN_HTTP", value_name = "IP:PORT")]
+    pub listen_http: Option<String>,
     /// Joins a region that already exists
     #[arg(long, env = "ANABRANCH_JOIN", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub join: Option<bool>,
@@ -71,6 +74,7 @@ impl Overrides {
             (&mut listen.raft, self.listen_raft),
             (&mut listen.gossip, self.listen_gossip),
             (&mut listen.console, self.listen_console),
+            (&mut listen.http, self.listen_http),
             (&mut config.traces_to, self.traces_to),
         ] {
             if given.is_some() {

@@ -43,6 +43,8 @@ pub struct ValidConfig {
     pub(crate) throttle_after: Option<Duration>,
     pub(crate) membership_on_api: bool,
     pub(crate) kurrentdb_short_positions: bool,
+    pub(crate) console_appends: bool,
+    pub(crate) http_origins: Vec<String>,
     pub(crate) peers: Vec<PeerRegion>,
     pub(crate) routes: BTreeMap<String, String>,
     pub(crate) timings: Timings,
@@ -75,6 +77,8 @@ pub struct Listening {
     pub global: Option<SocketAddr>,
     /// Address for Kafka's clients, if there is one.
     pub kafka: Option<SocketAddr>,
+    /// Address of the HTTP/JSON API, if there is one.
+    pub http: Option<SocketAddr>,
 }
 
 /// With a smaller limit, ordinary time services would stop the node from time to time.
@@ -209,6 +213,7 @@ impl Config {
         let own = own_node(&self)?;
         let listen = listening(&self, own)?;
         let api_address = own.api.clone();
+        let origins = self.http_origins.iter().map(|text| super::origins::origin(text));
         Ok(ValidConfig {
             cluster,
             shards: self.shards,
@@ -228,6 +233,8 @@ impl Config {
             park_after: self.park_after.map(|span| span.0),
             membership_on_api: self.membership_on_api,
             kurrentdb_short_positions: self.kurrentdb_short_positions,
+            console_appends: self.console_appends,
+            http_origins: origins.collect::<Result<_, _>>()?,
             peers: peers(&self, &region)?,
             routes: routes(&self.routes)?,
             timings: timings(&self.raft)?,
@@ -393,7 +400,8 @@ fn listening(config: &Config, own: &Member) -> Result<Listening, ConfigError> {
     let console = optional("console", &listen.console)?;
     let global = optional("global", &listen.global)?;
     let kafka = optional("kafka", &listen.kafka)?;
-    Ok(Listening { api, raft, gossip, console, global, kafka })
+    let http = optional("http", &listen.http)?;
+    Ok(Listening { api, raft, gossip, console, global, kafka, http })
 }
 
 fn tls_files(config: &Config) -> Result<Tls, ConfigError> {

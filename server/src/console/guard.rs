@@ -7,8 +7,7 @@
 //! - A site can send requests without reading the answers. So data is only given to requests that the browser
 //!   marks as coming from these pages. Changes also need a JSON body, which other sites cannot send.
 
-use std::net::IpAddr;
-
+use anabranch_http::is_own_name;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::header::{CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method, StatusCode};
@@ -61,17 +60,6 @@ fn refusal(
     }
     let is_json = text(CONTENT_TYPE.as_str()).is_some_and(|kind| kind == "application/json");
     (*method != Method::GET && !is_json).then_some("send the request as application/json")
-}
-
-/// Returns true if no site on the internet can have this name.
-fn is_own_name(host: &str) -> bool {
-    let without_port = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    let name = without_port.trim_start_matches('[').trim_end_matches(']');
-    !name.is_empty()
-        && (name.parse::<IpAddr>().is_ok() || !name.contains('.') || name.ends_with(".localhost"))
 }
 
 #[cfg(test)]

@@ -14,23 +14,19 @@ mod log_in;
 mod pages;
 mod probes;
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 
 use anabranch_gossip::LiveTls;
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
-use tonic::body::Body;
-use tower::util::BoxCloneSyncService;
 
 use crate::env::{Listener, Remote};
 use crate::gateway::Gateway;
 use crate::telemetry::Readings;
 use listener::Bounded;
 
-/// Services of `anabranch.v1`, as this node serves them to clients.
-pub type Services = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
+pub use crate::api::Services;
 
 /// Parts of a node that the console shows.
 #[derive(Clone)]
@@ -43,6 +39,8 @@ pub struct Parts {
     pub gateway: Gateway,
     /// Certificates of the node.
     pub tls: LiveTls,
+    /// True if users may append events here.
+    pub takes_appends: bool,
 }
 
 /// Serves the console on `listener` until `stop` is done. Requests that have begun may end. An answer without

@@ -26,9 +26,10 @@ impl Node {
     pub async fn drain(&self) {
         let node = &self.inner;
         node.ended.cancel();
-        node.api.stop.cancel();
+        let of_clients = || std::iter::once(&node.api).chain(&node.http);
+        of_clients().for_each(|serving| serving.stop.cancel());
         self.hand_over().await;
-        node.api.end(REQUESTS_WAIT).await;
+        join_all(of_clients().map(|serving| serving.end(REQUESTS_WAIT))).await;
         if let Some(kafka) = &node.kafka {
             kafka.stop.cancel();
             kafka.end(STREAMS_WAIT).await;

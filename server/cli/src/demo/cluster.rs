@@ -158,6 +158,13 @@ impl Cluster {
         self.sites[0].seats[0].config.listen.console.as_deref()
     }
 
+    /// Returns the address of the HTTP API in each region.
+    pub fn http(&self) -> impl Iterator<Item = (&RegionName, &str)> {
+        self.sites
+            .iter()
+            .filter_map(|site| Some((&site.region, site.seats[0].config.listen.http.as_deref()?)))
+    }
+
     /// Returns the address for Kafka's clients in each region that serves them.
     pub fn brokers(&self) -> impl Iterator<Item = (&RegionName, &str)> {
         self.sites
@@ -298,6 +305,7 @@ enum Kind {
     Gossip = 2,
     Console = 3,
     Kafka = 4,
+    Http = 5,
 }
 
 impl Ports {
@@ -331,7 +339,7 @@ impl Ports {
         let ports = Self { base, claims: claims.collect::<Result<_, _>>()? };
         for region in 0..plan.map.regions.len() {
             for place in 0..plan.nodes {
-                for kind in [Kind::Api, Kind::Raft, Kind::Console]
+                for kind in [Kind::Api, Kind::Raft, Kind::Console, Kind::Http]
                     .into_iter()
                     .chain(plan.has_kafka.then_some(Kind::Kafka))
                 {
@@ -369,6 +377,9 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
             let mut planned = local.config(at, place.into());
             planned.listen.console = Some(ports.at(at, Kind::Console, place).to_string());
             let mut config = keep(&local.file(at, place.into()), &planned)?;
+            // These stay out of the file, so that `anabranch serve` opens no way to write unasked.
+            config.listen.http.get_or_insert(ports.at(at, Kind::Http, place).to_string());
+            config.console_appends = true;
             if plan.has_kafka {
                 config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());
             }

@@ -53,6 +53,7 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
     let endpoints = cluster.endpoints();
     let mut text = String::from("Anabranch is running:\n");
     text.extend(cluster.console().map(|at| format!("  {:<12} http://{at}\n", "the console")));
+    text.extend(cluster.http().next().map(|(_, at)| format!("  the HTTP API http://{at}\n")));
     for region in &endpoints {
         text += &format!("  {:<12} {}\n", region.region.as_str(), region.nodes.join(" "));
     }
@@ -62,6 +63,9 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
     }
     for region in &endpoints {
         text += &format!("  export {}={}\n", variable(region.region.as_str()), region.nodes[0]);
+    }
+    for (region, at) in cluster.http() {
+        text += &format!("  export HTTP_{}=http://{at}\n", variable(region.as_str()));
     }
     for (region, broker) in cluster.brokers() {
         text += &format!("  export KAFKA_{}={broker}\n", variable(region.as_str()));
@@ -80,6 +84,8 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
     } else {
         text += "  anabranch read --stream order-1\n  anabranch status\n";
     }
+    let first = variable(endpoints[0].region.as_str());
+    text += &format!("  curl $HTTP_{first}/v1/streams/order-1\n");
     Ok(text + "\nCtrl-C stops it.")
 }
 

@@ -16,6 +16,8 @@ mod forgetting;
 mod groups;
 mod heads;
 mod health;
+mod http;
+mod input;
 mod kurrentdb;
 mod lifecycle;
 mod link;

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod half_way;
+mod http_api;
 mod kurrentdb;
 mod lanes;
 mod methods;

@@ -5,6 +5,7 @@
 
 mod copies;
 mod counts;
+mod over_http;
 mod sockets;
 mod ways;
 
@@ -76,6 +77,7 @@ async fn installation(master_key_command: &[&str]) -> (TempDir, Node) {
         config.log.segment_size = Size::mib(1);
         config.listen.kafka = Some(free_address().to_string());
         config.listen.console = Some(free_address().to_string());
+        config.listen.http = Some(free_address().to_string());
         config.listen.global = Some(free_address().to_string());
     });
     node.user("root", &["administer"]).await;

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream};
 
 use super::*;
 use crate::access::lanes::on_lane_alone;
+use crate::http::Http;
 
 /// Name for the caller with the certificate of the region.
 pub const CERTIFICATE: &str = "certificate";
@@ -40,6 +41,8 @@ pub enum Way {
     Links,
     Persistent,
     Kafka,
+    Http(Target, &'static str, Mode),
+    HttpGroup,
     Console(Target, &'static str),
     Export(&'static str),
 }
@@ -47,15 +50,17 @@ pub enum Way {
 impl Way {
     pub fn all() -> Vec<Self> {
         let mut all = vec![Self::Annotated, Self::Lane, Self::Links, Self::Persistent, Self::Kafka];
+        all.push(Self::HttpGroup);
         all.extend([false, true].map(|upcast| Self::Group { upcast }));
         for (order, name) in [(Order::Regional, "regional"), (Order::Global, "global")] {
             all.push(Self::Export(name));
             for target in [Target::Streams, Target::Category, Target::Type, Target::All] {
-                all.extend((target != Target::Type).then_some(Self::Console(target, name)));
+                all.push(Self::Console(target, name));
                 for mode in [Mode::Forwards, Mode::Backwards, Mode::Subscription] {
                     all.extend([
                         Self::Native(target, order, mode),
                         Self::Kurrent(target, order, mode),
+                        Self::Http(target, name, mode),
                     ]);
                 }
             }
@@ -97,6 +102,7 @@ impl<'a> Reader<'a> {
         let (Way::Native(Target::Streams, ..)
         | Way::Kurrent(Target::Streams, ..)
         | Way::Console(Target::Streams, _)
+        | Way::Http(Target::Streams, ..)
         | Way::Links) = way
         else {
             return self.read_one(way, self.category).await;
@@ -135,12 +141,17 @@ impl<'a> Reader<'a> {
                 .kurrent(&format!("links-{name}"), Target::Streams, Order::Regional, Mode::Forwards)
                 .await?),
             Way::Persistent => self.persistent().await,
+            Way::Http(target, order, mode) => {
+                over_http::read(&self.http(), name, target, order, mode)
+            }
+            Way::HttpGroup => over_http::group(&self.http(), name),
             Way::Kafka => sockets::kafka(node, user, name),
             Way::Console(target, order) => {
                 let query = match target {
                     Target::Streams => format!("order={order}&stream={name}"),
                     Target::Category => format!("order={order}&category={name}"),
-                    Target::Type | Target::All => format!("order={order}"),
+                    Target::Type => format!("order={order}&type={name}"),
+                    Target::All => format!("order={order}&system=shown"),
                 };
                 sockets::console(node, user, &query)
             }
@@ -150,6 +161,10 @@ impl<'a> Reader<'a> {
                 Ok(text(&output.stdout))
             }
         }
+    }
+
+    fn http(&self) -> Http {
+        Http::of_user(&self.node.config, self.user, PASSWORD)
     }
 
     async fn native(&self, name: &str, target: Target, order: Order, mode: Mode) -> Result<String> {

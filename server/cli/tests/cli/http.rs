@@ -1,0 +1,222 @@
+//! The HTTP API at real nodes. `server/http/check` has the checks with curl, schemathesis and a browser.
+
+mod caller;
+
+pub use caller::Http;
+
+use anabranch_server::config::Config;
+use serde_json::{Value, json};
+use tempfile::{TempDir, tempdir};
+
+use crate::lifecycle::{agree, try_at};
+use crate::ports::free_address;
+use crate::region::{Region, eventually, two_regions_down};
+use crate::{anabranch, certificates};
+
+pub const ONE: &str = r#"{"events":[{"type":"T"}]}"#;
+
+fn start<const N: usize>(nodes: &mut [Region; N], shards: u16) -> [Http; N] {
+    let callers = nodes.each_mut().map(|node| {
+        let mut config = Config::read(node.config().as_ref()).unwrap();
+        let address = free_address().to_string();
+        config.listen.http = Some(address.clone());
+        config.http_origins = vec!["https://shop.example".into()];
+        config.shards = shards;
+        std::fs::write(node.config(), config.to_toml()).unwrap();
+        node.spawn(anabranch::<&str>([]));
+        Http::at(&address)
+    });
+    for node in nodes {
+        eventually("it takes appends", || try_at(node, "append probe Probed").is_ok());
+    }
+    callers
+}
+
+fn alone() -> (([Region; 1], TempDir), Http) {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), "eu");
+    let mut nodes = [Region::new(dir.path(), "eu", &[])];
+    let [http] = start(&mut nodes, 1);
+    ((nodes, dir), http)
+}
+
+/// Appends as docs/http.md advises: with a key, and again while the outcome is open.
+fn insist(http: &Http, key: &str, stream: &str, body: &str) -> Value {
+    let post =
+        || http.with(&format!("Idempotency-Key: {key}")).post(&format!("streams/{stream}"), body);
+    let mut answer = String::new();
+    eventually("it is decided", || {
+        let reply = post();
+        let is_decided = reply.status < 500;
+        answer = reply.text();
+        is_decided
+    });
+    serde_json::from_str(&answer).unwrap()
+}
+
+#[test]
+fn payloads_and_names_come_back_as_they_were_sent() {
+    let (_node, http) = alone();
+    let path = "streams/a%2Fb%20%C3%A9+%25";
+    let payloads = [
+        r#""data":{"b":9007199254740993, "a":[1.10,-0,1e400],"a":"\u00e9\ud83d é\n\nid: 00"}"#,
+        "\"data\":[1,\r\n\n2]",
+        r#""data":null"#,
+        r#""data_hex":"00ff0a0a""#,
+        r#""data_hex":"""#,
+        &format!(r#""data_hex":"{}{}""#, "5b".repeat(200), "5d".repeat(200)),
+    ];
+    let events = payloads
+        .map(|data| format!(r#"{{"type":"failure",{data},"metadata":{{"k":"\n\ndata: x"}}}}"#));
+    http.post(path, &format!("\u{feff}{{\"events\":[{}]}}", events.join(","))).json(200);
+    let page = http.get(path).text();
+    let followed = http.get(&format!("{path}/follow")).events();
+    assert_eq!(followed.len(), payloads.len());
+    for (sent, (_, data)) in payloads.iter().zip(followed) {
+        assert!(page.contains(sent) && data.contains(&sent.replace(['\r', '\n'], " ")), "{data}");
+        assert!(data.contains(r#""stream":"a/b é+%""#) && !data.contains(['\r', '\n']), "{data}");
+    }
+}
+
+#[test]
+fn a_wrong_request_names_its_cause_and_writes_nothing() {
+    let (_node, http) = alone();
+    let with = |more: &str| format!(r#"{{"events":[{{"type":"T"}}],{more}}}"#);
+    let event = |more: &str| format!(r#"{{"events":[{{"type":"T",{more}}}]}}"#);
+    for (body, status, words) in [
+        (with(r#""expectedRevision":3"#), 400, "expectedRevision: is not a field"),
+        (with(r#""expected_revision":null"#), 400, "expected_revision: must be"),
+        (with(r#""expected_revision":3,"expected_revision":"any""#), 400, "given twice"),
+        (with(r#""expected_revision":3"#), 409, "wrong_revision"),
+        (event(r#""payload":1"#), 400, "events[0].payload: is not a field"),
+        (event(r#""data":1,"data_hex":"31""#), 400, "together"),
+        (event(r#""metadata":{"n":1}"#), 400, "events[0].metadata.n: must be a string"),
+        (event(r#""id":"7""#), 400, "UUID"),
+        (
+            event(&format!(r#""data":"{}""#, "x".repeat(1 << 20))),
+            400,
+            "events[0].data: has 1048578",
+        ),
+        (format!(r#"{{"events":[{}1]}}"#, "1,".repeat(10_000)), 400, "at most 10000"),
+        ("[".repeat(100_000), 400, "at most 128"),
+        (" ".repeat(11 << 20), 413, "at most 10485760"),
+        (format!("{ONE}{ONE}"), 400, "not JSON"),
+    ] {
+        http.post("streams/a-1", &body).refuses(status, words);
+    }
+    let announced = http.with("Content-Length: 99999999999").with("Expect: 100-continue");
+    announced.post("streams/a-1", "").refuses(413, "too_large");
+    http.post("streams/a-1?expected_revision=3", ONE).refuses(400, "is not a parameter");
+    http.post("streams/a-1%0Aid:", ONE).refuses(400, "control character");
+    http.post("streams/a-%FF", ONE).refuses(400, "UTF-8");
+    http.post("streams/a-1/2", ONE).refuses(404, "%2F");
+    for (header, status) in [
+        ("If-Match: 3", 400),
+        ("Origin: https://other.example", 403),
+        ("Origin: null", 403),
+        ("Sec-Fetch-Site: same-site", 403),
+        ("Host: other.example", 403),
+    ] {
+        let reply = http.with(header).post("streams/a-1", ONE);
+        assert!(reply.status == status && !reply.head.contains("access-control"), "{header}");
+    }
+    for query in
+        ["limt=1", "limit=0", "limit=1&limit=2", "from=end&position=1", "cursor=00", "since=3"]
+    {
+        http.get(&format!("events?{query}")).refuses(400, "invalid");
+    }
+    let listed = http.with("Origin: https://shop.example").get("categories/a");
+    assert!(listed.head.contains("access-control-allow-origin: https://shop.example"));
+    assert_eq!(listed.json(200)["events"], json!([]));
+}
+
+#[test]
+fn an_idempotency_key_outlives_every_leader() {
+    let dir = tempdir().unwrap();
+    let mut nodes = Region::nodes::<3>(dir.path());
+    let callers = start(&mut nodes, 1);
+    let body = r#"{"expected_revision":"no_stream","events":[{"type":"T","data":1,"metadata":{"k":"v"}}]}"#;
+    let first = insist(&callers[0], "k", "a-1", body);
+    for (nth, node) in nodes.iter_mut().enumerate() {
+        node.kill();
+        let again = insist(&callers[(nth + 1) % 3], "k", "a-1", body);
+        assert!(again["repeated"] == true && again["dot"] == first["dot"], "{again}");
+        node.start();
+    }
+    for (old, new) in [(":1", ":2"), ("\"v\"", "\"w\""), ("}]", r#"},{"type":"T"}]"#)] {
+        assert_eq!(insist(&callers[0], "k", "a-1", &body.replace(old, new))["error"], "key_reused");
+    }
+    let other = insist(&callers[0], "other", "a-1", body);
+    assert!(other["error"] == "wrong_revision" && other["revision"] == 0, "{other}");
+}
+
+#[test]
+fn the_id_of_each_event_continues_in_another_region_without_a_gap_or_a_repeat() {
+    let (_dir, mut regions) = two_regions_down();
+    let [eu, us] = start(&mut regions, 2);
+    let body = r#"{"events":[{"type":"T"},{"type":"Other"},{"type":"T"}]}"#;
+    for (nth, (here, there)) in [(&eu, &us), (&us, &eu)].repeat(3).into_iter().enumerate() {
+        let appended = insist(here, "k", &format!("a-{nth}"), body);
+        let token = appended["session_token"].as_str().unwrap();
+        let page =
+            there.get(&format!("streams/a-{nth}?session_token={token}&wait_ms=60000")).json(200);
+        assert_eq!(page["events"].as_array().unwrap().len(), 3);
+    }
+    agree(&regions[0]);
+    let dots = |events: &[(String, String)]| {
+        let dot = |(_, data): &(_, String)| {
+            serde_json::from_str::<Value>(data).unwrap()["dot"].to_string()
+        };
+        let mut dots: Vec<_> = events.iter().map(dot).collect();
+        dots.sort();
+        dots
+    };
+    for order in ["regional", "global"] {
+        let path = format!("categories/a/follow?type=T&from=start&order={order}&wait_ms=60000");
+        eventually("all are final", || {
+            [&eu, &us].iter().all(|at| at.get(&path).events().len() == 12)
+        });
+        let all = eu.get(&path).events();
+        for (nth, (id, _)) in all.iter().enumerate() {
+            let rest = us.with(&format!("Last-Event-ID: {id}")).get(&path).events();
+            assert_eq!(dots(&rest), dots(&all[nth + 1..]), "{order}, after {nth}");
+        }
+        let mut from = "from=start".to_owned();
+        for (http, events) in [(&eu, 7), (&us, 7), (&eu, 4), (&us, 0), (&eu, 0)] {
+            let page = http
+                .get(&format!("categories/a?limit=7&order={order}&wait_ms=60000&{from}"))
+                .json(200);
+            assert!(
+                page["events"].as_array().unwrap().len() == events && page["more"] == (events == 7)
+            );
+            from = format!("cursor={}", page["cursor"].as_str().unwrap());
+        }
+    }
+}
+
+#[test]
+fn a_member_retries_an_event_and_acknowledges_it_with_an_append() {
+    let (_node, http) = alone();
+    http.post("groups/g/fetch", r#"{"member":"m"}"#).refuses(404, "not_found");
+    http.send("PUT", "groups/g", r#"{"category":"a"}"#).json(200);
+    http.post("streams/a-1", ONE).json(200);
+    let next = |attempt: u64| {
+        let fetch = |_| {
+            http.post("groups/g/fetch", r#"{"member":"m"}"#).json(200)["deliveries"].get(0).cloned()
+        };
+        let delivery = (0..60).find_map(fetch).unwrap();
+        assert!(delivery["attempt"] == attempt && delivery["event"]["stream"] == "a-1");
+        json!([delivery["receipt"]])
+    };
+    http.post("groups/g/ack", &json!({ "receipts": next(1), "outcome": "retry" }).to_string())
+        .json(200);
+    let append =
+        json!({ "events": [{ "type": "T" }], "ack": { "group": "g", "receipts": next(2) } })
+            .to_string();
+    for is_repeat in [false, true] {
+        let appended = insist(&http, "k", "b-1", &append);
+        assert!(appended["revision"] == 0 && appended["repeated"] == is_repeat, "{appended}");
+    }
+    http.post("streams/b-1", &append).refuses(409, "settled");
+    assert_eq!(http.get("groups/g").json(200)["lag_events"], 0);
+}

@@ -1,0 +1,161 @@
+//! Consumer groups.
+
+use anabranch_base::hex::to_hex;
+use anabranch_core::groups::HELD_MAX;
+use anabranch_core::limits::FILTER_ENTRIES;
+use anabranch_proto::v1::change_group_request::{Change, Delete};
+use anabranch_proto::v1::group_start::From;
+use anabranch_proto::v1::read_request::End;
+use anabranch_proto::v1::settlement::Outcome;
+use anabranch_proto::{Message, v1};
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::body::{self, Field};
+use crate::call::{Call, Reply};
+use crate::{Answer, Failure, query, show};
+
+/// Number of events of a fetch that names no limit.
+const FETCHED: u32 = 10;
+/// Characters of a reason that are passed on. The log keeps no more.
+const REASON_CHARS: usize = 256;
+
+pub(crate) async fn create(mut call: Call) -> Answer {
+    let names = [
+        "category",
+        "types",
+        "stream_prefixes",
+        "from",
+        "home",
+        "regional",
+        "timeout_ms",
+        "attempts",
+    ];
+    let mut body = body::read(&call.body)?.object(&names)?;
+    let texts = |list: Field<'_>| list.list(FILTER_ENTRIES, Field::text);
+    let settings = v1::GroupSettings {
+        category: body.or_default("category", Field::text)?,
+        filter: Some(v1::Filter {
+            types: body.or_default("types", texts)?,
+            stream_prefixes: body.or_default("stream_prefixes", texts)?,
+            ..Default::default()
+        }),
+        regional: body.or_default("regional", Field::flag)?,
+        timeout_ms: body.or_default("timeout_ms", Field::count)?,
+        attempts: body.or_default("attempts", Field::count)?,
+    };
+    let from = body.or_default("from", |from| {
+        from.choice(&[("start", None), ("end", Some(From::End(End {})))])
+    })?;
+    let request = v1::CreateGroupRequest {
+        group: call.name.clone(),
+        settings: Some(settings),
+        start: Some(v1::GroupStart { from }),
+        home: body.or_default("home", Field::text)?,
+        session_token: call.session_token.clone(),
+    };
+    changed(call.ask("/anabranch.v1.Groups/Create", request.encode_to_vec()).await?)
+}
+
+pub(crate) async fn delete(mut call: Call) -> Answer {
+    let request = v1::ChangeGroupRequest {
+        group: call.name.clone(),
+        change: Some(Change::Delete(Delete {})),
+        session_token: call.session_token.clone(),
+        id: Bytes::new(),
+    };
+    changed(call.ask("/anabranch.v1.Groups/Change", request.encode_to_vec()).await?)
+}
+
+fn changed(reply: Reply) -> Answer {
+    let changed: v1::GroupChanged = reply.read()?;
+    Ok(show::json(
+        &json!({ "repeated": changed.repeated, "session_token": to_hex(&changed.session_token) }),
+    ))
+}
+
+pub(crate) async fn describe(mut call: Call) -> Answer {
+    let request = v1::DescribeGroupRequest {
+        group: call.name.clone(),
+        parked_after: None,
+        parked_limit: 1,
+        session_token: call.session_token.clone(),
+    };
+    let found: v1::DescribeGroupResponse =
+        call.ask("/anabranch.v1.Groups/Describe", request.encode_to_vec()).await?.read()?;
+    let summary = found.summary.unwrap_or_default();
+    Ok(show::json(&json!({
+        "home": summary.home,
+        "parked": summary.parked,
+        "lag_events": found.lag_events,
+        "lag_ms": found.lag_ms,
+        "lag_is_partial": found.lag_is_partial,
+    })))
+}
+
+pub(crate) async fn fetch(mut call: Call) -> Answer {
+    let mut body =
+        body::read(&call.body)?.object(&["member", "limit", "held", "wait", "upcast"])?;
+    let name = body.required("member")?.text()?;
+    if name.is_empty() {
+        return Err(Failure::invalid("member", "is empty"));
+    }
+    let mut member = [0; 8];
+    call.hash(name.as_bytes()).finalize_xof().fill(&mut member);
+    let limit =
+        body.optional("limit", |limit| query::number(&limit.path, limit.json, 0, HELD_MAX as u32))?;
+    let request = v1::FetchRequest {
+        group: call.name.clone(),
+        member: u64::from_le_bytes(member),
+        // The time spares callers a counter that must outlive their restarts. A node whose clock is behind hands
+        // out nothing for that long.
+        number: call.node.gateway.clock().unix_ms(),
+        held: body.or_default("held", receipts)?,
+        credits: limit.unwrap_or(FETCHED),
+        at_once: body.optional("wait", Field::flag)? == Some(false),
+        upcast: body.or_default("upcast", Field::flag)?,
+        session_token: call.session_token.clone(),
+        ..Default::default()
+    };
+    let fetched: v1::FetchResponse =
+        call.ask("/anabranch.v1.Groups/Fetch", request.encode_to_vec()).await?.read()?;
+    let delivery = |one: v1::Delivery| {
+        let rest = json!({ "receipt": to_hex(&one.receipt), "attempt": one.attempt });
+        show::with_member(&rest, "event", &show::event(&one.event.unwrap_or_default()))
+    };
+    let rest = json!({ "timeout_ms": fetched.timeout_ms, "session_token": to_hex(&fetched.session_token) });
+    Ok(show::with_list(
+        &rest,
+        "deliveries",
+        &Vec::from_iter(fetched.deliveries.into_iter().map(delivery)),
+    ))
+}
+
+pub(crate) async fn acknowledge(mut call: Call) -> Answer {
+    let mut body = body::read(&call.body)?.object(&["receipts", "outcome", "reason"])?;
+    let outcome = body.optional("outcome", |word| {
+        word.choice(&[("done", Outcome::Done), ("retry", Outcome::Retry), ("park", Outcome::Park)])
+    })?;
+    let outcome = outcome.unwrap_or(Outcome::Done).into();
+    let reason: String =
+        body.or_default("reason", Field::text)?.chars().take(REASON_CHARS).collect();
+    let settlement = |receipt| v1::Settlement { receipt, outcome, reason: reason.clone() };
+    let request = v1::SettleRequest {
+        group: call.name.clone(),
+        settlements: receipts(body.required("receipts")?)?.into_iter().map(settlement).collect(),
+        session_token: call.session_token.clone(),
+    };
+    let settled: v1::SettleResponse =
+        call.ask("/anabranch.v1.Groups/Settle", request.encode_to_vec()).await?.read()?;
+    let refused = settled
+        .refused
+        .iter()
+        .map(|one| json!({ "dot": show::dot(one.event.as_ref()), "why": show::why(one) }));
+    Ok(show::json(
+        &json!({ "refused": Value::from_iter(refused), "session_token": to_hex(&settled.session_token) }),
+    ))
+}
+
+pub(crate) fn receipts(list: Field<'_>) -> Result<Vec<Bytes>, Failure> {
+    list.list(HELD_MAX, Field::bytes)
+}

@@ -1,0 +1,107 @@
+//! Pages of events, and of the names of streams.
+
+use anabranch_base::hex::to_hex;
+use anabranch_core::{Cursor, ReadOrder};
+use anabranch_engine::gateway::route::decoded;
+use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
+use anabranch_proto::v1::read_response::Frame;
+use anabranch_proto::v1::{Direction, Order};
+use anabranch_proto::{Message, v1};
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::{Answer, Failure, show};
+
+pub(crate) const READ: &str = "/anabranch.v1.Events/Read";
+/// Size at which a page takes no further events.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Takes the parameters that pages and subscriptions share.
+pub(crate) fn request(call: &mut Call) -> Result<v1::ReadRequest, Failure> {
+    let query = &mut call.query;
+    let places = [
+        query.choice("from", &[("start", From::Start(Start {})), ("end", From::End(End {}))])?,
+        query.number("revision", 0, u64::MAX)?.map(From::Revision),
+        query.number("position", 0, u64::MAX)?.map(From::Position),
+        query.bytes("cursor")?.map(From::Cursor),
+    ];
+    if places.iter().flatten().count() > 1 {
+        return Err(Failure::invalid(
+            "from",
+            "give only one of from, revision, position and cursor",
+        ));
+    }
+    let order =
+        query.choice("order", &[("regional", Order::Regional), ("global", Order::Global)])?;
+    Ok(v1::ReadRequest {
+        target: Some(match call.name.clone() {
+            name if call.kind == "category" => Target::Category(name),
+            name if call.kind == "stream" => Target::Stream(name),
+            _ => Target::All(All {}),
+        }),
+        from: places.into_iter().flatten().next(),
+        order: order.unwrap_or_default().into(),
+        filter: Some(v1::Filter {
+            types: query.all("type"),
+            stream_prefixes: query.all("stream_prefix"),
+            start_unix_ms: query.time("since")?,
+            end_unix_ms: query.time("before")?,
+        }),
+        upcast: query.flag("upcast")?,
+        with_conflicts: query.flag("conflicts")?,
+        session_deadline_ms: query.wait_ms()?,
+        session_token: call.session_token.clone(),
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn page(mut call: Call) -> Answer {
+    let mut request = request(&mut call)?;
+    let directions = [("forwards", Direction::Forwards), ("backwards", Direction::Backwards)];
+    request.set_direction(call.query.choice("direction", &directions)?.unwrap_or_default());
+    request.max_events = call.query.limit()?.into();
+    let mut frames = call.open(READ, request.encode_to_vec()).await?;
+
+    // A read whose cursor covers nothing has no frame.
+    let order =
+        if request.order() == Order::Global { ReadOrder::Global } else { ReadOrder::Regional };
+    let mut cursor = Cursor::start(order).encode();
+    let mut token = call.session_token.clone();
+    let mut events = Vec::new();
+    let mut held = call.pass.account.count(0);
+    let mut is_full = false;
+    while !is_full && let Some(frame) = frames.message().await? {
+        let response: v1::ReadResponse = decoded(frame)?;
+        (cursor, token) = (response.cursor, response.session_token);
+        if let Some(Frame::Batch(batch)) = response.frame {
+            events.extend(batch.events.iter().map(show::event));
+            held.set(events.iter().map(String::len).sum());
+        }
+        // Pages that wait for memory while they hold some would block each other.
+        let is_short_of_memory = !events.is_empty() && !call.pass.account.has_plenty();
+        is_full = is_short_of_memory
+            || held.bytes() >= PAGE_BYTES
+            || events.len() as u64 >= request.max_events;
+    }
+    let mut rest = json!({ "more": is_full, "session_token": to_hex(&token) });
+    if request.direction() != Direction::Backwards {
+        rest["cursor"] = to_hex(&cursor).into();
+    }
+    Ok(show::with_list(&rest, "events", &events))
+}
+
+pub(crate) async fn names(mut call: Call) -> Answer {
+    let request = v1::ListStreamsRequest {
+        prefix: call.query.text("prefix")?.unwrap_or_default(),
+        after: call.query.text("after")?.unwrap_or_default(),
+        limit: call.query.limit()?,
+        categories: false,
+        deadline_ms: call.query.wait_ms()?,
+        session_token: call.session_token.clone(),
+    };
+    let page: v1::ListStreamsResponse =
+        call.ask("/anabranch.v1.Events/ListStreams", request.encode_to_vec()).await?.read()?;
+    let streams: Value =
+        page.streams.iter().map(|one| json!({ "name": one.name, "events": one.events })).collect();
+    Ok(show::json(&json!({ "streams": streams, "next": page.next })))
+}

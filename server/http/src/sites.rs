@@ -1,0 +1,88 @@
+//! Protection against other sites, and CORS for those that the operator names.
+//!
+//! Any page can make its visitor's browser send requests to this port. Browsers name the page's origin in every request
+//! that is not a GET, so the content type need not be checked. A site can also point its own name at this address
+//! ("DNS rebinding"). Without TLS, the name in the request must therefore be one that no stranger can own.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use anabranch_base::env::Remote;
+use axum::extract::{Request, State};
+use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN};
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use crate::{Failure, Node};
+
+const ALWAYS: [(&str, &str); 3] =
+    [("cache-control", "no-store"), ("x-content-type-options", "nosniff"), ("vary", "origin")];
+const CORS: [(&str, &str); 2] = [
+    ("access-control-allow-credentials", "true"),
+    ("access-control-expose-headers", "retry-after"),
+];
+const PREFLIGHT: [(&str, &str); 3] = [
+    ("access-control-allow-methods", "GET, POST, PUT, DELETE"),
+    (
+        "access-control-allow-headers",
+        "authorization, content-type, idempotency-key, last-event-id, traceparent, tracestate",
+    ),
+    ("access-control-max-age", "600"),
+];
+
+/// Serves the request, unless an unknown site may have caused it.
+pub(crate) async fn known_sites_only(
+    State(node): State<Arc<Node>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_listed = |origin: &&HeaderValue| node.origins.iter().any(|listed| *origin == listed);
+    let listed = request.headers().get(ORIGIN).filter(is_listed).cloned();
+    let response = match refusal(&node, &request, listed.is_some()) {
+        Some(why) => Failure::new(StatusCode::FORBIDDEN, "denied", why).into_response(),
+        None if listed.is_some() && request.method() == Method::OPTIONS => {
+            (StatusCode::NO_CONTENT, PREFLIGHT).into_response()
+        }
+        None => next.run(request).await,
+    };
+    let cors = listed.map(|origin| ([(ACCESS_CONTROL_ALLOW_ORIGIN, origin)], CORS));
+    (ALWAYS, cors, response).into_response()
+}
+
+fn refusal(node: &Node, request: &Request, is_listed: bool) -> Option<String> {
+    let text = |name| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
+    let host =
+        request.uri().authority().map(|name| name.as_str()).or(text("host")).unwrap_or_default();
+    let is_of_host = |origin: &str| {
+        origin.split_once("://").is_some_and(|(_, name)| name.eq_ignore_ascii_case(host))
+    };
+    if !Remote::of(request.extensions()).is_encrypted {
+        if node.gateway.tls().is_some_and(|tls| tls.is_required) {
+            return Some("this node takes requests only over TLS: use https://".into());
+        }
+        if !is_own_name(host) && !node.origins.iter().any(|origin| is_of_host(origin)) {
+            return Some(format!(
+                "without https, this node does not answer to the name {host:?}: use its IP address, or add \"http://{host}\" to http-origins"
+            ));
+        }
+    }
+    let is_own = match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        // Browsers leave the first header out if the connection has no TLS and is not local.
+        (None, origin) => origin.is_none_or(is_of_host),
+    };
+    (!is_own && !is_listed)
+        .then(|| "another site has sent this request, and http-origins does not list it".into())
+}
+
+/// Returns true if no site on the internet can have this name.
+pub fn is_own_name(host: &str) -> bool {
+    let without_port = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let name = without_port.trim_start_matches('[').trim_end_matches(']');
+    !name.is_empty()
+        && (name.parse::<IpAddr>().is_ok() || !name.contains('.') || name.ends_with(".localhost"))
+}
