@@ -8,6 +8,8 @@ const fs = require("node:fs");
 const http = require("node:http");
 const net = require("node:net");
 const { chromium } = require("playwright-core");
+const inBrowser = require("../server/http/check/browser.cjs");
+const checkContract = require("../server/http/check/contract.cjs");
 
 const work = process.argv[2];
 const binary = process.env.ANABRANCH;
@@ -18,7 +20,7 @@ const SOON = 60_000;
 const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
 // These ports lie below those that the system hands out, so no relay or connection takes one meanwhile.
-let nextPort = 22_000 + (process.pid % 100) * 20;
+let nextPort = Number(process.env.FIRST_PORT ?? 22_000 + (process.pid % 50) * 40);
 
 async function freePort() {
   const port = nextPort++;
@@ -27,6 +29,13 @@ async function freePort() {
     server.listen(port, "127.0.0.1", () => server.close(() => done(true)));
   });
   return isFree ? port : freePort();
+}
+
+// Returns the first of some free ports in a row.
+async function freePorts(count) {
+  const first = await freePort();
+  for (let nth = 1; nth < count; nth++) if ((await freePort()) !== first + nth) return freePorts(count);
+  return first;
 }
 
 // Passes packets on to a port, until it is cut. Each sender gets a socket of its own, so that answers find
@@ -55,19 +64,19 @@ const run = (...args) => new Promise((done, failed) => {
   execFile(binary, args, { env: {} }, (error, out, problem) => (error ? failed(new Error(`${args.join(" ")}: ${out}${problem}`)) : done(out)));
 });
 
-async function startRegions() {
+async function startRegions(origin) {
   await run("certs", "init", work, "--regions", REGIONS.join(","));
   const ports = {};
   for (const name of REGIONS) {
     const [api, raft, gossip, console] = [await freePort(), await freePort(), await freePort(), await freePort()];
-    ports[name] = { api, raft, gossip, console };
+    ports[name] = { api, raft, gossip, console, http: await freePort() };
   }
   const links = [];
   const processes = [];
   for (const name of REGIONS) {
     const own = ports[name];
     let config = `cluster = "console"\nregion = "${name}"\nnode = 1\ndata-dir = "data-${name}"\n` +
-      `[listen]\nconsole = "127.0.0.1:${own.console}"\n` +
+      `http-origins = ["${origin}"]\n[listen]\nhttp = "127.0.0.1:${own.http}"\nconsole = "127.0.0.1:${own.console}"\n` +
       `[access]\nenabled = false\n[tls]\nca = "ca.pem"\ncert = "${name}.pem"\nkey = "${name}-key.pem"\n` +
       `[[nodes]]\nid = 1\napi = "127.0.0.1:${own.api}"\nraft = "127.0.0.1:${own.raft}"\ngossip = "127.0.0.1:${own.gossip}"\n`;
     for (const other of REGIONS.filter((other) => other !== name)) {
@@ -90,7 +99,7 @@ async function startRegions() {
     processes.forEach((child) => child.kill("SIGKILL"));
     links.forEach(({ link }) => link.close());
   };
-  return { at: (name) => `http://127.0.0.1:${ports[name].api}`, console: ports.eu.console, cut, stop };
+  return { at: (name) => `http://127.0.0.1:${ports[name].api}`, console: ports.eu.console, http: [ports.eu.http, ports.us.http], cut, stop };
 }
 
 const get = (port, path, headers) => new Promise((done, failed) => {
@@ -130,8 +139,38 @@ async function write(regions, rounds) {
   }
 }
 
+async function findEvents(regions, page, open) {
+  const lists = (types) => page.waitForFunction(
+    (wanted) => [...document.querySelectorAll(".event b")].map((one) => one.textContent).join() === wanted, types.join(), { timeout: SOON });
+  const filter = async (fields) => {
+    for (const [label, text] of Object.entries(fields)) await page.getByLabel(label).fill(text);
+    await page.getByRole("button", { name: "Filter" }).click();
+  };
+  await run("schemas", "set", "payment", "examples/schemas/payment.json", "--endpoint", regions.at("eu"));
+  await run("import", "examples/ships.ndjson", "--endpoint", regions.at("eu"));
+  await open("/streams");
+  await page.locator(".names").getByText("ship").waitFor({ timeout: SOON });
+  await page.locator(".event").first().waitFor({ timeout: SOON });
+  assert.doesNotMatch(await page.locator("main").innerText(), /\$schema/);
+  await page.getByRole("link", { name: "Show system events" }).click();
+  await filter({ "Only type": "SchemaSet" });
+  await lists(["SchemaSet"]);
+  await filter({ "Only type": "", "From (local time)": "2015-03-11T02:30", Before: "2015-03-11T02:31" });
+  await lists(["Left"]);
+  await page.locator(".event summary", { hasText: "Boston" }).click();
+  assert.match(await page.locator(".event").innerText(), /2015.*Id\s+[0-9a-f-]{36}/s);
+  await open("/streams?category=payment");
+  await page.getByText("Schema of payment").click();
+  await page.getByText('"minimum"').waitFor({ timeout: SOON });
+
+  // Without `console-appends`, a node takes none.
+  assert.equal(await page.getByText("Append an event").count(), 0);
+  const data = { stream: "cart-1", type: "Unasked", data: "", id: "" };
+  assert.equal((await page.request.post(`http://127.0.0.1:${regions.console}/data/append`, { data })).status(), 403);
+}
+
 async function tour(regions, browser) {
-  const context = await browser.newContext({ viewport: { width: 1440, height: 900 } });
+  const context = await browser.newContext({ timezoneId: "Asia/Tokyo", viewport: { width: 1440, height: 900 } });
   const page = await context.newPage();
   const complaints = [];
   page.on("console", (message) => message.type() === "error" && complaints.push(message.text()));
@@ -205,6 +244,7 @@ async function tour(regions, browser) {
   await page.keyboard.press("Enter");
   await page.locator(".names").getByRole("link", { name: "cart-2" }).click();
   await heading("cart-2");
+  await findEvents(regions, page, open);
 
   await page.getByRole("link", { name: "Groups" }).click();
   await run("groups", "create", "tickets", "--category", "seat", "--endpoint", regions.at("eu"));
@@ -263,10 +303,14 @@ async function tour(regions, browser) {
 }
 
 // Starts a node with access control, and logs in over TLS as an administrator and as a clerk.
-async function logIn(browser) {
+async function logIn(browser, origin) {
+  const httpPort = await freePort();
+  const testdata = fs.realpathSync("server/login/testdata");
   const [api, raft, gossip, port] = [await freePort(), await freePort(), await freePort(), await freePort()];
   fs.writeFileSync(`${work}/guarded.toml`, `cluster = "guarded"\nregion = "eu"\nnode = 1\ndata-dir = "data-guarded"\n` +
-    `[listen]\nconsole = "127.0.0.1:${port}"\n[tls]\nca = "ca.pem"\ncert = "eu.pem"\nkey = "eu-key.pem"\n` +
+    `console-appends = true\nhttp-origins = ["${origin}"]\n` +
+    `[access.issuers.corp]\nissuer = "https://login.example"\naudience = "anabranch"\nkeys-file = "${testdata}/jwks.json"\n` +
+    `[listen]\nhttp = "127.0.0.1:${httpPort}"\nconsole = "127.0.0.1:${port}"\n[tls]\nca = "ca.pem"\ncert = "eu.pem"\nkey = "eu-key.pem"\n` +
     `[[nodes]]\nid = 1\napi = "127.0.0.1:${api}"\nraft = "127.0.0.1:${raft}"\ngossip = "127.0.0.1:${gossip}"\n`);
   const node = spawn(binary, ["serve", "--config", `${work}/guarded.toml`], { stdio: "ignore", env: {} });
   const password = "correct horse";
@@ -280,11 +324,12 @@ async function logIn(browser) {
   };
   try {
     await untilReady(port);
-    ["allow admins administer", "allow clerks read orders", "assign root admins", "assign ann clerks", "password root", "password ann"]
+    ["allow admins administer", "allow clerks read orders", "assign root admins", "assign ann clerks", "assign corp:alice clerks", "password root", "password ann"]
       .forEach((change) => asRegion(`access ${change}`));
     ["orders-1 OrderPlaced", "wages-1 WageRaised"].forEach((event) => asRegion(`append ${event}`));
     for (const path of ["/", "/data/regions", "/data/live", "/data/events"]) assert.equal(await get(port, path), 401, path);
     assert.equal(await get(port, "/metrics"), 200);
+    await inBrowser.withToken(browser, origin, httpPort, fs.readFileSync(`${testdata}/alice.jwt`, "utf8"));
 
     const [admin, adminSees] = await visit("root", "/access");
     await adminSees("password, role clerks");
@@ -299,7 +344,26 @@ async function logIn(browser) {
 
     const [clerk, clerkSees] = await visit("ann", "/streams");
     await clerkSees("OrderPlaced");
-    assert.doesNotMatch(await clerk.locator("main").innerText(), /wage/i);
+    assert.doesNotMatch(await clerk.locator("main").innerText(), /wage|Append an event/i);
+    asRegion("access allow clerks append orders");
+    await clerk.reload({ waitUntil: "domcontentloaded" });
+    await clerk.getByText("Append an event").click();
+    const exact = '{"n": 9007199254740993.10}';
+    const submit = async (stream, data, answer) => {
+      await clerk.getByLabel("To stream").fill(stream);
+      await clerk.getByLabel("Event type").fill("Typed");
+      await clerk.getByLabel("Data (JSON)").fill(data);
+      await clerk.getByRole("button", { name: "Append" }).click();
+      await clerkSees(answer);
+    };
+    await submit("wages-1", exact, "no role of ann allows `append wages-1`");
+    await submit("orders-1", "{n: 1}", "data: is not JSON");
+    // The answer is lost, and the person presses the button again.
+    await clerk.route("**/data/append", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await submit("orders-1", exact, "this node does not answer");
+    await submit("orders-1", exact, "Appended as orders-1@1");
+    await clerkSees(exact);
+    if (pictures) await clerk.screenshot({ path: `${pictures}/append.png` });
     await clerk.getByRole("link", { name: "Access" }).click();
     await clerkSees("Not shown: no role of ann allows `administer`");
     asRegion("access remove user ann");
@@ -310,7 +374,8 @@ async function logIn(browser) {
 }
 
 async function main() {
-  const regions = await startRegions();
+  const origin = await inBrowser.site();
+  const regions = await startRegions(origin);
   let browser;
   try {
     await untilReady(regions.console);
@@ -321,8 +386,10 @@ async function main() {
     await run("verify", "--wait", "60", "--endpoint", regions.at("eu"));
     assert.equal(await get(regions.console, "/data/regions", { host: "evil.example" }), 403);
     browser = await chromium.launch({ executablePath: "/usr/bin/chromium" });
-    await tour(regions, browser);
-    await logIn(browser);
+    const devPort = await freePorts(7);
+    await Promise.all([tour(regions, browser), checkContract(binary, work, devPort)]);
+    await inBrowser.failOver(browser, origin, regions.http);
+    await logIn(browser, origin);
     console.log("the console shows three regions, a cut, and what comes of it; each user sees what a rule allows");
   } catch (error) {
     for (const name of REGIONS) console.error(fs.readFileSync(`${work}/${name}.log`, "utf8").split("\n").slice(-12).join("\n"));

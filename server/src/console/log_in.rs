@@ -1,6 +1,8 @@
 //! The log-in of the pages. The browser asks for user and password, and sends them with each request. A proxy may send a
 //! token instead.
 
+use std::sync::Arc;
+
 use anabranch_core::Refusal;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
@@ -11,7 +13,7 @@ use tower::ServiceExt;
 
 use super::Services;
 use crate::env::Remote;
-use crate::gateway::{Credentials, Gateway};
+use crate::gateway::{Credentials, Gateway, Pass};
 
 const ASK: &str = r#"Basic realm="Anabranch", charset="UTF-8""#;
 
@@ -25,9 +27,9 @@ pub(super) struct Visitor {
 
 impl Visitor {
     /// Refuses unless the visitor can log in now.
-    pub(super) async fn check(&self) -> Result<(), Refusal> {
+    pub(super) async fn check(&self) -> Result<Arc<Pass>, Refusal> {
         let credentials = Credentials::of_request(self.authorization.as_ref(), &self.remote);
-        self.gateway.log_in(credentials, self.remote.address).await.map(drop)
+        self.gateway.log_in(credentials, self.remote.address).await
     }
 
     /// Returns the services as this visitor may use them.
@@ -54,7 +56,7 @@ pub(super) async fn users_only(
     let visitor =
         Visitor { remote, authorization: request.headers_mut().remove(AUTHORIZATION), gateway };
     match visitor.check().await {
-        Ok(()) => {
+        Ok(_) => {
             request.extensions_mut().insert(visitor);
             next.run(request).await
         }

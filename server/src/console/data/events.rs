@@ -1,10 +1,14 @@
 //! Streams, categories and their events.
 
+use std::time::Duration;
+
 use anabranch_core::Stamp;
+use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_proto::convert::event_id;
 use anabranch_proto::v1::read_request::{All, End, From, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{
-    Concurrency, ConflictStanding, Direction, Dot, EventRun, ListStreamsRequest, Order,
+    Concurrency, ConflictStanding, Direction, Dot, EventRun, Filter, ListStreamsRequest, Order,
     ReadRequest, RecordedEvent, StatusRequest,
 };
 use serde_json::{Value, json};
@@ -16,6 +20,8 @@ use crate::hex::to_hex;
 
 /// Number of events on a page.
 const PAGE: usize = 50;
+/// Time for finding a page. Times of events have no index.
+const SEARCH_WITHIN: Duration = Duration::from_secs(30);
 /// Longest payload that a page shows, in bytes.
 const PAYLOAD_SHOWN: usize = 8 * 1024;
 
@@ -28,10 +34,17 @@ pub(super) async fn streams(data: Data, asked: Asked) -> Answer {
         ..Default::default()
     };
     let answer = data.events().list_streams(request).await?.into_inner();
-    let streams = answer.streams.into_iter().map(
+    let streams = answer.streams.into_iter().filter(|listed| is_shown(&asked, &listed.name)).map(
         |listed| json!({ "name": listed.name, "events": listed.events, "streams": listed.streams }),
     );
     Ok(Json(json!({ "streams": streams.collect::<Vec<_>>(), "next": answer.next })))
+}
+
+/// Returns false for the store's own streams, unless they are asked for or named.
+fn is_shown(asked: &Asked, stream: &str) -> bool {
+    !stream.starts_with('$')
+        || asked.is("system", "shown")
+        || ["stream", "category", "prefix"].iter().any(|name| asked.text(name).starts_with('$'))
 }
 
 /// Returns a page of events, newest first. `before` is the position to continue from.
@@ -52,12 +65,18 @@ pub(super) async fn events(data: Data, asked: Asked) -> Answer {
         order: if is_global { Order::Global } else { Order::Regional } as i32,
         direction: Direction::Backwards as i32,
         from: Some(from),
-        // One more tells if there are older ones.
-        max_events: PAGE as u64 + 1,
+        filter: Some(Filter {
+            types: Vec::from_iter(Some(asked.text("type")).filter(|name| !name.is_empty())),
+            start_unix_ms: asked.number("since")?,
+            end_unix_ms: asked.number("until")?,
+            ..Default::default()
+        }),
         with_conflicts: true,
         ..Default::default()
     };
-    let mut found = data.read(request).await?;
+    let is_wanted = |event: &RecordedEvent| is_shown(&asked, &event.stream);
+    // One more tells if there are older ones.
+    let mut found = data.search(request, &is_wanted, PAGE + 1, SEARCH_WITHIN).await?;
     let older = if found.len() > PAGE { found.pop() } else { None };
     let position = |event: &RecordedEvent| event.global_position.unwrap_or(event.position);
     Ok(Json(json!({
@@ -69,18 +88,32 @@ pub(super) async fn events(data: Data, asked: Asked) -> Answer {
 impl Data {
     /// Returns the events of a read that ends by itself.
     pub(super) async fn read(&self, request: ReadRequest) -> Result<Vec<RecordedEvent>, Status> {
+        self.search(request, &|_| true, usize::MAX, WITHIN).await
+    }
+
+    /// Returns the first `most` events of a read that pass a test.
+    async fn search(
+        &self,
+        request: ReadRequest,
+        is_wanted: &(dyn Fn(&RecordedEvent) -> bool + Sync),
+        most: usize,
+        within: Duration,
+    ) -> Result<Vec<RecordedEvent>, Status> {
         let reading = async {
             let mut frames = self.events().read(request).await?.into_inner();
             let mut events = Vec::new();
-            while let Some(response) = frames.message().await? {
+            while events.len() < most
+                && let Some(response) = frames.message().await?
+            {
                 if let Some(Frame::Batch(batch)) = response.frame {
-                    events.extend(batch.events);
+                    events.extend(batch.events.into_iter().filter(is_wanted));
+                    events.truncate(most);
                 }
             }
             Ok(events)
         };
-        let late = |_| Status::deadline_exceeded(format!("no answer in {WITHIN:?}"));
-        timeout(WITHIN, reading).await.map_err(late)?
+        let late = |_| Status::deadline_exceeded(format!("no answer in {within:?}"));
+        timeout(within, reading).await.map_err(late)?
     }
 }
 
@@ -97,12 +130,14 @@ pub(super) fn event(event: &RecordedEvent) -> Value {
     };
     json!({
         "dot": event.dot.as_ref().map(dot),
+        "id": event_id("id", &event.id).ok().flatten().map(|id| id.to_string()),
         "stream": event.stream,
         "type": event.r#type,
         "metadata": event.metadata,
         "payload": text,
         "bytes": event.payload.len(),
         "at": event.unix_ms,
+        "happened": event.metadata.get(TIME_KEY).and_then(|time| parse_time(time)),
         "revision": event.revision,
         "position": event.global_position.unwrap_or(event.position),
         "concurrent": event.concurrency.as_ref().map(concurrency),

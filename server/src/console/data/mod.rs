@@ -2,6 +2,7 @@
 
 mod access;
 mod aggregates;
+mod append;
 mod conflicts;
 mod events;
 mod group_actions;
@@ -9,6 +10,7 @@ mod groups;
 mod live;
 mod proof;
 mod regions;
+mod schemas;
 mod sent;
 
 use std::collections::BTreeMap;
@@ -50,6 +52,7 @@ pub(super) struct Data {
     visitor: Visitor,
     services: Services,
     readings: Readings,
+    takes_appends: bool,
     /// Newest overview. All open pages share it.
     overview: Arc<tokio::sync::Mutex<live::Latest>>,
 }
@@ -69,6 +72,7 @@ impl FromRequestParts<Shared> for Data {
             visitor,
             services,
             readings: node.readings.clone(),
+            takes_appends: node.takes_appends,
             overview: Arc::clone(overview),
         })
     }
@@ -81,6 +85,8 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/region", get(regions::region))
         .route("/data/streams", get(events::streams))
         .route("/data/events", get(events::events))
+        .route("/data/append", get(append::offer).post(append::append))
+        .route("/data/schema", get(schemas::current))
         .route("/data/definitions", get(aggregates::definitions))
         .route("/data/aggregates", get(aggregates::list))
         .route("/data/aggregate", get(aggregates::in_each_region))

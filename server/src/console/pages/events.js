@@ -15,6 +15,9 @@ export function payload({ payload, bytes: length }, isLong = false) {
 
 export const keyOf = ({ dot }) => `${dot.region}-${dot.incarnation}-${dot.shard}-${dot.seq}`;
 
+// The time by which events are filtered: their own, if a date can hold it.
+const timeOf = ({ happened, at }) => (happened != null && happened <= 8.64e15 ? happened : at);
+
 export function eventRow(event, { isNew, hasStream }) {
   const { dot, concurrent } = event;
   return h("li", { "data-key": keyOf(event), class: `event ${colour(dot.region)} ${isNew ? "new" : ""}` },
@@ -25,7 +28,7 @@ export function eventRow(event, { isNew, hasStream }) {
           h("b", {}, event.type),
           hasStream && h("span", { class: "stream" }, event.stream),
           concurrent && mark(concurrent)),
-        h("time", {}, clock(event.at)),
+        h("time", {}, clock(timeOf(event))),
         h("code", { class: "line" }, payload(event))),
       more(event)));
 }
@@ -41,6 +44,8 @@ function more(event) {
     h("pre", {}, h("code", {}, payload(event, true))),
     h("dl", {},
       fact("Stream", h("a", { href: address("/streams", { stream: event.stream }) }, event.stream)),
+      fact("Id", h("code", {}, event.id)),
+      fact("Appended", new Date(event.at).toISOString()),
       fact("Revision", number(event.revision)),
       fact("Position", number(event.position)),
       fact("Written as", `event ${number(event.dot.seq)} of ${event.dot.region}`),

@@ -17,7 +17,8 @@ export const count = (value, one, many = `${one}s`) => `${number(value)} ${value
 export function clock(ms) {
   const at = new Date(ms);
   const isToday = at.toDateString() === new Date().toDateString();
-  return isToday ? time.format(at) : `${date.format(at)}, ${time.format(at)}`;
+  const year = at.getFullYear() === new Date().getFullYear() ? "" : ` ${at.getFullYear()}`;
+  return isToday ? time.format(at) : `${date.format(at)}${year}, ${time.format(at)}`;
 }
 
 // Returns a length of time in at most two units, or in as many as given.
@@ -67,9 +68,9 @@ export async function ask(path, parameters = {}) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value != null && value !== ""));
   return answer(fetch(`/data/${path}?${query}`));
 }
-// Sends a change, with a random id.
-export async function send(path, body) {
-  const id = Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+export const randomId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+// Sends a change. One that is sent again with the same id is made once.
+export async function send(path, body, id = randomId()) {
   const headers = { "content-type": "application/json" };
   return answer(fetch(`/data/${path}`, { method: "POST", headers, body: JSON.stringify({ ...body, id }) }));
 }
