@@ -23,6 +23,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Append"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
     get:
       operationId: readStream
@@ -45,6 +47,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/streams/{stream}/follow:
     parameters: [{$ref: "#/components/parameters/stream"}]
@@ -70,6 +74,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {$ref: "#/components/responses/Events"}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/categories/{category}:
     parameters: [{$ref: "#/components/parameters/category"}]
@@ -79,6 +85,8 @@ paths:
       parameters: *page
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/categories/{category}/follow:
     parameters: [{$ref: "#/components/parameters/category"}]
@@ -88,6 +96,8 @@ paths:
       parameters: *follow
       responses:
         "200": {$ref: "#/components/responses/Events"}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/events:
     get:
@@ -96,6 +106,8 @@ paths:
       parameters: *page
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/events/follow:
     get:
@@ -104,6 +116,8 @@ paths:
       parameters: *follow
       responses:
         "200": {$ref: "#/components/responses/Events"}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/streams:
     get:
@@ -117,6 +131,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Streams"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/definitions:
     post:
@@ -128,6 +144,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Definition"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/aggregates/{stream}:
     parameters: [{$ref: "#/components/parameters/stream"}]
@@ -140,6 +158,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregate"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
     post:
       operationId: changeAggregate
@@ -151,6 +171,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Operations"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Appended"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/aggregates/{stream}/follow:
     parameters: [{$ref: "#/components/parameters/stream"}]
@@ -165,6 +187,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {$ref: "#/components/responses/Values"}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/categories/{category}/aggregates:
     parameters: [{$ref: "#/components/parameters/category"}]
@@ -178,6 +202,8 @@ paths:
         - $ref: "#/components/parameters/wait_ms"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Aggregates"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/groups/{group}:
     parameters: [{$ref: "#/components/parameters/group"}]
@@ -189,6 +215,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/GroupSettings"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
     get:
       operationId: describeGroup
@@ -197,6 +225,8 @@ paths:
         - $ref: "#/components/parameters/session_token"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
     delete:
       operationId: deleteGroup
@@ -205,6 +235,8 @@ paths:
         - $ref: "#/components/parameters/session_token"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Changed"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/groups/{group}/fetch:
     parameters: [{$ref: "#/components/parameters/group"}]
@@ -216,6 +248,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Fetch"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Fetched"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
   /v1/groups/{group}/ack:
     parameters: [{$ref: "#/components/parameters/group"}]
@@ -227,6 +261,8 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Ack"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Acknowledged"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
 
 components:
@@ -235,6 +271,7 @@ components:
     token: {type: http, scheme: bearer, bearerFormat: JWT}
 
   responses:
+    LongHead: {description: The address and the headers have more than 64 KiB. There is no body.}
     Failure:
       description: >-
         An error. Nothing was written, unless it is `unknown`, `forgotten` or `regions_short`.

@@ -11,7 +11,7 @@ use anabranch_proto::convert::refusal_status;
 use axum::RequestPartsExt;
 use axum::body::{Body, HttpBody};
 use axum::extract::{RawPathParams, Request, State};
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_ENCODING, EXPECT};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_ENCODING};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -49,10 +49,9 @@ pub(crate) async fn users_only(
 ) -> Response {
     let is_event_source = follows(request.uri().path())
         && request.headers().get(ACCEPT).is_some_and(|kind| kind == follow::EVENT_STREAM);
-    let is_sending = !request.headers().contains_key(EXPECT);
     let (head, mut body) = request.into_parts();
     let mut response = serve(node, head, &mut body, next).await.into_response();
-    if is_sending && !body.is_end_stream() {
+    if !body.is_end_stream() {
         // Closing with unread bytes resets the connection, and the caller would lose the refusal.
         let discard = body.into_data_stream().try_for_each(|_| std::future::ready(Ok(())));
         tokio::spawn(timeout(DISCARD_FOR, discard));

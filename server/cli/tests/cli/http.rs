@@ -104,6 +104,8 @@ fn a_wrong_request_names_its_cause_and_writes_nothing() {
     ] {
         http.post("streams/a-1", &body).refuses(status, words);
     }
+    let eager = http.with("Expect: 100-continue");
+    eager.post("streams/a-1", &" ".repeat(11 << 20)).refuses(413, "too_large");
     let announced = http.with("Content-Length: 99999999999").with("Expect: 100-continue");
     announced.post("streams/a-1", "").refuses(413, "too_large");
     http.post("streams/a-1?expected_revision=3", ONE).refuses(400, "is not a parameter");
