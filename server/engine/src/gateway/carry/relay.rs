@@ -13,8 +13,8 @@ use super::Leg;
 use crate::gateway::{Append, AppendError, Appended, Failed, Gateway};
 use crate::shard::Shard;
 
-/// Longest silence of the home and of the third region. It is below the time-out of a session, so an append to a lost
-/// home is refused, and does not end with an unknown outcome.
+/// Longest silence of the third region. It is below the time-out of a session, so a region that is cut off from all
+/// refuses appends, and does not leave their outcome unknown.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
 impl Gateway {
@@ -50,17 +50,20 @@ impl Gateway {
         self.append_in_region(shard, stream, home, append, hops, deadline).await
     }
 
-    /// Returns the regions to try, nearest first. There are none unless `home` is heard without a session.
+    /// Returns the regions to try, nearest first. There are none while `home` has a session.
+    /// Its silence proves nothing: neighbours pass on only news, and an idle home has none.
     fn relays(&self, shard: &Shard, home: &RegionName) -> Vec<RegionName> {
         let mut links = self.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
-        links.retain(|link| link.silent < HEARD_WITHIN);
         if !links.iter().any(|link| link.region == *home && !link.connected) {
             return Vec::new();
         }
+        links.retain(|link| link.connected && link.silent < HEARD_WITHIN);
         shard.state().region(|region| {
             let members = region.membership();
             links.retain(|link| {
-                link.connected && members.has(&link.region) && !members.is_standby(&link.region)
+                members.has(self.identity().region())
+                    && members.has(&link.region)
+                    && !members.is_standby(&link.region)
             });
         });
         links.sort_by_key(|link| link.rtt);
