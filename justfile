@@ -37,6 +37,10 @@ doc:
 test:
     cargo test --release --workspace
 
+# Writes docs/commands.md and docs/grpc.md.
+references:
+    ANABRANCH_RECORD=1 cargo test --release -p anabranch-cli --lib commands::reference
+
 # Lists functions and files that grew past 70 and 600 lines since `base`.
 tidy base="main":
     scripts/tidy.py {{base}}

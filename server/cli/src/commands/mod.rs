@@ -26,6 +26,8 @@ mod members;
 mod print;
 mod read;
 mod recover;
+#[cfg(test)]
+mod reference;
 mod regions;
 mod restore;
 mod retention;
