@@ -56,7 +56,13 @@ pub fn new_password(user: &str) -> Result<String> {
         let mut line = Vec::new();
         text::to_utf8(Box::new(BufReader::new(stdin())))?.read_until(b'\n', &mut line)?;
         let line = text::decode(&line).context("read the password")?;
-        return Ok(line.lines().next().context("the standard input has no password")?.to_owned());
+        let password = line.lines().next().context("the standard input has no password")?;
+        if password != password.trim() {
+            eprintln!(
+                "note: the password begins or ends with white space, which must be typed too"
+            );
+        }
+        return Ok(password.to_owned());
     }
     let password = ask(&format!("new password of {user}"))?;
     anyhow::ensure!(password == ask("the same again")?, "the two passwords differ");

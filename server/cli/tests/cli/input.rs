@@ -105,6 +105,7 @@ fn a_bad_line_is_named_and_nothing_is_written() {
     let (_dir, region) = one_region();
     let schema = utf16(r#"{"types":{"T":{"type":"string","format":"email"}}}"#);
     says(&region, "schemas set typed -", schema, "`format` is not checked");
+    at(&region, "append closed-1 T");
     at(&region, "delete closed-1 --tombstone");
     let id = "7".repeat(32);
     let good = format!("stream,type,data,time,id\r\na-1,T,1,,{id}\r\n");
