@@ -74,7 +74,7 @@ export interface Selection {
   /** An empty list selects all types. */
   types?: string[];
   order?: "regional" | "global";
-  /** True: old events come in the newest form of their schema. `types` selects by the stored type. */
+  /** True: old events come in the newest form of their schema. `types` matches old and new types. */
   upcast?: boolean;
   /** True: each event that has concurrent events has a `standing`. */
   withConflicts?: boolean;

@@ -219,7 +219,7 @@ class Client:
     ) -> Generator[Event, None, None]:
         """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all.
 
-        With `upcast`, old events come in the newest form of their schema. `types` selects by the stored type.
+        With `upcast`, old events come in the newest form of their schema. `types` matches old and new types.
         With `with_conflicts`, each event that has concurrent events has a `standing`.
         """
         request = _selection(stream, category, types, order)
