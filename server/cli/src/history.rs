@@ -101,14 +101,6 @@ struct Line<'a> {
 /// Error that ends the reading or writing of a history file.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The file cannot be opened.
-    #[error("open {path}")]
-    Open {
-        /// Path of the file.
-        path: PathBuf,
-        /// Error of the system.
-        source: io::Error,
-    },
     /// The file cannot be read, or its compression is damaged.
     #[error("read {path} at line {line}")]
     Read {
@@ -154,26 +146,22 @@ pub struct HistoryFile {
 }
 
 enum Form {
-    Unknown,
+    Unknown(Input),
     Json(Objects),
     Csv(Box<Rows>),
 }
 
 impl HistoryFile {
     /// Begins to read. Events without a region get `region`.
-    pub(crate) fn open(input: &Input, region: &str) -> Result<Self, HistoryError> {
-        let path = input.name.clone();
-        let reader =
-            input.text().map_err(|source| HistoryError::Open { path: path.clone(), source })?;
-        let scanner = Scanner { reader, line: 1, start: 1 };
-        Ok(Self {
-            path,
+    pub(crate) fn open(input: &Input, region: &str) -> Self {
+        Self {
+            path: input.name.clone(),
             region: region.to_owned(),
-            scanner,
-            form: Form::Unknown,
+            scanner: Scanner { reader: Box::new(io::empty()), line: 1, start: 1 },
+            form: Form::Unknown(input.clone()),
             number: 0,
             ended: false,
-        })
+        }
     }
 
     fn read(&mut self) -> Result<Option<Entry>, Problem> {
@@ -181,7 +169,8 @@ impl HistoryFile {
         let entry = match &mut self.form {
             Form::Json(objects) => objects.next(from),
             Form::Csv(rows) => rows.next(from),
-            Form::Unknown => {
+            Form::Unknown(input) => {
+                from.reader = input.text()?;
                 self.form = Form::of(from)?;
                 return self.read();
             }
@@ -396,7 +385,7 @@ mod tests {
         (dir, path)
     }
     fn read(path: &Path) -> Vec<Result<Entry, HistoryError>> {
-        HistoryFile::open(&Input::open(path).unwrap(), "eu").unwrap().collect()
+        HistoryFile::open(&Input::open(path).unwrap(), "eu").collect()
     }
     fn entry(payload: &'static [u8]) -> Entry {
         Entry {

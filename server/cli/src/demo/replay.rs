@@ -51,7 +51,7 @@ impl History {
         let mut counts = FileCounts::default();
         let mut lanes = BTreeMap::<_, Vec<Entry>>::new();
         let mut events = 0;
-        let mut file = HistoryFile::open(&Input::open(path)?, DEFAULT_REGIONS[0])?;
+        let mut file = HistoryFile::open(&Input::open(path)?, DEFAULT_REGIONS[0]);
         while let Some(entry) = file.next().transpose()? {
             let region =
                 RegionName::new(&entry.region).map_err(|wrong| file.bad_line(wrong.to_string()))?;

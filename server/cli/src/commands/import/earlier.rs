@@ -61,7 +61,7 @@ impl Earlier {
     /// Notes the lines whose dots the region holds.
     pub fn note_originals(&mut self, file: &Checked, held: &Context) -> Result<()> {
         if held.iter().any(|(origin, _)| file.has_origin(origin)) {
-            for entry in file.open()? {
+            for entry in file.open() {
                 let entry = entry?;
                 if own::Fate::of(&entry) == own::Fate::Appended && self.originals.note(&entry, held)
                 {
@@ -153,7 +153,7 @@ impl Earlier {
 
     /// Matches the lines that have not moved. They go first, so that a new line never has the id of a stored event.
     fn match_ids(&mut self, file: &Checked) -> Result<()> {
-        for entry in file.open()? {
+        for entry in file.open() {
             let Step { entry, mut id, .. } = Step::alone(entry?);
             let holder = self.streams.get(&entry.stream).and_then(|stored| stored.get(&id));
             let is_whole_second = !entry.lacks_time && entry.unix_ms.is_multiple_of(1_000);
@@ -177,7 +177,7 @@ impl Earlier {
             left.map(|(id, Stored { content, .. })| (is_marked(id, &content), content, id.0)),
         );
         let mut moved = 0;
-        let mut entries = file.open()?;
+        let mut entries = file.open();
         while !left.is_empty()
             && let Some(entry) = entries.next().transpose()?
         {

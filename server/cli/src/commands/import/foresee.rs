@@ -28,7 +28,7 @@ pub async fn check(
     if schemas.is_empty() && earlier.is_first() {
         return Ok(());
     }
-    let mut entries = file.open()?;
+    let mut entries = file.open();
     let mut first_equal = None;
     let mut equal = 0;
     let mut has_new = false;

@@ -78,7 +78,7 @@ impl Gone {
         let mut shifts = BTreeMap::new();
         let mut shift = 0;
         let mut misses = 0_u64;
-        for entry in file.open()? {
+        for entry in file.open() {
             let entry = entry?;
             if !self.may_match(&entry, lines) {
                 continue;
@@ -95,7 +95,7 @@ impl Gone {
         }
         // A line that did not search far enough may have moved with the next match.
         let mut unsure = 0;
-        for entry in file.open()? {
+        for entry in file.open() {
             let entry = entry?;
             if self.may_match(&entry, lines) {
                 let next = shifts.range(entry.line..).next();

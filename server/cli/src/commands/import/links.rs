@@ -89,7 +89,7 @@ impl Links {
     }
 
     fn pin_by_counting(&mut self, file: &Checked) -> Result<()> {
-        for entry in file.open()? {
+        for entry in file.open() {
             let entry = entry?;
             let Some(targets) = self.0.get_mut(&entry.stream) else { continue };
             if let Some(pin) = targets.pins.get_mut(&targets.old_end) {

@@ -41,7 +41,7 @@ impl Checked {
     ) -> Result<Self, HistoryError> {
         let mut checked =
             Self { input, region: region.to_owned(), ends: BTreeMap::new(), entries: 0 };
-        let mut file = checked.open()?;
+        let mut file = checked.open();
         while let Some(entry) = file.next().transpose()? {
             let bad = |problem| file.bad_line(problem);
             let seq = entry.source.as_ref().map(|source| source.dot.seq);
@@ -63,7 +63,7 @@ impl Checked {
     }
 
     /// Opens the file again, to read it in its own order.
-    pub fn open(&self) -> Result<HistoryFile, HistoryError> {
+    pub fn open(&self) -> HistoryFile {
         HistoryFile::open(&self.input, &self.region)
     }
 
@@ -82,7 +82,7 @@ impl Checked {
     pub fn replay(&self) -> Result<Replay, HistoryError> {
         let mut replay = Replay::default();
         for (origin, &(_, last_line)) in &self.ends {
-            let mut file = self.open()?;
+            let mut file = self.open();
             let head = next_of(&mut file, origin.as_ref())?;
             replay.lanes.extend(head.map(|head| Lane { file, head, last_line }));
             replay.last_line = replay.last_line.max(last_line);
