@@ -316,7 +316,7 @@ fn unbelieved(error: rustls::Error) -> TlsError {
 }
 
 pub(crate) fn read(file: &Path) -> Result<String, TlsError> {
-    std::fs::read_to_string(file).map_err(|source| TlsError::File {
+    anabranch_text::read(file).map_err(|source| TlsError::File {
         action: "read",
         file: file.to_owned(),
         source,

@@ -139,6 +139,5 @@ async fn read(path: &Path) -> Result<Vec<u8>, FetchError> {
     if document.len() > BYTES_MAX {
         return Err(FetchError::TooLong);
     }
-    // Some editors put a byte order mark first.
-    Ok(document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&document).to_vec())
+    Ok(anabranch_text::decode(&document).map_err(failed)?.into_bytes())
 }

@@ -29,7 +29,7 @@ impl Certificates {
     pub fn read(config: &ValidConfig) -> Result<Self, ConfigError> {
         let tls = &config.tls;
         let of_file = |error| wrong(tls, &error);
-        let identity = tls.identity().map_err(of_file)?;
+        let identity = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key).map_err(of_file)?;
         let identity = identity
             .trusting(tls.client_ca.as_deref(), tls.withdrawn.as_deref())
             .map_err(of_file)?;
@@ -74,34 +74,6 @@ impl Certificates {
             (Ok(()), Ok(())) => {}
         }
         Ok(())
-    }
-}
-
-impl Tls {
-    /// Reads the files `ca`, `cert` and `key`.
-    ///
-    /// # Errors
-    /// [`TlsError`], which names the file.
-    pub fn identity(&self) -> Result<TlsIdentity, TlsError> {
-        let read = |file: &Path| {
-            crate::text::read(file).map_err(|source| TlsError::File {
-                action: "read",
-                file: file.to_owned(),
-                source,
-            })
-        };
-        let mut identity =
-            TlsIdentity::from_pem(&read(&self.ca)?, &read(&self.cert)?, &read(&self.key)?);
-        if let Err(TlsError::Pem { what, .. } | TlsError::Certificate { what, .. }) = &mut identity
-        {
-            let file = match what.as_str() {
-                "ca" => &self.ca,
-                "key" => &self.key,
-                _ => &self.cert,
-            };
-            *what = file.display().to_string();
-        }
-        identity
     }
 }
 

@@ -108,7 +108,8 @@ impl Region {
         let tls = ClientTlsConfig::new()
             .identity(Identity::from_pem(read(&config.tls.cert)?, read(&config.tls.key)?))
             .domain_name(region_server_name(&region));
-        let identity = config.tls.identity()?.trusting(None, config.tls.withdrawn.as_deref())?;
+        let identity = TlsIdentity::from_files(&config.tls.ca, &config.tls.cert, &config.tls.key)?
+            .trusting(None, config.tls.withdrawn.as_deref())?;
         Ok(Self {
             shards: config.shards,
             nodes: config.nodes,

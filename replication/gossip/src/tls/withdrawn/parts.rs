@@ -18,6 +18,9 @@ pub(super) struct Part {
 
 /// Returns the parts of a file. Plain text between them is a comment.
 pub(super) fn split(file: &[u8]) -> Vec<Part> {
+    // A file with DER is not text, and stays as it is.
+    let text = anabranch_text::decode(file);
+    let file = text.as_ref().map_or(file, String::as_bytes);
     let file = file.strip_prefix(BYTE_ORDER_MARK).unwrap_or(file);
     let mut parts = Vec::new();
     let mut rest = file;
@@ -39,7 +42,7 @@ pub(super) fn split(file: &[u8]) -> Vec<Part> {
         }
         let is_all = parts.is_empty() && end == rest.len() && !comment.trim().is_empty();
         if is_all || !is_comment(comment) {
-            let problem = Some("is neither PEM in UTF-8 nor DER");
+            let problem = Some("is neither PEM nor DER");
             parts.push(Part { der: rest[..end].to_vec(), problem });
         }
         rest = &rest[end..];

@@ -94,6 +94,18 @@ fn the_readable_parts_of_an_unusable_file_count_but_do_not_refuse_the_node_itsel
 }
 
 #[test]
+fn a_file_in_utf_16_withdraws_the_same() {
+    let root = DevCa::generate().unwrap();
+    let pem = list(&KeyPair::generate().unwrap(), "urn:a") + root.cert_pem();
+    let saved = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+    let saved = Vec::from_iter(saved.encode_utf16().flat_map(u16::to_le_bytes));
+    let read = |file| {
+        Vec::from_iter(super::parts::split(file).into_iter().map(|part| (part.der, part.problem)))
+    };
+    assert_eq!(read(&saved), read(pem.as_bytes()));
+}
+
+#[test]
 fn a_cut_part_refuses_other_regions_only_if_it_names_their_authority() {
     let root = DevCa::generate().unwrap();
     let [eu, us] = ["eu", "us"].map(|name| root.identity(&name.parse().unwrap(), &[]).unwrap());
