@@ -1,5 +1,7 @@
 //! Consumer groups.
 
+use std::time::Duration;
+
 use anabranch_base::hex::to_hex;
 use anabranch_core::groups::HELD_MAX;
 use anabranch_core::limits::FILTER_ENTRIES;
@@ -10,6 +12,7 @@ use anabranch_proto::v1::settlement::Outcome;
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use crate::body::{self, Field};
 use crate::call::{Call, Reply};
@@ -17,6 +20,8 @@ use crate::{Answer, Failure, query, show};
 
 /// Number of events of a fetch that names no limit.
 const FETCHED: u32 = 10;
+/// Time before which a fetch that waits is not answered without events. One call of the service waits a little longer.
+const WAIT_MIN: Duration = Duration::from_millis(900);
 /// Characters of a reason that are passed on. The log keeps no more.
 const REASON_CHARS: usize = 256;
 
@@ -104,12 +109,9 @@ pub(crate) async fn fetch(mut call: Call) -> Answer {
     call.hash(name.as_bytes()).finalize_xof().fill(&mut member);
     let limit =
         body.optional("limit", |limit| query::number(&limit.path, limit.json, 0, HELD_MAX as u32))?;
-    let request = v1::FetchRequest {
+    let mut request = v1::FetchRequest {
         group: call.name.clone(),
         member: u64::from_le_bytes(member),
-        // The time spares callers a counter that must outlive their restarts. A node whose clock is behind hands
-        // out nothing for that long.
-        number: call.node.gateway.clock().unix_ms(),
         held: body.or_default("held", receipts)?,
         credits: limit.unwrap_or(FETCHED),
         at_once: body.optional("wait", Field::flag)? == Some(false),
@@ -117,8 +119,20 @@ pub(crate) async fn fetch(mut call: Call) -> Answer {
         session_token: call.session_token.clone(),
         ..Default::default()
     };
-    let fetched: v1::FetchResponse =
-        call.ask("/anabranch.v1.Groups/Fetch", request.encode_to_vec()).await?.read()?;
+    let began = Instant::now();
+    let fetched = loop {
+        // The time spares callers a counter that must outlive their restarts. A node whose clock is behind hands
+        // out nothing for that long.
+        request.number = call.node.gateway.clock().unix_ms();
+        let fetched: v1::FetchResponse =
+            call.ask("/anabranch.v1.Groups/Fetch", request.encode_to_vec()).await?.read()?;
+        let waits = !request.at_once && request.credits > 0 && began.elapsed() < WAIT_MIN;
+        if !waits || !fetched.deliveries.is_empty() {
+            break fetched;
+        }
+        // The events in line were deleted, and others may follow. The pause gives the next fetch a higher number.
+        sleep(Duration::from_millis(1)).await;
+    };
     let delivery = |one: v1::Delivery| {
         let rest = json!({ "receipt": to_hex(&one.receipt), "attempt": one.attempt });
         show::with_member(&rest, "event", &show::event(&one.event.unwrap_or_default()))

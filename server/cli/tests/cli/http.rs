@@ -222,3 +222,18 @@ fn a_member_retries_an_event_and_acknowledges_it_with_an_append() {
     http.post("streams/b-1", &append).refuses(409, "settled");
     assert_eq!(http.get("groups/g").json(200)["lag_events"], 0);
 }
+
+#[test]
+fn a_fetch_passes_over_events_that_were_deleted_while_they_waited() {
+    let (_node, http) = alone();
+    http.send("PUT", "groups/g", r#"{"category":"a"}"#).json(200);
+    http.post("streams/a-1", &json!({ "events": vec![json!({ "type": "T" }); 40] }).to_string())
+        .json(200);
+    let fetch = |_| {
+        http.post("groups/g/fetch", r#"{"member":"m"}"#).json(200)["deliveries"].get(0).cloned()
+    };
+    let first = (0..60).find_map(fetch).unwrap();
+    http.post("streams/a-1", r#"{"events":[{"type":"$stream-deleted"}]}"#).json(200);
+    http.post("groups/g/ack", &json!({ "receipts": [first["receipt"]] }).to_string()).json(200);
+    assert_eq!((0..30).find_map(fetch).unwrap()["event"]["type"], "$stream-deleted");
+}
