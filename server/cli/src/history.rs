@@ -30,6 +30,7 @@ use anabranch_core::{EventId, Origin};
 use anabranch_server::hex::to_hex;
 
 use crate::input::Input;
+pub(crate) use fields::without_zero_fraction;
 use objects::Objects;
 use rows::Rows;
 use scanner::{Problem, Scanner};

@@ -104,7 +104,8 @@ impl<'a> Fields<'a> {
     }
 
     fn unix_ms(&self) -> Result<u64, String> {
-        let ms = field::<u64>("ms", self.ms)?.unwrap_or(0);
+        let ms = self.ms.map_or("0", |raw| without_zero_fraction(raw.get()));
+        let ms: u64 = ms.parse().map_err(|_| format!("ms: {ms:.40} is not a whole number"))?;
         let Some(raw) = self.time else {
             return if ms == 0 { Ok(0) } else { Err("has ms, but no time".to_owned()) };
         };
@@ -154,6 +155,11 @@ fn as_text(raw: &RawValue) -> Result<String, String> {
     } else {
         Ok(compact(raw))
     }
+}
+
+/// Turns `5.0` into `5`. pandas writes whole numbers that way in a column with gaps.
+pub fn without_zero_fraction(text: &str) -> &str {
+    text.strip_suffix(".0").filter(|whole| whole.parse::<i64>().is_ok()).unwrap_or(text)
 }
 
 /// Reads a decimal number as whole seconds and milliseconds.

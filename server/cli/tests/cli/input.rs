@@ -69,6 +69,9 @@ fn the_same_events_add_nothing_however_they_are_saved_and_stay_deleted() {
         says(&region, "import -", &lines, "2 events added");
         let known = |form: &[u8]| says(&region, "import -", form, "0 events added, 2 already");
         known(lines.replace('é', r"\u00e9").replace(":1}", ":1.0}").as_bytes());
+        known(lines.replace(":2}", r#":2.0},"ms":0.0"#).as_bytes());
+        let data = r#"{"a":"é🙂}","b":1}"#;
+        known(lines.replace(data, &serde_json::Value::from(data).to_string()).as_bytes());
         forms.iter().for_each(|form| known(form));
         at(&region, &format!("delete {stream}"));
         forms.iter().for_each(|form| known(form));

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::send::label;
 use super::{half, own};
-use crate::history::Entry;
+use crate::history::{Entry, without_zero_fraction};
 
 /// Hash of an event without its id.
 pub type Content = [u8; 16];
@@ -113,6 +113,11 @@ fn as_python(json: &str) -> String {
 /// Returns one form for all payloads with the same JSON value.
 fn by_value(payload: &[u8]) -> Vec<u8> {
     let Ok(mut json) = Json::from_slice(payload) else { return payload.to_vec() };
+    // A tool that converts CSV to JSON turns the cell into a string.
+    let inner = json.as_str().and_then(|text| Json::from_slice(text.as_bytes()).ok());
+    if let Some(inner @ (Json::Object(_) | Json::Array(_))) = inner {
+        json = inner;
+    }
     let mut open = vec![&mut json];
     while let Some(value) = open.pop() {
         if let Some(number) = value.as_number() {
@@ -158,7 +163,7 @@ pub fn content(
 ) -> Content {
     let pairs = metadata
         .iter()
-        .map(|(key, value)| [key.as_str(), value])
+        .map(|(key, value)| [key.as_str(), without_zero_fraction(value)])
         .filter(|[key, _]| *key != TRACEPARENT);
     let payload = &by_value(payload)[..];
     let mut hasher = blake3::Hasher::new();
