@@ -41,6 +41,7 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     last?.close();
   },
   async dev(_, options) {
+    await store?.close();
     store = await DevStore.start(options);
     client.close();
     client = store.client("eu", PATIENT);
