@@ -144,6 +144,12 @@ impl Comparison {
                     })
                 })
             }
+            "minimum" => {
+                had.chain(written.values("exclusiveMinimum")).any(|had| is_wider(key, read, had))
+            }
+            "maximum" => {
+                had.chain(written.values("exclusiveMaximum")).any(|had| is_wider(key, read, had))
+            }
             _ => had.any(|had| is_wider(key, read, had)),
         })
     }
@@ -205,7 +211,9 @@ impl Comparison {
         let prefix = listed(&reader["prefixItems"]).len();
         let longest =
             written.values("prefixItems").map(|had| listed(had).len()).fold(prefix, usize::max);
-        for nth in if key == "items" { prefix..longest + 1 } else { 0..prefix } {
+        let most = written.values("maxItems").filter_map(Value::as_u64).min().unwrap_or(u64::MAX);
+        let places = if key == "items" { prefix..longest + 1 } else { 0..prefix };
+        for nth in places.take_while(|nth| (*nth as u64) < most) {
             let had = Written::of(written.parts.iter().filter_map(|part| item(part, nth)));
             item(reader, nth).map_or(Ok(()), |read| self.allows(read, &had))?;
         }

@@ -26,6 +26,11 @@ fn usual_changes_within_branches_patterns_and_tuples_are_compatible() {
             json!({ "allOf": [{ "maxLength": 1 }, text] }),
             json!({ "$ref": "#/$defs/a", "$defs": { "a": text } }),
         ),
+        (
+            json!({ "exclusiveMinimum": 0, "exclusiveMaximum": 9 }),
+            json!({ "minimum": 0, "maximum": 9 }),
+        ),
+        (json!({ "prefixItems": [text], "maxItems": 1 }), json!({ "items": text })),
         (json!({ "multipleOf": 0.1 }), json!({ "multipleOf": 0.01 })),
         (json!({ "not": { "enum": [1, 2] } }), json!({ "not": { "const": 1 } })),
         (
@@ -61,6 +66,7 @@ fn an_accepted_change_refuses_no_payload_that_was_valid() {
             ["not", "items", "contains", "additionalProperties"].map(|key| json!({ key: a })),
         );
         all.extend([
+            json!({ "prefixItems": [a], "maxItems": 1 }),
             json!({ "if": a, "then": b }),
             json!({ "prefixItems": [a], "items": b }),
             json!({ "type": "object", "required": ["a"], "properties": { "a": a } }),
