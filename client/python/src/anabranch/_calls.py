@@ -69,6 +69,15 @@ class Calls:
             except grpc.RpcError as error:
                 attempts.failed(error)
 
+    def pages(self, method: Method, request: Any) -> Generator[Any, None, None]:
+        """Yields each page of a list."""
+        while True:
+            page, _ = self.ask(method, request)
+            yield page
+            if not page.next:
+                return
+            request.after = page.next
+
     def stream(
         self, method: Method, request: Any, attempts: Attempts, *, endless: bool = False, gaps: bool = False
     ) -> Generator[Any, None, None]:

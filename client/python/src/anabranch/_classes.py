@@ -48,12 +48,8 @@ class Classes:
     def list(self) -> Generator[classes_pb2.HomedCategory, None, None]:
         """Yields the categories that have a home, ordered by name."""
         request = classes_pb2.ListClassesRequest()
-        while True:
-            page, _ = self._calls.ask(lambda node: node.classes.List, request)
+        for page in self._calls.pages(lambda node: node.classes.List, request):
             yield from page.categories
-            if not page.next:
-                return
-            request.after = page.next
 
     def _get(self, category: str) -> classes_pb2.GetClassResponse:
         request = classes_pb2.GetClassRequest(category=category, limit=1)

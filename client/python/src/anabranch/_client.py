@@ -197,12 +197,8 @@ class Client:
         if prefix is None:
             raise TypeError("prefix is None; leave it out to list all transactions")
         request = transactions_pb2.InDoubtRequest(prefix=prefix)
-        while True:
-            page, _ = self._calls.ask(lambda node: node.transactions.InDoubt, request)
+        for page in self._calls.pages(lambda node: node.transactions.InDoubt, request):
             yield from page.transactions
-            if not page.next:
-                return
-            request.after = page.next
 
     def read(
         self,
