@@ -1,4 +1,4 @@
-//! What is known about the values that writers may send.
+//! Facts about the values that writers may send.
 
 use serde_json::Value;
 
