@@ -36,6 +36,14 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// A gap reaches across a retained event of the global order (law of purging).
+    GapSpansSurvivor = "gap-spans-survivor",
+    /// A deleted event is purged although it conflicts with a survivor (law of purging).
+    RivalPurged = "rival-purged",
+    /// A node switches to a snapshot that is not durable yet (law of purging).
+    SnapshotNotSynced = "snapshot-not-synced",
+    /// Kafka's offsets do not count purged events (law of purging).
+    GapTallyIgnored = "gap-tally-ignored",
     /// An upgrade is finalized although a node has not reported its release (law of upgrades).
     UnheardNodeIgnored = "unheard-node-ignored",
     /// A finalized log gives its events to a log of an older format (law of upgrades).
@@ -323,6 +331,14 @@ impl Bug {
         Self::RelayedDigestUnchecked,
         Self::ClaimUnchecked,
         Self::OtherLifeBelieved,
+    ];
+
+    /// Bugs about purging. Only the simulation's runs that purge can find them.
+    pub const OF_PURGING: &[Self] = &[
+        Self::GapSpansSurvivor,
+        Self::RivalPurged,
+        Self::SnapshotNotSynced,
+        Self::GapTallyIgnored,
     ];
 
     /// Bugs about deleting. Only the simulation's runs that delete can find them.
