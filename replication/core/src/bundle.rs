@@ -7,9 +7,14 @@
 //! origin, on the network and in the log of every other region; [`Chain`] proves it.
 //!
 //! Only compaction changes them: it replaces deleted events by stubs. The bundle keeps its chain hash then, and gets a
-//! second hash over its new bytes.
+//! second hash over its new bytes. Purging goes further, and leaves [gaps](Bundle::is_gap) and [pieces](Bundle::is_piece).
 //!
 //! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
+
+mod gap;
+mod tally;
+
+pub use tally::{Counts, Tally};
 
 use std::sync::Arc;
 
@@ -28,6 +33,7 @@ const VERSION: u8 = 1;
 const COMPACTED: u8 = 2;
 /// A signature follows, and then a bundle of one of the versions above.
 const SIGNED: u8 = 3;
+const GAP: u8 = 4;
 const CHAIN_LEN: usize = 16;
 
 /// Description of a bundle, which comes before its events.
@@ -122,12 +128,15 @@ impl Bundle {
     /// Reads a bundle from another region or node. Checks the chain hash and every event.
     ///
     /// # Errors
-    /// Any [`DecodeError`]. [`DecodeError::Chain`] if the bytes were altered.
+    /// Any [`DecodeError`]. [`DecodeError::Chain`] if the bytes were altered. A gap or a piece is invalid here.
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         let bundle = Self::decode_trusted(encoded)?;
         let (hashed, hash) = bundle.encoded.split_at(bundle.encoded.len() - CHAIN_LEN);
         if Chain::of(hashed).0 != hash {
             return Err(DecodeError::Chain { at: bundle.first_dot().to_string() });
+        }
+        if bundle.is_thinned() {
+            return Err(DecodeError::Invalid { what: "purged seq", value: bundle.first().0 });
         }
         bundle.try_look()?;
         Ok(bundle)
@@ -148,7 +157,7 @@ impl Bundle {
         let mut reader = Reader::new(encoded.clone());
         let hashes = match reader.byte("bundle version")? {
             VERSION => CHAIN_LEN,
-            COMPACTED => 2 * CHAIN_LEN,
+            COMPACTED | GAP => 2 * CHAIN_LEN,
             value => {
                 return Err(DecodeError::Invalid { what: "bundle version", value: value.into() });
             }
@@ -169,6 +178,9 @@ impl Bundle {
         let short = DecodeError::Short { what: "chain", needed: hashes, left: reader.remaining() };
         let body = reader.take("body", body_len.ok_or(short)?)?;
         let chain = Chain(reader.array("chain")?);
+        if encoded[0] == GAP {
+            Tally::decode(&body, events)?;
+        }
         let header = BundleHeader { origin, first, events, stamp, context, prev };
         Ok(Self { header, chain, body, encoded, signature })
     }
@@ -187,17 +199,22 @@ impl Bundle {
             request
                 .encode_compacted(|event| goes(event).then(|| event.fingerprint(seed)), &mut out);
         }
-        out.put(&self.chain.0);
-        let hash = Chain::of(&out);
-        out.put(&hash.0);
-        let compacted = Self::decode_trusted(out.into()).expect("its header was read before");
+        let compacted = Self::rewritten(out, self.chain);
         // The signature still proves the chain hash, though not these bytes.
         Some((compacted.with_signature(self.signature.clone()), bytes))
     }
 
-    /// Returns true if the bundle has stubs.
+    /// Ends a header and a body with the chain hash, and with a hash of these new bytes.
+    fn rewritten(mut out: Vec<u8>, chain: Chain) -> Self {
+        out.put(&chain.0);
+        let hash = Chain::of(&out);
+        out.put(&hash.0);
+        Self::decode_trusted(out.into()).expect("its header is valid")
+    }
+
+    /// Returns true if the bundle has stubs, or is a gap or a piece.
     pub fn is_compacted(&self) -> bool {
-        self.encoded[0] == COMPACTED
+        self.encoded[0] != VERSION
     }
 
     /// Returns the description of the bundle.
@@ -309,11 +326,17 @@ impl Bundle {
     /// # Errors
     /// Any [`DecodeError`] of an event.
     pub fn try_look(&self) -> Result<Vec<RequestRef<'_>>, DecodeError> {
+        if self.is_gap() {
+            return Ok(Vec::new());
+        }
         let mut reader = SliceReader::new(&self.body);
         let mut requests = Vec::new();
         let mut events = 0u64;
         while !reader.rest().is_empty() {
             let request = RequestRef::decode(&mut reader, self.first().plus(events))?;
+            if request.purged > 0 && !self.is_piece() {
+                return Err(DecodeError::Invalid { what: "purged events", value: request.purged });
+            }
             events += request.events.len() as u64;
             requests.push(request);
         }

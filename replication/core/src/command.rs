@@ -26,7 +26,7 @@ use crate::stamp::Stamp;
 pub struct PlacedBundle {
     /// The bundle, byte for byte as its origin made it.
     pub bundle: Bundle,
-    /// One revision for each event: its place in its stream, in the order of this region, from 0.
+    /// One revision for each event: its place in its stream, in the order of this region, from 0. A gap has none.
     pub revisions: Vec<u64>,
 }
 
@@ -82,6 +82,14 @@ pub enum Command {
         /// New format of the log, unless it has a later one.
         format: Format,
     },
+    /// Part of a snapshot of another region, from which this log begins again. Applying it changes nothing: the node
+    /// collects the parts, and replaces its state after the last one.
+    Adopt {
+        /// Number of the part, from 0.
+        part: u64,
+        /// Content of the part.
+        bytes: Bytes,
+    },
 }
 
 /// Genesis of a region with one shard.
@@ -98,8 +106,14 @@ const GENESIS_WITH_SECRET: u8 = 7;
 const IMPORT_SIGNED: u8 = 8;
 const SIGN: u8 = 9;
 const FINALIZE: u8 = 10;
+const ADOPT: u8 = 11;
 
 impl PlacedBundle {
+    /// Returns the number of regional positions that the bundle takes.
+    pub fn events(&self) -> u64 {
+        self.bundle.header().events.into()
+    }
+
     fn encoded_len(&self) -> usize {
         let revisions: usize = self.revisions.iter().map(|r| varint_len(*r)).sum();
         let bundle = self.bundle.signed_len();
@@ -117,7 +131,8 @@ impl PlacedBundle {
         let revisions =
             (0..count).map(|_| reader.varint("revision")).collect::<Result<Vec<_>, _>>()?;
         let bundle = Bundle::decode_trusted(reader.slice("bundle")?)?;
-        if revisions.len() != bundle.header().events as usize {
+        let expected = if bundle.is_gap() { 0 } else { bundle.header().events as usize };
+        if revisions.len() != expected {
             return Err(DecodeError::Invalid { what: "revisions", value: count as u64 });
         }
         Ok(Self { bundle, revisions })
@@ -201,6 +216,11 @@ impl Command {
                 out.put(&secret.0);
             }
             Self::Finalize { format } => out.put(&[FINALIZE, format.0]),
+            Self::Adopt { part, bytes } => {
+                out.put_byte(ADOPT);
+                out.put_varint(*part);
+                out.put(bytes);
+            }
         }
         out.into()
     }
@@ -211,6 +231,11 @@ impl Command {
             [FINALIZE, format] => Some(Format(*format)),
             _ => None,
         }
+    }
+
+    /// Returns true if these bytes are an [`Adopt`](Self::Adopt).
+    pub fn is_adopt(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&ADOPT)
     }
 
     /// Reads what [`encode`](Self::encode) wrote. The bundles share `bytes`. Their chain hashes are
@@ -250,6 +275,7 @@ impl Command {
             RENEW => Self::Renew { incarnation: Incarnation(reader.u128("incarnation")?) },
             SIGN => Self::Sign { secret: Secret(reader.array("secret")?) },
             FINALIZE => Self::Finalize { format: Format(reader.byte("format")?) },
+            ADOPT => Self::Adopt { part: reader.varint("part")?, bytes: reader.rest() },
             value => {
                 return Err(DecodeError::Invalid { what: "command kind", value: value.into() });
             }
@@ -267,6 +293,7 @@ impl Command {
             | Self::Close { .. }
             | Self::Renew { .. }
             | Self::Sign { .. }
+            | Self::Adopt { .. }
             | Self::Finalize { .. } => &[],
         }
     }
@@ -295,9 +322,9 @@ impl Command {
         }
     }
 
-    /// Returns the number of events in the command.
+    /// Returns the number of events in the command, including those that its gaps stand for.
     pub fn events(&self) -> u64 {
-        self.bundles().iter().map(|placed| placed.revisions.len() as u64).sum()
+        self.bundles().iter().map(PlacedBundle::events).sum()
     }
 
     fn encoded_len_hint(&self) -> usize {

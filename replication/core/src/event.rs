@@ -141,6 +141,7 @@ const HAS_ID: u8 = 1;
 const IS_STUB: u8 = 2;
 const HAS_PRODUCER: u8 = 1;
 const HAS_CONTENT: u8 = 2;
+const HAS_PURGED: u8 = 4;
 
 fn is_of_the_store(stream: &str, kind: &str) -> bool {
     stream.starts_with('$') || kind.starts_with('$')
@@ -338,6 +339,8 @@ pub struct RequestRef<'a> {
     pub producer: Option<ProducerTag>,
     /// Appended events, numbered without gaps.
     pub events: Vec<EventRef<'a>>,
+    /// Number of purged events before these. So it is the index of the first one in the request as it was appended.
+    pub purged: u64,
     /// Hash of the content before compaction.
     content: Option<ContentHash>,
 }
@@ -350,7 +353,7 @@ impl<'a> RequestRef<'a> {
     /// Reads the next request of a bundle's body, whose first event is number `first`.
     pub fn decode(reader: &mut SliceReader<'a>, first: Seq) -> Result<Self, DecodeError> {
         let flags = reader.byte("request flags")?;
-        let producer = match flags & !HAS_CONTENT {
+        let producer = match flags & !(HAS_CONTENT | HAS_PURGED) {
             0 => None,
             HAS_PRODUCER => Some(ProducerTag {
                 id: ProducerId(reader.array("producer id")?),
@@ -364,6 +367,7 @@ impl<'a> RequestRef<'a> {
         let content =
             (flags & HAS_CONTENT != 0).then(|| reader.array("content hash")).transpose()?;
         let content = content.map(|bytes| ContentHash(u64::from_le_bytes(bytes)));
+        let purged = if flags & HAS_PURGED == 0 { 0 } else { reader.u32("purged events")?.into() };
         let count = reader.count("events of a request", 5)?;
         if count == 0 {
             return Err(DecodeError::Invalid { what: "events of a request", value: 0 });
@@ -372,7 +376,7 @@ impl<'a> RequestRef<'a> {
         for nth in 0..count as u64 {
             events.push(EventRef::decode(reader, first.plus(nth), events.last())?);
         }
-        Ok(Self { producer, events, content })
+        Ok(Self { producer, events, purged, content })
     }
 
     /// Returns the hash over the content of the request.
@@ -385,14 +389,26 @@ impl<'a> RequestRef<'a> {
         })
     }
 
+    /// Returns the request with only these events, if it has any of them. It keeps the hash of its whole content.
+    pub(crate) fn within(mut self, seqs: &std::ops::Range<Seq>) -> Option<Self> {
+        self.content = Some(self.content_hash());
+        self.purged += self.events.partition_point(|event| event.seq < seqs.start) as u64;
+        self.events.retain(|event| seqs.contains(&event.seq));
+        (!self.events.is_empty()).then_some(self)
+    }
+
     /// Appends the request to the body of a compacted bundle. An event becomes a stub if `stub` returns its fingerprint.
     pub(crate) fn encode_compacted(
         &self,
         stub: impl Fn(&EventRef<'_>) -> Option<Fingerprint>,
         out: &mut Vec<u8>,
     ) {
-        encode_producer(HAS_CONTENT, self.producer, out);
+        let flags = if self.purged == 0 { HAS_CONTENT } else { HAS_CONTENT | HAS_PURGED };
+        encode_producer(flags, self.producer, out);
         out.put_u64(self.content_hash().0);
+        if self.purged > 0 {
+            out.put_u32(self.purged as u32);
+        }
         out.put_varint(self.events.len() as u64);
         for event in &self.events {
             match stub(event) {

@@ -55,6 +55,8 @@ impl Feature {
     pub const COMPRESSED_SEGMENTS: Self = Self::new(3, "a compressed segment");
     /// Prepares and staged batches that lose their payload once their transaction is over.
     pub const SPENT_COPIES: Self = Self::new(3, "a transaction without its copies");
+    /// Logs that begin with a snapshot.
+    pub const PURGING: Self = Self::new(3, "a purged log");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -46,6 +46,7 @@ pub mod lww;
 pub mod order;
 pub mod planted;
 pub mod prepared;
+pub mod purge;
 #[cfg(test)]
 mod recorded;
 pub mod refusal;

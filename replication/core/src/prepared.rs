@@ -16,6 +16,8 @@ pub const PREPARED: &str = "TransactionPrepared";
 pub const COMMITTED: &str = "TransactionCommitted";
 /// Type of the decision that the events are never written.
 pub const ABORTED: &str = "TransactionAborted";
+/// Number of the newest decided transactions of a name that are never purged. A writer may repeat them after any pause.
+pub const DECIDED_KEPT: u64 = 8;
 /// Beginning of the streams `ID/REGION` with the ledgers of Kafka's transactional ids.
 pub const TRANSACTION_PREFIX: &str = "$kafka.transaction-";
 /// Beginning of the streams `ID/REGION` with the staged batches of Kafka's transactional ids.

@@ -26,6 +26,7 @@
 //! A bundle is imported only after everything in its context. So the events in any prefix of the
 //! log form a context (law 3).
 
+mod adopt;
 mod checkpoint;
 mod finality;
 mod groups;
@@ -118,6 +119,14 @@ pub enum Refused {
         /// Number that comes next here.
         expected: Seq,
     },
+    /// The bundle is a gap or a piece, which only a snapshot may hold.
+    #[error("bundle of {origin} at {first} has purged events")]
+    Thinned {
+        /// Origin of the bundle.
+        origin: Origin,
+        /// Number of its first event.
+        first: Seq,
+    },
     /// The bundle continues another history than the one held here.
     #[error("bundle of {origin} at {first} continues another history: its origin has forked")]
     Fork {
@@ -151,6 +160,12 @@ pub enum Refused {
         found: u64,
         /// Number that applying gives.
         expected: u64,
+    },
+    /// The snapshot of another region is damaged, or does not fit this log.
+    #[error("cannot begin from the snapshot: {reason}")]
+    Snapshot {
+        /// Description of the problem.
+        reason: String,
     },
     /// A digest covers events that this log does not hold.
     #[error("digest of {origin} covers events up to {seq}, but this log holds only {held}")]
@@ -243,6 +258,7 @@ impl Region {
             Command::Renew { incarnation } => self.renew(*incarnation),
             Command::Sign { secret } => self.sign(secret),
             Command::Finalize { format } => self.finalize(*format),
+            Command::Adopt { .. } => return Outcome::Accepted,
         };
         let held = self.frontier.events();
         assert_eq!(self.position, held, "positions are dense: one for each event in the frontier");
@@ -373,6 +389,9 @@ impl Region {
     fn check_follows(&self, bundle: &Bundle, head: OriginHead) -> Result<(), Refused> {
         let origin = bundle.origin();
         let first = bundle.first();
+        if bundle.is_thinned() {
+            return Err(Refused::Thinned { origin: origin.clone(), first });
+        }
         if first != head.seq.next() {
             let expected = head.seq.next();
             return Err(Refused::Gap { origin: origin.clone(), first, expected });

@@ -57,6 +57,14 @@ impl Proof {
     }
 }
 
+impl Key {
+    /// Returns true if the owner of this key has signed the snapshot with this hash.
+    pub fn has_signed(&self, hash: &[u8; 32], signature: &[u8], scheme: &dyn Scheme) -> bool {
+        let message = snapshot_message(hash);
+        signature.try_into().is_ok_and(|bytes| scheme.verify(&self.public, &message, bytes))
+    }
+}
+
 /// Signer for one origin.
 pub struct Signer {
     key: Key,
@@ -86,6 +94,23 @@ impl Signer {
             .with_signature(Some(Signature { content, bytes: self.private.sign(&message) }.into()))
     }
 
+    /// Signs the end of a history, whose last bundle may be purged. The signature fits the bytes of no bundle.
+    pub(crate) fn head(&self, origin: &Origin, last: Seq, chain: Chain) -> SignedHead {
+        let content = Chain::START;
+        let bytes = self.private.sign(&bundle_message(origin, last, chain, content));
+        SignedHead {
+            origin: origin.clone(),
+            last,
+            chain,
+            signature: Signature { content, bytes }.into(),
+        }
+    }
+
+    /// Signs the hash of a snapshot for another region.
+    pub fn snapshot(&self, hash: &[u8; 32]) -> [u8; 64] {
+        self.private.sign(&snapshot_message(hash))
+    }
+
     /// Returns the digest with a proof. `chain` is the chain hash after the last event that it covers.
     pub fn digest(&self, digest: Digest, chain: Chain) -> Digest {
         let bytes = self.private.sign(&digest_message(&digest, chain));
@@ -93,9 +118,14 @@ impl Signer {
     }
 }
 
-/// First bytes of the messages. A signature of one kind is never valid for the other.
+/// First bytes of the messages. A signature of one kind is never valid for another.
 const OF_BUNDLE: u8 = 1;
 const OF_DIGEST: u8 = 2;
+const OF_SNAPSHOT: u8 = 3;
+
+fn snapshot_message(hash: &[u8; 32]) -> Vec<u8> {
+    [&[OF_SNAPSHOT][..], hash].concat()
+}
 
 fn bundle_message(origin: &Origin, last: Seq, chain: Chain, content: Chain) -> Vec<u8> {
     let mut message = vec![OF_BUNDLE];

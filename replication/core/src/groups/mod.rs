@@ -27,6 +27,7 @@ pub use dispatch::{Dispatch, Found, Request, is_suspect};
 pub use record::{
     Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in, stream_of,
 };
+pub(crate) use record::SETTLED;
 pub use retrace::Retrace;
 
 use crate::class::Home;

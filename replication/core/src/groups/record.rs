@@ -25,7 +25,7 @@ const RECEIPT_BYTES: usize = 64;
 
 const STARTED: &str = "GroupStarted";
 const DELETED: &str = "GroupDeleted";
-const SETTLED: &str = "GroupSettled";
+pub(crate) const SETTLED: &str = "GroupSettled";
 const HANDED_OVER: &str = "GroupHandedOver";
 const REPLAYED: &str = "GroupReplayed";
 const DROPPED: &str = "GroupDropped";

@@ -22,11 +22,7 @@ impl<'a> Retrace<'a> {
     /// Takes in a record.
     pub fn take(&mut self, record: Record) {
         match record {
-            Record::Started { after, .. } => {
-                for (origin, seq) in after.iter() {
-                    self.pass(Seq(1), &Dot { origin: origin.clone(), seq });
-                }
-            }
+            Record::Started { after, .. } => self.pass_all(&after),
             Record::Settled(settled) => {
                 for (receipt, outcome) in settled {
                     if !matches!(outcome, Outcome::Retry(_)) || receipt.attempt >= self.attempts {
@@ -35,6 +31,17 @@ impl<'a> Retrace<'a> {
                 }
             }
             Record::Deleted { .. } | Record::Changed { .. } => {}
+        }
+    }
+
+    /// Takes in that settlements are purged. They may have led to any place within the `horizon`.
+    pub fn take_purged(&mut self, horizon: &Context) {
+        self.pass_all(&self.place.meet(horizon));
+    }
+
+    fn pass_all(&mut self, cut: &Context) {
+        for (origin, seq) in cut.iter() {
+            self.pass(Seq(1), &Dot { origin: origin.clone(), seq });
         }
     }
 

@@ -29,6 +29,10 @@ const ID_BYTES: usize = 255;
 
 /// Beginning of the streams `NAME/REGION` with the ledgers of groups.
 pub const GROUP_PREFIX: &str = "$kafka.group-";
+/// Beginning of the streams `ID/REGION` that tell when a commit begins and ends.
+pub const COMMIT_PREFIX: &str = "$kafka.commit-";
+/// A ledger has a whole state at each multiple of this revision.
+pub const WHOLE_EVERY: u64 = 32;
 /// Key of the metadata that names the stream of a staged batch.
 pub const STAGED_STREAM: &str = "stream";
 

@@ -46,6 +46,7 @@ const PART_BYTES: usize = 1024 * 1024;
 pub struct Snapshot {
     before_streams: Vec<u8>,
     streams: Listing,
+    are_apart: bool,
     after_streams: Vec<u8>,
     /// Offsets of the keys of streams in `after_streams`, if the version is [`NUMBERED`].
     numbered: Option<Vec<usize>>,
@@ -56,16 +57,17 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns the heads, if they do not fit in one table. The caller must store them: the encoded state lacks them.
+    /// Returns the heads, if they are apart. The caller must store them: the encoded state lacks them.
     pub fn heads_apart(&self) -> Option<&Listing> {
-        self.streams.whole_table().is_none().then_some(&self.streams)
+        self.are_apart.then_some(&self.streams)
     }
 
     /// Encodes the state in parts, which are to be put one after the other.
     pub fn encode(mut self) -> Vec<Bytes> {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut part = self.before_streams;
-        let rows = || self.streams.whole_table().into_iter().flat_map(|rows| rows.iter());
+        let table = self.streams.whole_table().filter(|_| !self.are_apart);
+        let rows = || table.into_iter().flat_map(|rows| rows.iter());
         for (stream, head) in rows() {
             if part.len() >= PART_BYTES {
                 let next = Vec::with_capacity(PART_BYTES + PART_BYTES / 16);
@@ -93,11 +95,20 @@ impl Snapshot {
 }
 
 impl Region {
-    /// Takes a copy of the present state.
+    /// Takes a copy of the present state. The heads are apart if they do not fit in one table.
     pub fn snapshot(&self) -> Snapshot {
-        let mut before_streams = Vec::with_capacity(4096);
         let streams = self.listing();
         let are_apart = streams.whole_table().is_none();
+        self.snapshot_with(streams, are_apart)
+    }
+
+    /// Takes a copy of the present state whose heads are apart, however few they are.
+    pub fn snapshot_apart(&self) -> Snapshot {
+        self.snapshot_with(self.listing(), true)
+    }
+
+    fn snapshot_with(&self, streams: Listing, are_apart: bool) -> Snapshot {
+        let mut before_streams = Vec::with_capacity(4096);
         let is_numbered = self.format == Format::BASE && !are_apart;
         if is_numbered {
             before_streams.put_byte(NUMBERED);
@@ -131,13 +142,20 @@ impl Region {
             after_streams.put_u64(watermark.0);
             safe.encode(&mut after_streams);
         }
+        // A state whose heads are apart can be encoded again without them.
+        let has_access = if are_apart {
+            self.access.began().is_some()
+        } else {
+            self.stream(access::STREAM).is_some()
+        };
         Snapshot {
             before_streams,
             streams,
+            are_apart,
             after_streams,
             numbered: is_numbered.then_some(keys),
             retention: self.retention.clone(),
-            access: self.stream(access::STREAM).map(|_| self.access.clone()),
+            access: has_access.then(|| self.access.clone()),
             signatures: self.signatures.clone(),
         }
     }

@@ -37,6 +37,16 @@ impl Signatures {
         }
     }
 
+    /// Returns these signatures with those of a state that holds more events.
+    pub(super) fn joined_with(&self, given: &Self) -> Self {
+        let mut joined = self.clone();
+        if self.secret.is_some() {
+            given.digests.values().for_each(|digest| joined.take_digest(digest));
+            joined.heads.extend(given.heads.clone());
+        }
+        joined
+    }
+
     /// Appends nothing for a log without a secret, so its checkpoints stay as they were.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let Some((secret, before)) = &self.secret else { return };
@@ -77,6 +87,22 @@ impl Region {
         self.identity()?;
         self.signatures.secret.get_or_insert_with(|| (secret.clone(), self.frontier.clone()));
         Ok(())
+    }
+
+    /// Prepares a copy of the state for another region: signs this log's own words, and erases the secret.
+    pub fn trade_secret_for_signatures(&mut self, scheme: &dyn Scheme) {
+        for (life, head) in &self.origins {
+            let signed = self.signer(scheme, life).map(|by| by.head(life, head.seq, head.chain));
+            self.signatures.heads.extend(signed.map(|head| (life.clone(), head)));
+        }
+        if let Some(word) = self.digest()
+            && let Some(signer) = self.signer(scheme, &word.origin)
+        {
+            let chain = self.head(&word.origin).chain;
+            self.signatures.take_digest(&signer.digest(word, chain));
+        }
+        // A checkpoint has signatures only behind a secret, so zeroes take its place.
+        self.signatures.secret.iter_mut().for_each(|(secret, _)| *secret = Secret([0; 32]));
     }
 
     /// Returns true if this log signs, and checks the signatures of other regions.

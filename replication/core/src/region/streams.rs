@@ -211,7 +211,7 @@ impl Streams {
         let tables = [&self.table].into_iter().chain(self.full.iter().map(|(table, _)| table));
         Listing {
             tables: tables.map(|table| table.rows.clone()).collect(),
-            stored: self.stored().cloned(),
+            stored: self.stored.clone().filter(|_| self.dropped_until > 0),
             dropped_until: self.dropped_until,
             position,
         }

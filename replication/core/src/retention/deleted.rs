@@ -90,6 +90,11 @@ impl Deleted {
         self.cut(self.row(CATEGORIES, category))
     }
 
+    /// Returns true if more of the stream is deleted than the cut of its category says.
+    pub(crate) fn has_own_cut(&self, stream: &str) -> bool {
+        self.row(bucket_of(stream), stream).is_some()
+    }
+
     /// Returns true if the stream is closed for good.
     pub fn is_tombstoned(&self, stream: &str) -> bool {
         !self.is_empty() && self.row(bucket_of(stream), stream).is_some_and(|row| row.is_tombstoned)

@@ -13,6 +13,7 @@ mod heads;
 mod laws;
 mod lives;
 mod members;
+mod purging;
 mod reads;
 mod rng;
 mod site;
@@ -190,6 +191,24 @@ fn regions_that_forget_write_nothing_twice() {
         forgotten += outcome.unwrap_or_default();
     }
     assert!(forgotten > 0 || seeds.count() < 60, "no retry was refused as forgotten");
+}
+
+#[test]
+fn events_keep_their_places_when_others_are_purged() {
+    let mut merged = 0;
+    for seed in seeds(12) {
+        let outcome = std::panic::catch_unwind(|| {
+            let mut world = World::new(seed);
+            world.special = 0;
+            world.governed = world.rng.below(2) * 30;
+            (0..400).for_each(|_| world.step());
+            world.heal();
+            world.sites.iter().map(|site| purging::check(site, &mut world.rng)).sum::<usize>()
+        });
+        assert!(outcome.is_ok(), "seed {seed} broke a law; repeat with ANABRANCH_SEED={seed}");
+        merged += outcome.unwrap_or_default();
+    }
+    assert!(merged > 100 || seeds(12).count() < 12, "only {merged} bundles went");
 }
 
 #[test]

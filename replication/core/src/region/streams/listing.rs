@@ -46,16 +46,18 @@ impl Listing {
 
     /// Returns the table that has all streams, if there is one.
     pub(in crate::region) fn whole_table(&self) -> Option<&Rows> {
-        self.tables.first().filter(|_| self.tables.len() == 1 && self.stored.is_none())
+        self.tables.first().filter(|_| self.tables.len() == 1 && self.dropped_until == 0)
     }
 
-    fn scan(&self, select: &Select) -> SortedHeads<'_> {
+    /// Returns the selected heads.
+    pub fn scan(&self, select: &Select) -> SortedHeads<'_> {
         let chunks = self.tables.iter().flat_map(|rows| rows.sorted(select));
         let in_memory = merge_heads(chunks.collect());
-        match self.stored.as_ref().filter(|_| select.grown_since < self.dropped_until) {
-            Some(stored) => merge_heads(vec![in_memory, stored.scan(select)]),
-            None => in_memory,
+        if select.grown_since >= self.dropped_until {
+            return in_memory;
         }
+        let stored = self.stored.as_ref().expect("a decoded region is given its stored heads");
+        merge_heads(vec![in_memory, stored.scan(select)])
     }
 
     fn heads(&self, select: Select) -> impl Iterator<Item = (String, Head)> {
