@@ -85,7 +85,7 @@ impl GroupConfig {
             enable_pre_vote: Some(true),
             // A log that became shorter reaches Raft only after `healing` has allowed it.
             allow_log_reversion: Some(true),
-            // The log itself takes the place of snapshots, and is never purged.
+            // The machine decides when entries go.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: u64::MAX,

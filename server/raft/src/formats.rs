@@ -40,6 +40,11 @@ pub async fn note_format(log: &Log, records: &[Record]) -> Result<(), LogError> 
     else {
         return Ok(());
     };
+    raise_format(log, format).await
+}
+
+/// Makes a format durable, unless the log has a higher one.
+pub(super) async fn raise_format(log: &Log, format: Format) -> Result<(), LogError> {
     if format.allows(Feature::SALTED_HARD_STATE) {
         log.salt_hard_state();
     }

@@ -20,15 +20,17 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal as OpenraftFatal, LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
+use tonic::Status;
 
 use super::config::{GroupConfig, InvalidTimings};
 use super::encoding::vote_from;
 use super::fatal::Fatal;
-use super::formats::format_of;
+use super::formats::{format_of, with_format};
 use super::healing::{self, Accounts, Debt};
 use super::history::{Diverged, History};
 use super::identity::Identity;
@@ -38,14 +40,17 @@ use super::memory::{self, Forgotten, HELD_AT_BIRTH};
 use super::network::Factory;
 use super::passage::{Passage, Passages};
 use super::propose::{ProposeError, ReadIndexError, refused};
+use super::snapshot::offer::{Offer, Taker};
+use super::snapshot::{Snapshots, transfer};
 use super::status::{GroupStatus, Leadership, Metrics, follow, voters_of};
-use super::storage::Storage;
+use super::storage::{Storage, log_id};
 use super::terms::{self, Leap};
 use super::types::{
-    AppendReply, AppendRequest, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest, index_of,
+    AppendReply, AppendRequest, LogId, Raft, Runtime, TypeConfig, Vote, VoteReply, VoteRequest,
+    index_of,
 };
 use super::vacancy::{Heard, Lookout};
-use super::{commit_mark, roll_call};
+use super::{commit_mark, purge, roll_call};
 
 /// Number of longest election timeouts without a leader after which a follower counts as cut off.
 const ELECTIONS_UNTIL_ALONE: u32 = 4;
@@ -81,6 +86,10 @@ struct Inner {
     passages: Passages,
     debt: Debt,
     peers: Factory,
+    snapshots: Option<Arc<dyn Snapshots>>,
+    /// Newest offer of a snapshot to this node.
+    offers: watch::Sender<Option<Offer>>,
+    purge_due: Arc<Notify>,
 }
 
 /// Reason why a group did not start.
@@ -115,7 +124,7 @@ fn absent(metrics: &Metrics) -> Option<Vec<u64>> {
 }
 
 fn last_of(log: &Log) -> u64 {
-    log.last().map_or(0, |last| last.index)
+    purge::last_entry(log).map_or(0, |last| last.index)
 }
 
 impl RaftGroup {
@@ -137,10 +146,17 @@ impl RaftGroup {
         let settings = Arc::new(config.openraft()?);
         let fatal = Fatal::new();
         let passages = Passages::default();
-        let storage = Storage::new(log.clone(), fatal.clone(), passages.clone());
+        let snapshots = machine.snapshots();
+        let mut storage = Storage::new(log.clone(), fatal.clone(), passages.clone())
+            .with_snapshots(snapshots.clone());
+        if let Some(last) = log.before() {
+            let purged = storage.purge(log_id(last)).await;
+            purged.map_err(|error| StartError::Raft { reason: error.to_string() })?;
+        }
         let keys = machine.keys();
         let machine = StateMachine::open(machine, fatal.clone(), passages.clone())
             .map_err(StartError::Machine)?;
+        let purge_due = Arc::clone(&machine.purge_due);
         let patience = config.timings.election_max;
         let voters = watch::Sender::new(BTreeSet::new());
         let whole = Arc::new(AtomicBool::new(false));
@@ -162,6 +178,7 @@ impl RaftGroup {
             set_back,
             whole: Arc::clone(&whole),
             members_without: Arc::clone(&members_without),
+            offered_at: Arc::default(),
         };
         let node = config.identity.node().0;
         let raft = Raft::new(node, settings, factory.clone(), storage, machine);
@@ -194,7 +211,12 @@ impl RaftGroup {
             heard: heard.clone(),
             timings,
         };
-        let helping = future::join4(forgiving, lookout.run(), comparing, marking);
+        let (offers, offered) = watch::channel(None);
+        let taker =
+            Taker { raft: raft.clone(), peers: factory.clone(), snapshots: snapshots.clone() };
+        let announcing = purge::announce(raft.clone(), log.clone(), Arc::clone(&purge_due));
+        let purging = future::join(announcing, taker.run(offered));
+        let helping = future::join5(forgiving, lookout.run(), comparing, marking, purging);
         tasks.spawn(future::select(Box::pin(following), Box::pin(helping)).map(drop));
         tasks.close();
         let inner = Inner {
@@ -215,6 +237,9 @@ impl RaftGroup {
             passages,
             debt,
             peers: factory,
+            snapshots,
+            offers,
+            purge_due,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -223,6 +248,39 @@ impl RaftGroup {
     pub(super) fn check_format(&self, format: Format) -> Result<(), TooNew> {
         let checked = format.check_readable(self.identity().reads());
         checked.inspect_err(|error| self.inner.fatal.raise(&error.to_string()))
+    }
+
+    /// Starts to remove the entries up to [`Log::before`]. Call it once a new snapshot is durable.
+    pub fn purge(&self) {
+        self.inner.purge_due.notify_one();
+    }
+
+    /// Returns true while another node fetches or installs this node's snapshot. After a purge, it might need another.
+    pub fn is_sending_snapshot(&self) -> bool {
+        self.inner.peers.offered_at.lock().is_some_and(|at| at.elapsed() < self.inner.patience)
+    }
+
+    /// Takes an offer of a snapshot, if it comes from the leader that this node follows.
+    pub(super) fn on_offer(&self, offer: Offer) {
+        if offer.vote.committed && self.vote() == Some(offer.vote) {
+            self.inner.offers.send_replace(Some(offer));
+        }
+    }
+
+    /// Starts to send a snapshot that reaches entry `least`. Returns `None` if the machine has no snapshots.
+    pub(super) fn give_snapshot(
+        &self,
+        to: u64,
+        least: Option<LogId>,
+    ) -> Option<mpsc::Receiver<Result<Frame, Status>>> {
+        let envelope = self.identity().frame(self.shard(), to, bytes::Bytes::new());
+        let envelope = with_format(envelope, format_of(&self.inner.log));
+        let (sender, frames) = mpsc::channel(1);
+        let giving = transfer::give(self.inner.snapshots.clone()?, least, envelope, sender);
+        let mut leadership = self.leadership();
+        let ended = async move { while leadership.changed().await.is_ok() {} };
+        self.inner.tasks.spawn(future::select(Box::pin(ended), Box::pin(giving)).map(drop));
+        Some(frames)
     }
 
     /// Returns the shard.

@@ -31,6 +31,7 @@ use super::encoding::{
     committed_from, put_maybe_log_id, put_vote, take_maybe_log_id, take_vote, vote_from,
 };
 use super::group::RaftGroup;
+use super::purge::{covered_index, last_entry};
 use super::storage::log_id;
 use super::types::{LogId, Vote, index_of};
 
@@ -48,6 +49,17 @@ pub(super) struct Witness {
 }
 
 impl Witness {
+    /// Returns the witness of a log. An unreadable hard state stops the shard elsewhere.
+    pub(super) fn of(log: &Log) -> Self {
+        let state = log.hard_state();
+        let vote = vote_from(state.vote).ok().flatten().unwrap_or(Vote::new(0, 0));
+        let committed = committed_from(state.committed).ok().flatten();
+        let indexes = (1..=committed.as_ref().map_or(0, index_of)).rev();
+        let mut records = indexes.map_while(|index| record(log, index));
+        let command = records.find(|record| record.kind == RecordKind::Command);
+        Self { vote, committed, command: command.as_ref().map(Anchor::of).unwrap_or_default() }
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_vote(&mut out, &self.vote);
@@ -97,7 +109,7 @@ impl RaftGroup {
     pub fn is_left_behind(&self) -> bool {
         let history = &self.peers().history.0;
         let Some(theirs) = *history.committed_elsewhere.lock() else { return false };
-        !history.log.range().contains(&index_of(&theirs))
+        last_entry(&history.log).is_none_or(|last| last.index < index_of(&theirs))
             && history.started.elapsed() > LEADER_WITHIN
             && !self.is_in_touch()
     }
@@ -119,15 +131,8 @@ impl History {
         &self.0.log
     }
 
-    /// Returns this node's witness. An unreadable hard state stops the shard elsewhere.
     pub(super) fn witness(&self) -> Witness {
-        let state = self.0.log.hard_state();
-        let vote = vote_from(state.vote).ok().flatten().unwrap_or(Vote::new(0, 0));
-        let committed = committed_from(state.committed).ok().flatten();
-        let indexes = (1..=committed.as_ref().map_or(0, index_of)).rev();
-        let mut records = indexes.map_while(|index| self.record(index));
-        let command = records.find(|record| record.kind == RecordKind::Command);
-        Witness { vote, committed, command: command.as_ref().map(Anchor::of).unwrap_or_default() }
+        Witness::of(&self.0.log)
     }
 
     /// Compares the witness of `node` with this log. `leading` is this node's vote, if it asks as the leader.
@@ -200,18 +205,21 @@ impl History {
     fn contradicts(&self, entry: LogId, command: Anchor) -> bool {
         let log = &self.0.log;
         let index = entry.index.saturating_add(1);
-        let id = || log.archived_id(index).or_else(|| Some(self.record(index)?.id()));
+        if let Some(before) = log.before().filter(|before| index <= before.index) {
+            // Of the purged entries, only the last one is known. No earlier one has a later leader.
+            return entry > log_id(before) || (index == before.index && entry != log_id(before));
+        }
+        let id = || log.archived_id(index).or_else(|| Some(record(log, index)?.id()));
         !log.range().contains(&index)
             || id().is_some_and(|id| log_id(id) != entry)
-            || self.record(command.index).is_some_and(|record| Anchor::of(&record) != command)
+            || record(log, command.index).is_some_and(|record| Anchor::of(&record) != command)
     }
+}
 
-    /// Reads a record from the local disk. An election must not wait for the archive.
-    fn record(&self, index: u64) -> Option<Record> {
-        let log = &self.0.log;
-        if !log.range().contains(&index) || log.is_archived(index) {
-            return None;
-        }
-        log.read(index..index + 1, 0).ok()?.pop()
+/// Reads a record from the local disk. An election must not wait for the archive.
+fn record(log: &Log, index: u64) -> Option<Record> {
+    if index <= covered_index(log) || !log.range().contains(&index) || log.is_archived(index) {
+        return None;
     }
+    log.read(index..index + 1, 0).ok()?.pop()
 }

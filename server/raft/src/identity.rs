@@ -19,6 +19,8 @@ pub struct Identity {
     region: RegionName,
     node: NodeId,
     incarnations: RwLock<BTreeMap<ShardId, Incarnation>>,
+    /// Incarnations according to the data folder. They count for a log that cannot tell its own.
+    recorded: RwLock<BTreeMap<ShardId, Incarnation>>,
     reads: Format,
     /// Releases of the other nodes of the region.
     announced: RwLock<BTreeMap<u64, Announced>>,
@@ -32,6 +34,7 @@ impl Identity {
             region,
             node,
             incarnations: RwLock::default(),
+            recorded: RwLock::default(),
             reads: Format::NEWEST,
             announced: RwLock::default(),
         }
@@ -100,6 +103,17 @@ impl Identity {
         let insert = || *self.incarnations.write().entry(shard).or_insert(incarnation);
         let known = self.incarnation(shard).unwrap_or_else(insert);
         assert_eq!(known, incarnation, "the log of shard {shard} belongs to one incarnation");
+    }
+
+    /// Notes the incarnation that the data folder has recorded for a shard.
+    pub fn note_recorded(&self, shard: ShardId, incarnation: Incarnation) {
+        self.recorded.write().insert(shard, incarnation);
+    }
+    /// Learns the recorded incarnation, if there is one.
+    pub(super) fn learn_recorded(&self, shard: ShardId) {
+        if let Some(recorded) = self.recorded.read().get(&shard) {
+            self.learn(shard, *recorded);
+        }
     }
 
     /// Wraps a body in a frame for another node of the region.

@@ -8,12 +8,11 @@
 //! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
 //! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
 //! - formats.rs keeps older releases away from a finalized log.
+//! - purge.rs removes old entries, and snapshot.rs serves a node that still needs them.
 //! - vacancy.rs replaces a leader whose process has ended.
 //! - encoding.rs and wire.rs keep openraft's types off the disk and the wire.
 //!
-//! Two decisions shape all of this. The log is never purged, so there are no Raft snapshots: a node that is
-//! far behind, or empty, catches up by replication. And the bytes of a command are final when it is proposed;
-//! nothing here changes them.
+//! The bytes of a command are final when it is proposed; nothing here changes them.
 
 mod caller;
 mod commit_mark;
@@ -34,9 +33,11 @@ mod network;
 mod passage;
 mod pipeline;
 mod propose;
+mod purge;
 pub mod restore;
 mod roll_call;
 mod service;
+mod snapshot;
 mod status;
 mod storage;
 mod terms;
@@ -55,6 +56,8 @@ pub use members::{MembershipError, TransferError};
 pub use passage::Passage;
 pub use propose::{ProposeError, Proposed, ReadIndexError};
 pub use service::RaftService;
+pub use snapshot::transfer::Fetcher;
+pub use snapshot::{SnapshotFailed, SnapshotPart, SnapshotParts, SnapshotSink, Snapshots, Staged};
 pub use status::{FollowerStatus, GroupStatus, Leadership, Role};
 pub use types::Node;
 pub use wire::is_message;

@@ -4,19 +4,26 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
+use anabranch_base::env::blocking;
 use anabranch_base::keys::Keys;
 use anabranch_core::region::Outcome;
+use anabranch_core::{Command, DecodeError};
+use anabranch_log::RecordId;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use openraft::RaftSnapshotBuilder;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, SnapshotMeta};
+use openraft::type_config::alias::SnapshotMetaOf;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::encoding::{resume_bytes, resume_from};
 use super::fatal::Fatal;
 use super::passage::Passages;
-use super::types::{Entry, LogId, Payload, StoredMembership, TypeConfig, index_of};
+use super::snapshot::{Snapshots, Staged, causes};
+use super::storage::record_id;
+use super::types::{Entry, LogId, Payload, Snapshot, StoredMembership, TypeConfig, index_of};
 
 /// Largest number of entries that the machine gets at once.
 const BATCH_ENTRIES: usize = 512;
@@ -36,6 +43,26 @@ pub trait Machine: Send + 'static {
     /// Returns the keys of subjects, if the node has any. They travel with the entries that need them.
     fn keys(&self) -> Option<Arc<Keys>> {
         None
+    }
+
+    /// Returns the machine's snapshots. Without them, its log must never be purged.
+    fn snapshots(&self) -> Option<Arc<dyn Snapshots>> {
+        None
+    }
+
+    /// Notes that a snapshot of another node has replaced the state.
+    fn on_installed(&mut self) {}
+
+    /// Applies a command that carries a part of another region's snapshot. That may wait for the disk.
+    ///
+    /// # Errors
+    /// As for [`apply`](Self::apply).
+    fn adopt(
+        &mut self,
+        command: Bytes,
+        resume: Resume,
+    ) -> BoxFuture<'_, Result<Outcome, MachineFailed>> {
+        Box::pin(async move { Ok(self.apply(vec![(resume.index, command)], &resume)?.remove(0)) })
     }
 
     /// Applies committed commands, given as (log index, encoded command) in rising order. The list is empty
@@ -60,6 +87,22 @@ pub struct Resume {
     pub bytes: Bytes,
 }
 
+impl Resume {
+    /// Returns the id of the last applied entry.
+    pub fn entry(&self) -> Result<RecordId, DecodeError> {
+        let (last, _) = resume_from(self.bytes.clone())?;
+        if last.index.checked_add(1) != Some(self.index) {
+            return Err(DecodeError::Invalid { what: "entry of a resume mark", value: last.index });
+        }
+        Ok(record_id(&last))
+    }
+
+    /// Returns the ids of the voters and learners after that entry.
+    pub fn nodes(&self) -> Result<Vec<u64>, DecodeError> {
+        Ok(resume_from(self.bytes.clone())?.1.nodes().map(|(id, _)| *id).collect())
+    }
+}
+
 /// Error of a machine that cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to apply the log: {reason}")]
@@ -79,6 +122,8 @@ pub struct StateMachine {
     membership: StoredMembership,
     fatal: Fatal,
     passages: Passages,
+    /// Wakes the task that purges the log.
+    pub(super) purge_due: Arc<Notify>,
 }
 
 impl StateMachine {
@@ -100,7 +145,27 @@ impl StateMachine {
             Some((applied, membership)) => (Some(applied), membership),
             None => (None, StoredMembership::default()),
         };
-        Ok(Self { machine: Mutex::new(machine), applied, membership, fatal, passages })
+        Ok(Self {
+            machine: Mutex::new(machine),
+            applied,
+            membership,
+            fatal,
+            passages,
+            purge_due: Arc::default(),
+        })
+    }
+
+    fn meta(&self) -> SnapshotMetaOf<TypeConfig> {
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
+    }
+
+    async fn adopt(&mut self, entry: LogId, command: Bytes) -> io::Result<Outcome> {
+        self.applied = Some(entry);
+        let bytes = resume_bytes(&entry, &self.membership);
+        let resume = Resume { index: index_of(&entry), bytes };
+        let outcome = self.machine.get_mut().adopt(command, resume).await;
+        self.purge_due.notify_one();
+        outcome.map_err(|error| self.stop(&error))
     }
 
     fn apply_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
@@ -176,8 +241,8 @@ impl Batch {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = ();
-    type SnapshotBuilder = NoSnapshots;
+    type SnapshotData = Option<Staged>;
+    type SnapshotBuilder = Present;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -189,6 +254,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut batch = Batch::default();
         while let Some((entry, responder)) = entries.try_next().await? {
+            if let Payload::Normal(command) = &entry.payload
+                && Command::is_adopt(&command.0)
+            {
+                self.apply_batch(&mut batch)?;
+                let outcome = self.adopt(entry.log_id, command.0.clone()).await?;
+                if let Some(responder) = responder {
+                    responder.send(outcome);
+                }
+                continue;
+            }
             batch.push(entry, responder);
             if batch.is_full() {
                 self.apply_batch(&mut batch)?;
@@ -197,31 +272,37 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.apply_batch(&mut batch)
     }
 
-    async fn get_snapshot_builder(&mut self) -> NoSnapshots {
-        NoSnapshots
+    async fn get_snapshot_builder(&mut self) -> Present {
+        Present(self.meta())
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, (): ()) -> io::Result<()> {
-        Err(no_snapshots())
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<TypeConfig>,
+        staged: Option<Staged>,
+    ) -> io::Result<()> {
+        let staged = staged.expect("only a fetched snapshot is ahead of the machine");
+        if let Err(error) = blocking(staged.install).await {
+            let reason = format!("a snapshot cannot be installed: {}", causes(&*error));
+            return Err(self.stop(&MachineFailed { reason, source: None }));
+        }
+        self.machine.get_mut().on_installed();
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, ()>>> {
-        Ok(None)
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.applied.map(|_| Snapshot { meta: self.meta(), snapshot: None }))
     }
 }
 
-/// Refuses to build snapshots. The log is never purged, so it takes their place.
-pub struct NoSnapshots;
+/// Names the applied state as a snapshot. Its content is only read when a node fetches it.
+pub struct Present(SnapshotMetaOf<TypeConfig>);
 
-impl RaftSnapshotBuilder<TypeConfig> for NoSnapshots {
-    type SnapshotData = ();
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, ()>> {
-        Err(no_snapshots())
+impl RaftSnapshotBuilder<TypeConfig> for Present {
+    type SnapshotData = Option<Staged>;
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        Ok(Snapshot { meta: self.0.clone(), snapshot: None })
     }
-}
-
-/// Returns the error for a refused snapshot.
-pub(super) fn no_snapshots() -> io::Error {
-    let reason = "Raft snapshots are not supported: the log is never purged and takes their place";
-    io::Error::new(io::ErrorKind::Unsupported, reason)
 }

@@ -16,8 +16,9 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse};
-use openraft::type_config::alias::SnapshotOf;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -27,11 +28,12 @@ use super::healing::{Accounts, Debt};
 use super::history::{History, Witness};
 use super::identity::Identity;
 use super::link::{Dialer, Link};
-use super::machine::no_snapshots;
 use super::memory::{Forgotten, HELD_AT_BIRTH};
+use super::snapshot::Staged;
+use super::snapshot::offer::Offer;
 use super::types::{
-    AppendReply, AppendRequest, LogId, Node, Payload, RpcError, TypeConfig, Vote, VoteReply,
-    VoteRequest, index_of,
+    AppendReply, AppendRequest, LogId, Node, Payload, RpcError, Snapshot, TypeConfig, Vote,
+    VoteReply, VoteRequest, index_of,
 };
 use super::{pipeline, terms, wire};
 
@@ -61,6 +63,8 @@ pub(super) struct Factory {
     pub(super) whole: Arc<AtomicBool>,
     /// Newest log entry, according to other nodes, that lists the members without this node.
     pub(super) members_without: Arc<AtomicU64>,
+    /// Time at which a node last took an offer of a snapshot.
+    pub(super) offered_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Purpose of a connection. openraft has two conversations with each node, and each uses its own connection,
@@ -89,6 +93,7 @@ impl Factory {
             set_back: self.set_back.clone(),
             whole: Arc::clone(&self.whole),
             members_without: Arc::clone(&self.members_without),
+            offered_at: Arc::clone(&self.offered_at),
             refused: None,
             alarm: Alarm::default(),
         }
@@ -121,6 +126,7 @@ pub(super) struct Peer {
     set_back: mpsc::Sender<u64>,
     whole: Arc<AtomicBool>,
     members_without: Arc<AtomicU64>,
+    pub(super) offered_at: Arc<Mutex<Option<Instant>>>,
     /// Reason of its last refusal; `None` once it accepts something again.
     refused: Option<String>,
     alarm: Alarm,
@@ -316,7 +322,7 @@ impl Peer {
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
-    type SnapshotData = ();
+    type SnapshotData = Option<Staged>;
 
     async fn append_entries(
         &mut self,
@@ -373,12 +379,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     async fn full_snapshot(
         &mut self,
-        _: Vote,
-        _: SnapshotOf<TypeConfig, ()>,
-        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
+        vote: Vote,
+        Snapshot { meta, .. }: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        Err(Unreachable::new(&no_snapshots()).into())
+        let this = meta.last_membership.get_node(&self.identity.node().0);
+        let Some((least, this)) = meta.last_log_id.zip(this) else {
+            return Err(Unreachable::from_string("the applied members lack this node").into());
+        };
+        let offer = Offer { vote, least, address: this.raft_address.clone() };
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            vote = offer.make(self, &option) => Ok(SnapshotResponse::new(vote?)),
+        }
     }
 
     async fn transfer_leader(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::DecodeError;
-use anabranch_log::{Log, LogError, Record, RecordKind};
+use anabranch_log::{Log, LogError, Record, RecordId, RecordKind};
 use bytes::Bytes;
 
 use super::commit_mark::outcome;
@@ -12,6 +12,7 @@ use super::encoding::{
 };
 use super::formats::format_of;
 pub use super::formats::note_format;
+pub use super::purge::{last_entry, purge_through};
 use super::storage::log_id;
 use super::types::{Membership, Node, Vote, index_of};
 
@@ -32,12 +33,28 @@ pub fn committed_index(log: &Log) -> u64 {
     committed_from(log.hard_state().committed).ok().flatten().as_ref().map_or(0, index_of)
 }
 
+/// Removes the entries after `last`, which a snapshot of a later leader has overruled.
+pub async fn truncate_after(log: &Log, last: u64) -> Result<(), LogError> {
+    if log.last().is_none_or(|held| held.index <= last) {
+        return Ok(());
+    }
+    outcome(|done| log.truncate_after(Some(last), done)).await
+}
+
 /// Marks a whole log as committed, after the entries of `take_over`. All is durable when this returns.
 ///
 /// # Panics
 /// If the log is empty.
 pub async fn commit_all(log: &Log, take_over: Option<TakeOver>) -> Result<(), LogError> {
-    let last = log.last().expect("the log has its first command");
+    commit_through(log, last_entry(log).expect("the log has its first command"), take_over).await
+}
+
+/// Does the same as [`commit_all`] for a log that ends with `last`, which may be purged.
+pub async fn commit_through(
+    log: &Log,
+    last: RecordId,
+    take_over: Option<TakeOver>,
+) -> Result<(), LogError> {
     let mut vote = Vote::new(last.term, last.leader);
     let mut records = Vec::new();
     if let Some(TakeOver { id, node, command }) = take_over {

@@ -11,6 +11,7 @@ use anabranch_proto::internal::raft_server::{Raft as RaftRpc, RaftServer};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use parking_lot::{Mutex, RwLock};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::caller::{Alarm, address};
@@ -20,6 +21,8 @@ use super::history::{Diverged, Witness};
 use super::identity::{Identity, Misdirected};
 use super::link::MESSAGE_BYTES;
 use super::memory::Forgotten;
+use super::snapshot::offer::Offer;
+use super::snapshot::transfer;
 use super::types::{AppendRequest, VoteReply, VoteRequest};
 use super::{terms, wire};
 
@@ -269,6 +272,7 @@ fn stopped(error: &impl std::fmt::Display) -> Status {
 #[tonic::async_trait]
 impl RaftRpc for RaftService {
     type AppendStream = Replies;
+    type SnapshotStream = Replies;
 
     async fn append(
         &self,
@@ -299,6 +303,22 @@ impl RaftRpc for RaftService {
         let theirs = Witness::decode(frame.body.clone()).map_err(|error| undecodable(&error))?;
         history.compare(frame.from, &theirs, None).map_err(diverged)?;
         Ok(self.reply(&frame, history.witness().encode()))
+    }
+
+    async fn offer_snapshot(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+        let frame = request.into_inner();
+        let group = self.route(&frame)?;
+        group.on_offer(Offer::decode(frame.body.clone()).map_err(|error| undecodable(&error))?);
+        Ok(self.reply(&frame, Bytes::new()))
+    }
+
+    async fn snapshot(&self, request: Request<Frame>) -> Result<Response<Replies>, Status> {
+        let frame = request.into_inner();
+        let group = self.route(&frame)?;
+        let least = transfer::take_request(frame.body).map_err(|error| undecodable(&error))?;
+        let frames = group.give_snapshot(frame.from, least);
+        let frames = frames.ok_or_else(|| Status::unimplemented("this shard has no snapshots"))?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(frames))))
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

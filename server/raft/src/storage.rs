@@ -1,12 +1,11 @@
 //! Connects openraft to the shard's log: entries, vote and commit mark.
 //!
-//! openraft counts entries from 0 and the log from 1. [`index_of`] and its reverse convert between them. The
-//! log is never purged: it is the event store, and a node that is far behind, or empty, catches up by
-//! ordinary replication.
+//! openraft counts entries from 0 and the log from 1. [`index_of`] and its reverse convert between them.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
@@ -22,9 +21,10 @@ use super::encoding::{
 };
 use super::fatal::Fatal;
 use super::formats::{format_of, note_format};
-use super::machine::no_snapshots;
 use super::passage::Passages;
+use super::purge::{covered_index, last_entry, purge_through};
 use super::restore::committed_index;
+use super::snapshot::Snapshots;
 use super::types::{Entry, LeaderId, LogId, Payload, Proposal, TypeConfig, Vote, index_of};
 
 /// Bytes of entries in one message to a follower, and in one read of the log. A single entry may be larger.
@@ -40,6 +40,7 @@ const OPEN_AGAIN: Duration = Duration::from_millis(500);
 pub(super) struct Storage {
     reader: Reader,
     passages: Passages,
+    snapshots: Option<Arc<dyn Snapshots>>,
 }
 
 /// Reader of that log for openraft. Clones are cheap.
@@ -51,7 +52,11 @@ pub(super) struct Reader {
 
 impl Storage {
     pub(super) fn new(log: Log, fatal: Fatal, passages: Passages) -> Self {
-        Self { reader: Reader { log, fatal }, passages }
+        Self { reader: Reader { log, fatal }, passages, snapshots: None }
+    }
+
+    pub(super) fn with_snapshots(self, snapshots: Option<Arc<dyn Snapshots>>) -> Self {
+        Self { snapshots, ..self }
     }
 }
 
@@ -113,6 +118,8 @@ impl Reader {
                 Ok(records) => break records,
                 // The log was cut back after the range was determined. openraft accepts an early end.
                 Err(ReadError::BeyondEnd { .. }) => return Ok(Vec::new()),
+                // A task that replicates may outlive its leadership, and so miss a purge.
+                Err(ReadError::BeforeFirst { .. }) => return Ok(Vec::new()),
                 Err(error) if error.is_out_of_files() => {
                     tracing::warn!(%error, "failed to read the log; trying again until it works");
                     tokio::time::sleep(OPEN_AGAIN).await;
@@ -156,6 +163,10 @@ impl Reader {
 
 pub(super) fn log_id(RecordId { index, term, leader }: RecordId) -> LogId {
     LogId::new(LeaderId { term, node_id: leader }, index - 1)
+}
+
+pub(super) fn record_id(id: &LogId) -> RecordId {
+    RecordId { index: index_of(id), term: id.leader_id.term, leader: id.leader_id.node_id }
 }
 
 fn record(entry: Entry) -> Record {
@@ -253,8 +264,9 @@ impl RaftLogStorage<TypeConfig> for Storage {
     type LogReader = Reader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let last_log_id = self.reader.log.last().map(log_id);
-        Ok(LogState { last_purged_log_id: None, last_log_id })
+        let log = &self.reader.log;
+        let last_log_id = last_entry(log).map(log_id);
+        Ok(LogState { last_purged_log_id: log.before().map(log_id), last_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Reader {
@@ -318,8 +330,15 @@ impl RaftLogStorage<TypeConfig> for Storage {
         self.reader.wait("cut the log back", cut).await
     }
 
-    async fn purge(&mut self, _: LogId) -> io::Result<()> {
-        Err(no_snapshots())
+    async fn purge(&mut self, last: LogId) -> io::Result<()> {
+        let log = &self.reader.log;
+        let is_covered = index_of(&last) <= covered_index(log);
+        let Some(snapshots) = self.snapshots.as_ref().filter(|_| is_covered) else {
+            let why = format!("no snapshot covers entry {}", index_of(&last));
+            return Err(self.reader.stop("purge the log", &why));
+        };
+        let purged = purge_through(log, record_id(&last), snapshots.format()).await;
+        purged.map_err(|error| self.reader.stop("purge the log", &error))
     }
 }
 

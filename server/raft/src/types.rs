@@ -9,6 +9,7 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 
 use super::machine::StateMachine;
+use super::snapshot::Staged;
 
 /// Tokio, with openraft's random numbers drawn from the group's seed.
 ///
@@ -35,6 +36,8 @@ pub(super) type Membership = openraft::Membership<u64, Node>;
 pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Node>;
 pub(super) type Payload = openraft::EntryPayload<Proposal, u64, Node>;
 pub(super) type Entry = openraft::Entry<LeaderId, Payload>;
+/// Only a snapshot that this node has fetched has content.
+pub(super) type Snapshot = openraft::storage::Snapshot<LeaderId, u64, Node, Option<Staged>>;
 pub(super) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub(super) type AppendReply = openraft::raft::StreamAppendResult<TypeConfig>;
 pub(super) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;

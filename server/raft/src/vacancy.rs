@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::config::Timings;
 use super::network::{Factory, Use};
+use super::purge::last_entry;
 use super::storage::log_id;
 use super::types::{LeaderId, Membership, Raft, Vote, VoteReply, VoteRequest};
 use super::wire::TransferRequest;
@@ -147,7 +148,7 @@ impl Lookout {
         let Following { own, leader, members, .. } = following;
         let term = leader.leader_id.term.saturating_add(1);
         let vote = Vote { leader_id: LeaderId { term, node_id: *own }, committed: false };
-        let last_log_id = self.log.last().map(log_id);
+        let last_log_id = last_entry(&self.log).map(log_id);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
         let others =
             members.voter_ids().filter(|id| ![*own, leader.leader_id.node_id].contains(id));

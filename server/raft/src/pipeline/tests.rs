@@ -43,6 +43,7 @@ fn absurd_vote() -> Vote {
 #[tonic::async_trait]
 impl Raft for Endless {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
+    type SnapshotStream = Self::AppendStream;
 
     async fn append(
         &self,
@@ -64,6 +65,12 @@ impl Raft for Endless {
     }
     async fn compare(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("as in earlier releases"))
+    }
+    async fn offer_snapshot(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
+        Err(Status::unimplemented("only appends and votes"))
+    }
+    async fn snapshot(&self, _: Request<Frame>) -> Result<Response<Self::SnapshotStream>, Status> {
+        Err(Status::unimplemented("only appends and votes"))
     }
     async fn transfer_leader(&self, _: Request<Frame>) -> Result<Response<Frame>, Status> {
         Err(Status::unimplemented("only appends and votes"))
@@ -96,6 +103,7 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
         set_back: mpsc::channel(1).0,
         accounts: Default::default(),
         members_without: Default::default(),
+        offered_at: Default::default(),
     };
     let node = Node { raft_address: address, api_address: String::new() };
     factory.peer(2, &node, Use::Replication)

@@ -182,12 +182,12 @@ async fn entries_are_read_later_when_too_many_files_are_open() {
 }
 
 #[tokio::test]
-async fn the_log_is_never_purged() {
+async fn the_log_is_not_purged_without_a_snapshot() {
     let (mut storage, mut writer) = open(&MemoryDisk::new(6));
     drop(append(&mut storage, vec![command(0)]).await);
     while writer.step() {}
     let refused = storage.purge(command(0).log_id).await.unwrap_err();
-    assert_eq!(refused.kind(), io::ErrorKind::Unsupported);
+    assert_eq!(refused.to_string(), "failed to purge the log: no snapshot covers entry 1");
     let mut reader = storage.get_log_reader().await;
     assert_eq!(reader.try_get_log_entries(..).await.unwrap().len(), 1);
 }
