@@ -6,7 +6,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anabranch_core::ShardId;
+use anabranch_core::{Format, ShardId};
+use anabranch_log::store::{Snapshot, StoreError};
 use anabranch_log::{Log, RecordId};
 
 use super::{
@@ -16,7 +17,7 @@ use crate::config::ValidConfig;
 use crate::env::Seeds;
 use crate::identity::DataFolder;
 use crate::keys::at_rest::AtRest;
-use crate::raft::restore::{commit_all, committed_index};
+use crate::raft::restore::{commit_through, committed_index, purge_through};
 
 /// Reason why a region was not recovered.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +38,9 @@ pub enum RecoverError {
     /// The log is damaged.
     #[error("failed to open the log")]
     Open(#[from] anabranch_log::OpenError),
+    /// The snapshot that the log continues is damaged.
+    #[error("failed to read the snapshot")]
+    Snapshot(#[from] StoreError),
     /// The log cannot be continued.
     #[error(transparent)]
     Log(#[from] RestoreError),
@@ -80,10 +84,18 @@ impl Survivor {
             folder.incarnation(shard).map_err(StartError::from)?.ok_or_else(no_log)?;
             let mut options = shard_config(&config, shard);
             options.log.archive.clone_from(&archive);
+            let snapshot = Snapshot::find(&*disk, &options.dir, options.log.log_id)?;
             let (log, writer, _) = Log::open(disk.clone(), &options.dir.join("log"), options.log)?;
             storage.drive(writer).map_err(RestoreError::from)?;
             log.refuse_when_full();
-            let last = log.last().ok_or_else(no_log)?;
+            if let Some(snapshot) = &snapshot {
+                snapshot.base(&*disk)?;
+                // A crash may have left the older log. The next start notes the snapshot's format.
+                purge_through(&log, snapshot.last, Format::BASE)
+                    .await
+                    .map_err(RestoreError::from)?;
+            }
+            let last = log.last().or(snapshot.map(|it| it.last)).ok_or_else(no_log)?;
             let unconfirmed = last.index.saturating_sub(committed_index(&log));
             logs.push((log, LogEnd { last, unconfirmed }));
         }
@@ -103,10 +115,10 @@ impl Survivor {
     /// With [`Scope::Node`], which begins no new incarnation.
     pub async fn recover(self, scope: Scope) -> Result<(), RecoverError> {
         scope.check_peers(&self.config)?;
-        for (log, _) in &self.logs {
+        for (log, end) in &self.logs {
             let take_over = scope.take_over(&self.config, &*self.seeds);
             assert!(take_over.is_some(), "only a region or an installation is recovered");
-            commit_all(log, take_over).await.map_err(RestoreError::from)?;
+            commit_through(log, end.last, take_over).await.map_err(RestoreError::from)?;
         }
         Ok(())
     }

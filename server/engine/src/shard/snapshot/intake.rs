@@ -1,0 +1,132 @@
+//! Writes a snapshot stream beside the files in use, and checks that its parts belong together.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anabranch_core::{Command, Stamp};
+use anabranch_log::RecordId;
+use anabranch_log::disk::Disk;
+use anabranch_log::store::{SnapshotWriter, Store, StoreError};
+use anabranch_raft::Resume;
+use bytes::Bytes;
+
+use super::{Chunk, SnapshotError, require};
+use crate::shard::{Arrival, Arrived, Base, ShardConfig};
+
+/// A stream that is coming in. Dropping it removes its files.
+pub(super) struct Intake {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    log_id: [u8; 16],
+    /// Number of the next chunk.
+    number: u64,
+    stage: Stage,
+    writer: SnapshotWriter,
+}
+
+/// The chunks that may come next.
+enum Stage {
+    Begin,
+    State { held: Vec<u8>, total: u64 },
+    Content(Box<Arrival>),
+    Ended(Box<Arrived>),
+    Failed,
+}
+
+/// The checked events of a snapshot. They are not in use yet.
+pub(super) struct Kept {
+    writer: SnapshotWriter,
+    pub(super) resume: Resume,
+    pub(super) last: RecordId,
+    stamp: Stamp,
+}
+
+impl Intake {
+    pub(super) fn begin(
+        disk: Arc<dyn Disk>,
+        config: &ShardConfig,
+        store: &Store,
+    ) -> Result<Self, SnapshotError> {
+        Ok(Self {
+            disk,
+            dir: config.dir.clone(),
+            log_id: config.log.log_id,
+            number: 0,
+            stage: Stage::Begin,
+            writer: store.begin_snapshot()?,
+        })
+    }
+
+    /// Stores the next chunk, and shows its commands to `see`. After an error, all further calls fail.
+    pub(super) fn push(
+        &mut self,
+        chunk: Bytes,
+        see: impl Fn(&Command),
+    ) -> Result<(), SnapshotError> {
+        let stage = std::mem::replace(&mut self.stage, Stage::Failed);
+        let (number, chunk) = Chunk::decode(chunk)?;
+        require(number == self.number, "a chunk is missing or repeated")?;
+        self.number += 1;
+        self.stage = match (stage, chunk) {
+            (Stage::Begin, Chunk::Begin { state_bytes }) => {
+                Stage::State { held: Vec::new(), total: state_bytes }
+            }
+            (Stage::State { mut held, total }, Chunk::State(bytes)) => {
+                held.extend_from_slice(&bytes);
+                self.after_state(held, total)?
+            }
+            (Stage::Content(mut arrival), Chunk::Heads(heads)) => {
+                heads.iter().try_for_each(|(name, head)| arrival.push_head(name, head))?;
+                Stage::Content(arrival)
+            }
+            (stage @ Stage::Content(_), Chunk::Commands(commands)) => {
+                for command in &commands {
+                    self.writer.push(command)?;
+                    see(command);
+                }
+                stage
+            }
+            (Stage::Content(arrival), Chunk::End) => Stage::Ended(Box::new(arrival.finish()?)),
+            _ => return Err(SnapshotError::Invalid { what: "its chunks are out of order" }),
+        };
+        Ok(())
+    }
+
+    fn after_state(&self, held: Vec<u8>, total: u64) -> Result<Stage, SnapshotError> {
+        if (held.len() as u64) < total {
+            return Ok(Stage::State { held, total });
+        }
+        require(held.len() as u64 == total, "its state is larger than announced")?;
+        let base = Base::decode(held.into())?;
+        let arrival = Arrival::begin(Arc::clone(&self.disk), &self.dir, self.log_id, base)?;
+        Ok(Stage::Content(Box::new(arrival)))
+    }
+
+    /// Checks that the events are those of the state. `edit` may then change the state.
+    pub(super) fn finish(
+        self,
+        edit: impl FnOnce(&mut Arrived) -> Result<(), SnapshotError>,
+    ) -> Result<(Arrived, Kept), SnapshotError> {
+        let Stage::Ended(mut arrived) = self.stage else {
+            return Err(SnapshotError::Invalid { what: "its end is missing" });
+        };
+        let region = arrived.region();
+        let events = self.writer.frontier();
+        let fit = events.next_position == region.position()
+            && events.held() == *region.frontier()
+            && events.stamp <= region.last_stamp()
+            && region.heads().all(|(origin, head)| events.head(origin).chain == head.chain);
+        require(fit, "its events do not fit its state")?;
+        edit(&mut arrived)?;
+        let resume = Resume { index: arrived.base().entry, bytes: arrived.base().resume.clone() };
+        let stamp = arrived.region().last_stamp();
+        Ok((*arrived, Kept { writer: self.writer, last: resume.entry()?, resume, stamp }))
+    }
+}
+
+impl Kept {
+    /// Puts the events and their base in use, durably.
+    pub(super) fn commit(self, base: Bytes) -> Result<(), StoreError> {
+        self.writer.finish_install(self.last, self.stamp, &[base])?.commit().map(drop)
+    }
+}

@@ -1,0 +1,54 @@
+//! Gives Raft the snapshots of a running shard.
+
+use std::sync::Arc;
+
+use anabranch_base::keys::{Keys, names_in};
+use anabranch_core::region::Region;
+use anabranch_core::{Command, Format};
+use anabranch_raft::{
+    Resume, SnapshotFailed, SnapshotPart, SnapshotParts, SnapshotSink, Snapshots, Staged,
+};
+use bytes::Bytes;
+
+use super::{Chunk, Sink, Source};
+use crate::shard::machine::Checkpointer;
+
+impl Snapshots for Checkpointer {
+    fn source(&self) -> Result<(Resume, SnapshotParts), SnapshotFailed> {
+        let mut source = Source::of(self)?;
+        let resume = source.resume.clone();
+        let keys = self.state.keys().cloned();
+        let parts = std::iter::from_fn(move || source.next_chunk()).map(move |next| {
+            let (number, chunk) = next?;
+            Ok(SnapshotPart { chunk: chunk.encode(number), keys: wrapped(keys.as_deref(), &chunk) })
+        });
+        Ok((resume, Box::new(parts)))
+    }
+
+    fn sink(self: Arc<Self>) -> Result<Box<dyn SnapshotSink>, SnapshotFailed> {
+        Ok(Box::new(Sink::new(&self)?))
+    }
+
+    fn format(&self) -> Format {
+        self.state.region(Region::format)
+    }
+}
+
+/// Returns the keys and graves of the payloads in a chunk.
+fn wrapped(keys: Option<&Keys>, chunk: &Chunk) -> Bytes {
+    let (Some(keys), Chunk::Commands(commands)) = (keys, chunk) else { return Bytes::new() };
+    let bundles = commands.iter().flat_map(Command::bundles);
+    keys.wrapped(&bundles.flat_map(|placed| names_in(&placed.bundle)).collect(), 0)
+}
+
+impl SnapshotSink for Sink {
+    fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotFailed> {
+        Ok(Self::push(self, chunk)?)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged, SnapshotFailed> {
+        let received = self.finish_with(|_, _| Ok(()))?;
+        let resume = received.kept.resume.clone();
+        Ok(Staged { resume, install: Box::new(|| Ok(received.install()?)) })
+    }
+}
