@@ -11,6 +11,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -33,6 +34,15 @@ pub(super) enum Unreadable {
     Io(#[from] io::Error),
     #[error(transparent)]
     Damaged(#[from] DecodeError),
+}
+
+impl From<Unreadable> for io::Error {
+    fn from(reason: Unreadable) -> Self {
+        match reason {
+            Unreadable::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => error,
+            damage => Self::new(io::ErrorKind::InvalidData, damage),
+        }
+    }
 }
 
 /// Maker of the checksums of one file.
@@ -59,6 +69,7 @@ struct Section {
 
 /// Heads of the streams with an event in `positions`, as they were at the end of these.
 pub(super) struct HeadFile {
+    pub(super) series: u64,
     pub(super) positions: Range<u64>,
     pub(super) bytes: u64,
     pub(super) is_damaged: AtomicBool,
@@ -73,8 +84,10 @@ pub(super) struct HeadFile {
 
 impl HeadFile {
     pub(super) fn open(shared: &Arc<Shared>, positions: Range<u64>) -> Result<Self, Unreadable> {
-        let file = shared.disk.open(&shared.path(&positions), OpenMode::Read)?;
+        let series = shared.newest_pin().series;
+        let file = shared.disk.open(&shared.path(series, &positions), OpenMode::Read)?;
         let mut opened = Self {
+            series,
             bytes: file.len()?,
             is_damaged: AtomicBool::new(false),
             shared: Arc::clone(shared),
@@ -95,6 +108,24 @@ impl HeadFile {
             opened.sections.push(Section { last: top.name[..].into(), filter, directory });
         }
         Ok(opened)
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        self.shared.path(self.series, &self.positions)
+    }
+
+    /// Reads every block from the disk.
+    pub(super) fn check(&self) -> Result<(), Unreadable> {
+        let fresh = Self::open(&self.shared, self.positions.clone())?;
+        for section in &fresh.sections {
+            fresh.read(&section.filter)?;
+            let directory = fresh.read(&section.directory)?;
+            let mut directory = BlockReader::new(&directory);
+            while let Some(mut leaf) = directory.next_from(&[])? {
+                fresh.read(&extent(&mut leaf)?)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn find(&self, name: &[u8], hash: u64) -> Result<Option<StoredHead>, Unreadable> {
@@ -128,8 +159,8 @@ impl HeadFile {
     }
 
     pub(super) fn note_damage(&self, reason: &Unreadable) {
-        if !self.is_damaged.swap(true, Relaxed) {
-            let path = self.shared.path(&self.positions);
+        if !self.is_damaged.swap(true, Relaxed) && !self.shared.is_pinned(self) {
+            let path = self.path();
             tracing::warn!(?path, %reason, "a file of stream heads is damaged; it is being rebuilt from the log");
         }
     }

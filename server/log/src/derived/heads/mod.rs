@@ -1,10 +1,12 @@
 //! Stream heads that do not fit in memory, in immutable files sorted by name (ADR 0039).
 //!
 //! The file `<start>-<end>.heads` has the streams with an event at these positions. So it is a function of the log, and
-//! there is no manifest: a checkpoint needs any files that lead from position 0 to its own.
+//! there is no manifest: a checkpoint needs any files that lead from position 0 to its own. The files of a base are
+//! [pinned](Pin).
 
 mod block;
 mod file;
+mod pin;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -26,7 +28,9 @@ use crate::cache::ClockCache;
 use crate::disk::{Disk, OpenMode};
 use crate::store::Store;
 use file::{Checks, HeadFile};
+pub use pin::{NewSeries, Pin};
 use read::FileList;
+use write::HeadWriter;
 
 /// Blocks by file and offset.
 type Cache = ClockCache<(u64, u64), Bytes>;
@@ -75,17 +79,26 @@ struct Shared {
     opened: AtomicU64,
     blocks_read: AtomicU64,
     failure: OnceLock<String>,
+    /// Pins of the bases that a start may find, the newest last. No merge crosses them.
+    pins: Mutex<Vec<Pin>>,
 }
 
 impl Shared {
-    fn path(&self, Range { start, end }: &Range<u64>) -> PathBuf {
-        self.options.dir.join(format!("{start:020}-{end:020}.heads"))
+    fn path(&self, series: u64, positions: &Range<u64>) -> PathBuf {
+        self.options.dir.join(file_name(series, positions))
     }
 }
 
-fn positions_of(name: &str) -> Option<Range<u64>> {
-    let (start, end) = name.strip_suffix(".heads")?.split_once('-')?;
-    Some(start.parse().ok()?..end.parse().ok()?)
+fn file_name(series: u64, Range { start, end }: &Range<u64>) -> String {
+    match series {
+        0 => format!("{start:020}-{end:020}.heads"),
+        _ => format!("{start:020}-{end:020}.{series}.heads"),
+    }
+}
+
+fn positions_of(series: u64, name: &str) -> Option<Range<u64>> {
+    let (start, end) = name.split_once('.')?.0.split_once('-')?;
+    Some(start.parse().ok()?..end.parse().ok()?).filter(|found| file_name(series, found) == name)
 }
 
 /// The files of one shard. One thread may [`add`](Self::add) while one other calls [`tidy`](Self::tidy).
@@ -110,6 +123,7 @@ impl HeadFiles {
             opened: AtomicU64::new(0),
             blocks_read: AtomicU64::new(0),
             failure: OnceLock::new(),
+            pins: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -120,32 +134,53 @@ impl HeadFiles {
         }
     }
 
-    /// Opens the files of a checkpoint at position `end`, and removes all others.
+    /// Opens the files of a checkpoint at position `end`, and removes all others. With a base, call
+    /// [`based`](Self::based) first.
     ///
     /// # Errors
-    /// A file is missing or unreadable. Resume at 0 then, which never fails.
+    /// A file is unreadable; `InvalidData` if it is missing or damaged. Resume at the base then, or else at 0.
     pub fn resume(&self, end: u64) -> io::Result<()> {
         let Shared { disk, options, .. } = &*self.shared;
-        let names = disk.list(&options.dir).unwrap_or_default();
+        let Pin { series, position: pinned } = self.shared.newest_pin();
+        let missing = |start| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("no file of stream heads begins at position {start}"),
+            )
+        };
+        if end < pinned {
+            return Err(io::Error::other("the checkpoint is older than the base"));
+        }
+        let names = match disk.list(&options.dir) {
+            Err(error) if end > 0 && error.kind() != io::ErrorKind::NotFound => return Err(error),
+            listed => listed.unwrap_or_default(),
+        };
         let mut files = Vec::new();
         let mut start = 0;
         while start < end {
             // After a crash, a merged file may stand beside its sources. It sorts last.
-            let mut all = names.iter().filter_map(|name| positions_of(name));
+            let mut all = names.iter().filter_map(|name| positions_of(series, name));
             let next =
                 all.rfind(|next| next.start == start && (start + 1..=end).contains(&next.end));
-            let next = next
-                .ok_or_else(|| io::Error::other(format!("no file begins at position {start}")))?;
+            let next = next.ok_or_else(|| missing(start))?;
             start = next.end;
             files.push(self.open(next)?);
         }
+        if names.iter().any(|name| name == pin::SUSPECT) {
+            files
+                .iter()
+                .filter(|file| self.shared.is_pinned(file))
+                .try_for_each(|file| file.check())?;
+        }
         let is_used = |name: &str| {
-            positions_of(name).is_some_and(|of| files.iter().any(|file| file.positions == of))
+            positions_of(series, name)
+                .is_some_and(|of| files.iter().any(|file| file.positions == of))
         };
         self.remove(
             names.iter().filter(|name| !is_used(name)).map(|name| options.dir.join(name)).collect(),
         );
-        *self.checkpoints.lock() = [files.last().map_or(0, |last| last.positions.start), end];
+        *self.checkpoints.lock() =
+            [files.last().map_or(0, |last| last.positions.start).max(pinned), end];
         *self.files.lock() = files;
         Ok(())
     }
@@ -160,7 +195,7 @@ impl HeadFiles {
     /// # Errors
     /// The disk failed or is full. The list of files is unchanged.
     pub fn add(&self, listing: &Listing) -> io::Result<()> {
-        let start = self.list().end();
+        let start = self.end();
         if start < listing.position() {
             let file =
                 self.write(start..listing.position(), listing.changes_since(start), &|| Ok(()))?;
@@ -171,7 +206,7 @@ impl HeadFiles {
 
     /// Notes that a checkpoint at the end of the last file is durable.
     pub fn checkpointed(&self) {
-        let end = self.list().end();
+        let end = self.end();
         let mut kept = self.checkpoints.lock();
         *kept = [kept[1], end];
     }
@@ -187,9 +222,13 @@ impl HeadFiles {
         if let Some(nth) = files.iter().position(|file| file.is_damaged.load(Relaxed)) {
             return Some(nth..nth + 1);
         }
-        let kept = *self.checkpoints.lock();
-        let [older, newer] = kept.map(|at| files.partition_point(|file| file.positions.end <= at));
-        [newer..files.len(), older..newer, 0..older].into_iter().find_map(|Range { start, end }| {
+        let mut kept = vec![0, u64::MAX];
+        kept.extend(*self.checkpoints.lock());
+        kept.extend(self.shared.pins.lock().iter().map(|pin| pin.position));
+        kept.sort_unstable();
+        kept.windows(2).rev().find_map(|pair| {
+            let [start, end] =
+                [pair[0], pair[1]].map(|at| files.partition_point(|file| file.positions.end <= at));
             let later = |nth: usize| files[nth + 1..end].iter().map(|file| file.bytes).sum::<u64>();
             (start..end).find(|nth| files[*nth].bytes <= later(*nth)).map(|first| first..end)
         })
@@ -224,7 +263,7 @@ impl HeadFiles {
         self.repairs.fetch_add(damaged.count() as u64, Relaxed);
         if old.len() > 1 {
             self.merges.fetch_add(1, Relaxed);
-            self.remove(old.iter().map(|file| self.shared.path(&file.positions)).collect());
+            self.remove(old.iter().map(|file| file.path()).collect());
         }
         Ok(())
     }
@@ -247,27 +286,33 @@ impl HeadFiles {
         }
     }
 
+    fn end(&self) -> u64 {
+        self.list().end()
+    }
+
     fn list(&self) -> FileList {
         FileList { shared: Arc::clone(&self.shared), files: self.files.lock().clone() }
     }
 
     fn open(&self, positions: Range<u64>) -> io::Result<Arc<HeadFile>> {
-        HeadFile::open(&self.shared, positions).map(Arc::new).map_err(io::Error::other)
+        Ok(Arc::new(HeadFile::open(&self.shared, positions)?))
     }
 
     /// Writes a file. It gets its name once it is durable, and `check_whole` agrees that the heads did not end early.
     fn write(
         &self,
         positions: Range<u64>,
-        heads: SortedHeads<'_>,
+        mut heads: SortedHeads<'_>,
         check_whole: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<Arc<HeadFile>> {
         let Shared { disk, options, .. } = &*self.shared;
-        let path = self.shared.path(&positions);
+        let path = self.shared.path(self.shared.newest_pin().series, &positions);
         let begun = path.with_extension("new");
         disk.create_dir(&options.dir)?;
         let written = disk.open(&begun, OpenMode::CreateNew).and_then(|file| {
-            write::write(&*file, Checks::new(&options.log_id, &positions), heads)?;
+            let mut writer = HeadWriter::new(file, Checks::new(&options.log_id, &positions));
+            heads.try_for_each(|(name, head)| writer.push(&name, &head))?;
+            writer.finish()?;
             check_whole()?;
             disk.rename(&begun, &path)
         });

@@ -17,6 +17,15 @@ use crate::store::{PlacedEvent, StoreError};
 const READ_EVENTS: usize = 4096;
 const READ_BYTES: usize = 1024 * 1024;
 
+/// Reason why the log cannot stand in for a file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Lost {
+    #[error(transparent)]
+    Log(#[from] StoreError),
+    #[error("{0}")]
+    Purged(String),
+}
+
 /// Files that cover the positions from 0 on, the oldest first.
 #[derive(Clone)]
 pub(super) struct FileList {
@@ -26,7 +35,7 @@ pub(super) struct FileList {
 
 impl FileList {
     /// Looks a stream up in the first `count` files.
-    fn find_in(&self, count: usize, stream: &str) -> Result<Option<StoredHead>, StoreError> {
+    fn find_in(&self, count: usize, stream: &str) -> Result<Option<StoredHead>, Lost> {
         let hash = xxh3_64(stream.as_bytes());
         for (nth, file) in self.files[..count].iter().enumerate().rev() {
             match file.find(stream.as_bytes(), hash) {
@@ -35,15 +44,26 @@ impl FileList {
                 Err(_) if planted::is(Bug::DamagedHeadIsNoStream) => {}
                 Err(reason) => {
                     file.note_damage(&reason);
-                    return self.replay_stream(nth, stream);
+                    return self.unless_pinned(file, || self.replay_stream(nth, stream));
                 }
             }
         }
         Ok(None)
     }
 
+    /// Replays the events of a file, unless some are purged before that has ended.
+    fn unless_pinned<T>(
+        &self,
+        file: &HeadFile,
+        replay: impl FnOnce() -> Result<T, Lost>,
+    ) -> Result<T, Lost> {
+        let is_whole = || !self.shared.is_pinned(file);
+        let replayed = is_whole().then(replay).filter(|_| is_whole());
+        replayed.unwrap_or_else(|| Err(Lost::Purged(self.shared.lose(file))))
+    }
+
     /// Computes the head at the end of file `nth`, from the older files and the events of the stream.
-    fn replay_stream(&self, nth: usize, stream: &str) -> Result<Option<StoredHead>, StoreError> {
+    fn replay_stream(&self, nth: usize, stream: &str) -> Result<Option<StoredHead>, Lost> {
         let mut found = self.find_in(nth, stream)?;
         loop {
             let next = found.map_or(0, |found| found.head.next_revision);
@@ -58,7 +78,7 @@ impl FileList {
     }
 
     /// Computes the first selected heads of file `nth`, in one pass over the events that it covers.
-    fn replay_page(&self, nth: usize, select: &Select) -> Result<Page, StoreError> {
+    fn replay_page(&self, nth: usize, select: &Select) -> Result<Page, Lost> {
         let most = (self.shared.options.cache_bytes / 256).max(64);
         let Range { start: mut next, end } = self.files[nth].positions;
         let mut names = select.clone();
@@ -95,7 +115,7 @@ impl FileList {
         &'a self,
         nth: usize,
         select: &Select,
-        failed: impl Fn(StoreError) + 'a,
+        failed: impl Fn(Lost) + 'a,
     ) -> SortedHeads<'a> {
         let file = &self.files[nth];
         let mut rest = (select.grown_since < file.positions.end).then(|| select.clone());
@@ -103,7 +123,7 @@ impl FileList {
             let mut select = rest.take()?;
             let page = file.page(&select).or_else(|reason| {
                 file.note_damage(&reason);
-                self.replay_page(nth, &select)
+                self.unless_pinned(file, || self.replay_page(nth, &select))
             });
             let page = page.map_err(&failed).ok()?;
             if let Some(last) = page.more_after {
@@ -116,7 +136,7 @@ impl FileList {
     }
 
     /// Ends the calling task, because any answer could be wrong. The owner of the files then stops the shard.
-    fn give_up(&self, error: StoreError) -> ! {
+    fn give_up(&self, error: Lost) -> ! {
         let causes =
             std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
         let causes = Vec::from_iter(causes.map(ToString::to_string)).join(": ");

@@ -211,3 +211,59 @@ fn both_checkpoints_survive_an_interrupted_merge_and_a_crash() {
         }
     }
 }
+
+#[test]
+fn a_base_keeps_its_heads_through_merges_and_later_checkpoints() {
+    let mut twins = Twins::with([0..5, 3..9]);
+    let based = twins.whole.listing();
+    let pin = twins.files.pin();
+    twins.files.based(pin);
+    for round in 1..6 {
+        twins.append(0..round * 20);
+        twins.save().and_then(|()| twins.tidy()).unwrap();
+    }
+    twins.disk.crash();
+    let files = files_on(&twins.disk, &twins.store, 0);
+    files.based(pin);
+    assert!(files.resume(0).is_err(), "an older checkpoint would remove them");
+    files.resume(pin.position).unwrap();
+    assert!(files.stored().scan(&Select::within("")).eq(based.changes_since(0)));
+}
+
+#[test]
+fn damage_is_repaired_before_a_pin_and_stops_the_next_start_after_it() {
+    let mut twins = Twins::with([0..9, 8..10]);
+    twins.disk.flip_bit(&twins.paths()[0], 0);
+    assert!(!twins.files.check_unpinned());
+    twins.tidy().unwrap();
+    assert!(twins.files.check_unpinned());
+    let pin = twins.files.pin();
+    twins.disk.flip_bit(&twins.paths()[0], 0);
+    assert!(catch_unwind(AssertUnwindSafe(|| twins.spilled.stream(&name(1)))).is_err());
+    assert!(twins.files.failure().unwrap().contains("purged"));
+    twins.disk.crash();
+    let files = files_on(&twins.disk, &twins.store, 0);
+    files.based(pin);
+    assert_eq!(files.resume(pin.position).unwrap_err().kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn received_heads_count_only_once_a_base_names_them() {
+    for is_switched in [false, true] {
+        let own = Twins::with([0..5, 5..9]);
+        let other = Twins::with([10..15, 15..19]).whole.listing();
+        let mut new =
+            NewSeries::begin(Arc::new(own.disk.clone()), "heads".into(), LOG_ID, 9).unwrap();
+        other.changes_since(0).for_each(|(name, head)| new.push(&name, &head).unwrap());
+        new.finish().unwrap();
+        let pin = new.keep();
+        own.disk.crash();
+        let (pin, expected) =
+            if is_switched { (pin, other) } else { (Pin::default(), own.whole.listing()) };
+        let files = files_on(&own.disk, &own.store, 0);
+        files.based(pin);
+        files.resume(9).unwrap();
+        assert!(files.stored().scan(&Select::within("")).eq(expected.changes_since(0)));
+        assert_eq!(own.paths().len() as u64, files.counts().files);
+    }
+}
