@@ -528,6 +528,10 @@ async fn open_shards(
     let archive = open_archive(config, &*parts.storage)?;
     let mut shards = BTreeMap::new();
     for id in (0..config.shards).map(ShardId) {
+        // `check_life` reports a record that cannot be read.
+        if let Ok(Some(recorded)) = folder.incarnation(id) {
+            parts.identity.note_recorded(id, recorded);
+        }
         let mut config = shard_config(config, id);
         config.log.archive.clone_from(&archive);
         let opened = Shard::open(config, parts.clone()).await;
@@ -596,6 +600,9 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         memory: config.memory_of_a_shard(),
         archive_after: config.archive.as_ref().map(|archive| archive.after.0),
         compact_every: config.log.compact_every.0,
+        purge_after: config.log.purge.then_some(config.log.purge_after.0),
+        data_dir: config.data_dir.clone(),
+        nodes: config.voters.clone(),
         log,
     }
 }

@@ -202,6 +202,21 @@ pub struct Log {
     pub reserve_size: Size,
     /// Pause between two searches for deleted events on the disk.
     pub compact_every: Span,
+    /// True if deleted history is removed wholly.
+    #[serde(skip_serializing_if = "bool::clone")]
+    pub purge: bool,
+    /// Age below which entries are not purged.
+    #[serde(skip_serializing_if = "Log::is_usual_purge_after")]
+    pub purge_after: Span,
+}
+
+impl Log {
+    const PURGE_AFTER: Span = Span::millis(2 * 86_400_000);
+
+    /// A written file omits the default, so that release 0.2.0 reads it.
+    fn is_usual_purge_after(after: &Span) -> bool {
+        *after == Self::PURGE_AFTER
+    }
 }
 
 /// Object store for old segments.
@@ -345,6 +360,8 @@ impl Config {
             compress: true,
             reserve_size: Size::mib(8),
             compact_every: Span::millis(600_000),
+            purge: true,
+            purge_after: Log::PURGE_AFTER,
         },
         archive: None,
         limits: RequestLimits {

@@ -175,6 +175,13 @@ impl Page {
     pub(super) fn deleted_bytes(&mut self, bytes: u64) {
         self.gauge("log_deleted_bytes", "Deleted events that compaction has found in the log, and has yet to free", [([], bytes)])
     }
+    pub(super) fn snapshot_bytes(&mut self, bytes: u64) {
+        self.gauge("log_snapshot_bytes", "Part of the log that has outlived a purge", [([], bytes)])
+    }
+    pub(super) fn purges(&mut self, tally: &Tally) {
+        self.counter("log_purges", "Times that this node has purged its log", [([], tally.purges())]);
+        self.counter("snapshots_installed", "Snapshots that have replaced the state of this node while it ran", [([], tally.snapshots_installed())])
+    }
     pub(super) fn disk_free(&mut self, bytes: Option<u64>) {
         self.gauge("disk_free_bytes", "Free space on the disk with the data folder of this node", bytes.map(|bytes| ([], bytes)))
     }

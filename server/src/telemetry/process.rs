@@ -1,7 +1,5 @@
 //! Figures that the operating system knows of this process. Other systems than Linux show none.
 
-use std::path::Path;
-
 use rustix::process::{Resource, getrlimit};
 
 /// Ticks a second in `/proc`, on every platform that a node is built for.
@@ -48,15 +46,10 @@ impl Process {
     }
 }
 
-/// Returns the free bytes that this process may use on the disk with `folder`.
-pub(super) fn disk_free(folder: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
-    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+    use crate::env::{RealStorage, Storage};
 
     #[test]
     fn the_figures_of_this_process_are_plausible() {
@@ -67,6 +60,6 @@ mod tests {
             && (3..=process.files_max).contains(&process.files)
             && process.started_unix_s > year_2020;
         assert!(plausible, "{process:?}");
-        assert!(disk_free(Path::new("/")).unwrap() > 0);
+        assert!(RealStorage.free_bytes("/".as_ref()).unwrap() > 0);
     }
 }

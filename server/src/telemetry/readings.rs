@@ -15,9 +15,9 @@ use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 
 use super::metrics::Page;
-use super::process::{self, Process};
+use super::process::Process;
 use crate::api::Api;
-use crate::env::{Clock, blocking};
+use crate::env::{Clock, RealStorage, Storage, blocking};
 use crate::raft::Identity;
 use crate::shard::Shard;
 use crate::views::read::groups::Lag;
@@ -145,7 +145,7 @@ impl Collector for Readings {
         page.access_refused(gateway.access_refused());
         page.access_time_left(gateway.time_left_for_users());
         page.quotas(&gateway.quotas());
-        page.disk_free(process::disk_free(&self.0.data_dir));
+        page.disk_free(RealStorage.free_bytes(&self.0.data_dir));
         for shard in shards.iter() {
             page.shard = (shards.count() > 1).then(|| shard.id());
             self.shard(&mut page, shard);
@@ -170,8 +170,9 @@ impl Readings {
         let waits_for = |region: &str| status.blocked_by.iter().any(|waited| waited == region);
         let regions = status.regions.iter().map(|region| &region.region);
         page.global_order_waits_for(regions.map(|name| (name.clone(), waits_for(name))));
-        page.conflicts(status.conflicts);
-        page.concurrent_pairs(status.concurrent_pairs);
+        let purged = shard.conflicts().purged();
+        page.conflicts(status.conflicts + purged.conflicts);
+        page.concurrent_pairs(status.concurrent_pairs + purged.pairs);
         self.groups(page, shard, leads);
         page.leader(leads);
         page.elections(status.term);
@@ -181,6 +182,8 @@ impl Readings {
         );
         page.log_bytes(status.log_bytes);
         page.deleted_bytes(status.deleted_bytes);
+        page.purges(tally);
+        page.snapshot_bytes(shard.state().store().kept_bytes());
         let heads = shard.state().head_counts();
         page.heads_bytes(heads.bytes);
         page.heads_blocks_read(heads.blocks_read);

@@ -132,6 +132,9 @@ impl World {
             drift_max: Duration::from_millis(500),
             archive_after: None,
             compact_every: Duration::from_secs(600),
+            purge_after: None,
+            data_dir: Default::default(),
+            nodes: Default::default(),
             memory: Default::default(),
             remembered: anabranch_core::region::REMEMBERED_BYTES,
             // Small, so that a test has sealed segments and index files.

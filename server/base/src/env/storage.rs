@@ -32,6 +32,11 @@ pub trait Storage: Send + Sync + 'static {
     /// The address or the options are wrong.
     fn archive(&self, address: &str) -> io::Result<Arc<dyn Archive>>;
 
+    /// Returns the free bytes on the disk with a data folder, if they are known.
+    fn free_bytes(&self, _data_dir: &Path) -> Option<u64> {
+        None
+    }
+
     /// Drives a log's writer until the log is closed.
     ///
     /// # Errors
@@ -55,6 +60,11 @@ impl Storage for RealStorage {
     }
     fn archive(&self, address: &str) -> io::Result<Arc<dyn Archive>> {
         Ok(Arc::new(anabranch_backup::RealArchive::open(address)?))
+    }
+
+    fn free_bytes(&self, data_dir: &Path) -> Option<u64> {
+        let disk = rustix::fs::statvfs(data_dir).ok()?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     fn drive(&self, writer: Writer) -> io::Result<()> {

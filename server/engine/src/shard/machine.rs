@@ -1,8 +1,10 @@
 //! State machine that Raft applies committed commands to, and its checkpoints.
 
+mod bases;
 mod heads;
 
 use std::error::Error;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -11,15 +13,20 @@ use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::order::Mark;
 use anabranch_core::region::{Outcome, Region};
 use anabranch_core::{Command, ShardId};
-use anabranch_log::derived::Checkpoints;
+use anabranch_log::Log;
 use anabranch_log::derived::heads::HeadFiles;
+use anabranch_log::derived::{CheckpointError, Checkpoints};
 use anabranch_log::store::Sealing;
-use anabranch_raft::{Identity, Machine, MachineFailed, Resume};
+use anabranch_raft::{Identity, Machine, MachineFailed, Resume, Snapshots};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
+use super::adopt::Adoption;
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
+use super::{ShardConfig, ShardParts};
+pub(super) use bases::{forget_derived, renew_states};
 use heads::Heads;
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
@@ -34,8 +41,7 @@ pub(super) struct RegionMachine {
     state: Arc<ShardState>,
     identity: Arc<Identity>,
     checkpointer: Arc<Checkpointer>,
-    resume: Option<Bytes>,
-    unsaved_bytes: usize,
+    adoption: Adoption,
 }
 
 impl RegionMachine {
@@ -43,10 +49,9 @@ impl RegionMachine {
         state: Arc<ShardState>,
         identity: Arc<Identity>,
         checkpointer: Arc<Checkpointer>,
-        resume: Option<Bytes>,
     ) -> Self {
         state.siblings().note_format(state.region(Region::format));
-        Self { state, identity, checkpointer, resume, unsaved_bytes: 0 }
+        Self { state, identity, checkpointer, adoption: Adoption::default() }
     }
 
     /// Decodes a command. Passing over one that other nodes apply would make the replicas diverge.
@@ -76,10 +81,10 @@ impl RegionMachine {
         }
         self.state.tally().applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.checkpointer.heads.spill();
-        self.unsaved_bytes += bytes;
+        let unsaved = self.checkpointer.unsaved_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let written = self.checkpointer.bytes.load(Ordering::Relaxed);
-        if self.unsaved_bytes >= CHECKPOINT_BYTES + CHECKPOINT_SHARE * written {
-            self.unsaved_bytes = 0;
+        if unsaved >= CHECKPOINT_BYTES + CHECKPOINT_SHARE * written {
+            self.checkpointer.unsaved_bytes.store(0, Ordering::Relaxed);
             self.checkpointer.write_in_background();
         }
     }
@@ -87,11 +92,28 @@ impl RegionMachine {
 
 impl Machine for RegionMachine {
     fn resume(&self) -> Option<Bytes> {
-        self.resume.clone()
+        self.checkpointer.applying.lock().as_ref().map(|at| at.bytes.clone())
     }
 
     fn keys(&self) -> Option<Arc<Keys>> {
         self.state.keys().cloned()
+    }
+
+    fn snapshots(&self) -> Option<Arc<dyn Snapshots>> {
+        Some(Arc::clone(&self.checkpointer) as _)
+    }
+
+    fn adopt(
+        &mut self,
+        command: Bytes,
+        resume: Resume,
+    ) -> BoxFuture<'_, Result<Outcome, MachineFailed>> {
+        Box::pin(self.adoption.apply(&self.checkpointer, command, resume))
+    }
+
+    fn on_installed(&mut self) {
+        self.adoption.abandon();
+        self.after(0, Sealing::NotDue);
     }
 
     fn apply(
@@ -99,6 +121,7 @@ impl Machine for RegionMachine {
         commands: Vec<(u64, Bytes)>,
         resume: &Resume,
     ) -> Result<Vec<Outcome>, MachineFailed> {
+        self.adoption.abandon();
         let bytes = commands.iter().map(|(_, bytes)| bytes.len()).sum();
         let decoded = commands.into_iter().map(|(entry, bytes)| match self.understand(bytes) {
             Ok(command) => Ok((entry, Arc::new(command))),
@@ -121,8 +144,12 @@ pub(super) struct Checkpointer {
     name: String,
     /// Name of the checkpoint with the keys that are lacking. A start does not apply their events again.
     lacking_name: String,
-    state: Arc<ShardState>,
-    checkpoints: Arc<dyn Checkpoints>,
+    pub(super) state: Arc<ShardState>,
+    pub(super) config: ShardConfig,
+    pub(super) parts: ShardParts,
+    pub(super) log: Log,
+    /// Held during a step of upkeep, so that no snapshot is installed in the middle of it.
+    pub(super) upkeep: Mutex<()>,
     pub(super) heads: Arc<Heads>,
     /// Entry up to which the state is applied. Locked while a batch is applied, and while the state is
     /// copied.
@@ -132,17 +159,24 @@ pub(super) struct Checkpointer {
     bytes: AtomicUsize,
     /// Last entry of that checkpoint.
     entry: AtomicU64,
+    /// Last entry of the state that was loaded, or of a later base. That state needs no checkpoint.
+    begins_at: AtomicU64,
+    /// Bytes of the commands since the last checkpoint or base.
+    unsaved_bytes: AtomicUsize,
 }
 
 impl Checkpointer {
     pub(super) fn new(
-        shard: ShardId,
+        config: &ShardConfig,
+        parts: &ShardParts,
+        log: &Log,
         state: Arc<ShardState>,
-        checkpoints: Arc<dyn Checkpoints>,
         head_files: Arc<HeadFiles>,
+        resume: Option<Resume>,
     ) -> Self {
+        let shard = config.shard;
         let lacking_name = format!("lacking-keys-{shard}");
-        if let Some(saved) = checkpoints.latest(&lacking_name)
+        if let Some(saved) = parts.checkpoints.latest(&lacking_name)
             && let Err(error) = state.lacking().load(&saved.bytes)
         {
             tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
@@ -152,8 +186,13 @@ impl Checkpointer {
             lacking_name,
             heads: Arc::new(Heads::new(Arc::clone(&state), head_files)),
             state,
-            checkpoints,
-            applying: Mutex::new(None),
+            config: config.clone(),
+            parts: parts.clone(),
+            log: log.clone(),
+            upkeep: Mutex::default(),
+            begins_at: AtomicU64::new(resume.as_ref().map_or(0, |at| at.index)),
+            unsaved_bytes: AtomicUsize::new(0),
+            applying: Mutex::new(resume),
             writing: AtomicBool::new(false),
             bytes: AtomicUsize::new(0),
             entry: AtomicU64::new(0),
@@ -185,7 +224,8 @@ impl Checkpointer {
     pub(super) fn write_now(&self) {
         let _saving = self.heads.saving.lock();
         let at = self.applying.lock();
-        let Some(resume) = at.clone() else { return };
+        let begins_at = self.begins_at.load(Ordering::Relaxed);
+        let Some(resume) = at.clone().filter(|at| at.index > begins_at) else { return };
         let marks = self.state.marks();
         let region = self.state.region(Region::snapshot);
         drop(at);
@@ -208,14 +248,18 @@ impl Checkpointer {
         }
     }
 
-    fn put(&self, at: u64, parts: &[Bytes]) {
+    fn put_lacking(&self, at: u64) -> Result<(), CheckpointError> {
         let lacking = self.state.lacking().encode();
-        let noted = if lacking.is_empty() {
+        if lacking.is_empty() {
             Ok(())
         } else {
-            self.checkpoints.put(&self.lacking_name, at, &[lacking])
-        };
-        match noted.and_then(|()| self.checkpoints.put(&self.name, at, parts)) {
+            self.parts.checkpoints.put(&self.lacking_name, at, &[lacking])
+        }
+    }
+
+    fn put(&self, at: u64, parts: &[Bytes]) {
+        match self.put_lacking(at).and_then(|()| self.parts.checkpoints.put(&self.name, at, parts))
+        {
             Ok(()) => {
                 self.heads.files.checkpointed();
                 self.entry.store(at, Ordering::Relaxed);
@@ -231,20 +275,26 @@ impl Checkpointer {
 /// Contents of a checkpoint.
 pub(super) struct Loaded {
     pub(super) region: Region,
-    pub(super) index: u64,
-    pub(super) resume: Bytes,
+    pub(super) resume: Resume,
     pub(super) marks: Vec<Mark>,
 }
 
-/// Loads the newest checkpoint that can be read, if there is one.
-pub(super) fn load(shard: ShardId, checkpoints: &dyn Checkpoints) -> Option<Loaded> {
-    let checkpoint = checkpoints.latest(&name_of(shard))?;
+/// Loads the newest checkpoint that can be read, if its entry is `usable`.
+pub(super) fn load(
+    shard: ShardId,
+    checkpoints: &dyn Checkpoints,
+    usable: Range<u64>,
+) -> Option<Loaded> {
+    let checkpoint =
+        checkpoints.latest(&name_of(shard)).filter(|found| usable.contains(&found.at))?;
     let decode = |bytes: Bytes| {
         let mut reader = Reader::new(bytes);
-        let resume = reader.slice("resume mark")?;
+        // A slice would keep the whole checkpoint in memory.
+        let bytes = Bytes::copy_from_slice(&reader.slice("resume mark")?);
+        let resume = Resume { index: checkpoint.at, bytes };
         let marks = decode_marks(&mut reader)?;
         let region = Region::decode_checkpoint(reader.rest())?;
-        Ok::<_, DecodeError>(Loaded { region, index: checkpoint.at, resume, marks })
+        Ok::<_, DecodeError>(Loaded { region, resume, marks })
     };
     match decode(checkpoint.bytes.clone()) {
         Ok(loaded) => Some(loaded),

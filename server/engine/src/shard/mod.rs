@@ -11,7 +11,9 @@
 //! background.
 
 mod absent;
+mod adopt;
 mod append;
+mod base;
 mod clock_guard;
 mod fitness;
 mod founders;
@@ -29,6 +31,7 @@ mod retention;
 mod room;
 mod rules;
 mod siblings;
+pub mod snapshot;
 mod spread;
 pub mod state;
 mod tally;
@@ -38,6 +41,7 @@ mod wishes;
 mod witnesses;
 
 pub use append::{AppendError, Appended};
+pub use base::{Arrival, Arrived, Base};
 pub use clock_guard::{ClockDoubted, Contradiction};
 pub use fitness::Forgetful;
 pub(crate) use founders::{ask_founders, founders_as_answer};
@@ -90,10 +94,11 @@ struct Inner {
     /// Room for the bytes of the appends that wait in `jobs`.
     room: Arc<Semaphore>,
     throttle: Throttle,
+    transfers: adopt::Transfers,
     stop: watch::Sender<bool>,
     tasks: Mutex<JoinSet<()>>,
     aggregates: Aggregates<ShardState>,
-    conflicts: Conflicts<ShardState>,
+    conflicts: Arc<Conflicts<ShardState>>,
 }
 
 impl Shard {
@@ -131,7 +136,7 @@ impl Shard {
     }
     /// Returns the size in bytes of the shard's log on this node's disk.
     pub fn log_bytes(&self) -> u64 {
-        self.inner.log.sizes().local
+        self.inner.log.sizes().local + self.state().store().kept_bytes()
     }
 
     /// Returns the size of the records that have moved to the archive.
@@ -163,7 +168,12 @@ impl Shard {
     /// Returns the index of the last entry in this node's log; 0 if there is none. The log knows it at once,
     /// while Raft's own status is empty for a moment after the start.
     pub fn last_index(&self) -> u64 {
-        self.inner.log.last().map_or(0, |last| last.index)
+        let last = [self.inner.log.last(), self.inner.log.before()];
+        last.into_iter().flatten().map(|last| last.index).max().unwrap_or(0)
+    }
+    /// Returns the index of the first entry that is not purged.
+    pub fn first_index(&self) -> u64 {
+        self.state().store().first_live().max(1)
     }
     /// Reads entries of the log from `first` on, like [`Log::read`](anabranch_log::Log::read). Returns only
     /// entries that are applied, and so committed. Waits for the disk.

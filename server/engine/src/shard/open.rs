@@ -1,6 +1,10 @@
 //! Opens a shard: log, checkpoint, store, Raft and tasks, in this order.
 
-use std::path::{Path, PathBuf};
+mod repair;
+mod resume;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,38 +16,33 @@ use anabranch_core::{RegionName, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_gossip::LiveTls;
 use anabranch_log::derived::Checkpoints;
-use anabranch_log::derived::heads::{HeadFiles, HeadOptions};
 use anabranch_log::disk::Disk;
-use anabranch_log::store::{Store, StoreError, StoreOptions};
-use anabranch_log::{Log, LogOptions, ReadError};
-use anabranch_raft::{GroupConfig, Identity, RaftGroup, StartError, Timings};
+use anabranch_log::store::StoreError;
+use anabranch_log::{Log, LogOptions};
+use anabranch_raft::{GroupConfig, Identity, Node, RaftGroup, StartError, Timings};
 use anabranch_views::aggregates::Aggregates;
 use anabranch_views::conflicts::Conflicts;
 use anabranch_views::states::SharedStates;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
 
 use super::fitness::Watch;
 use super::inlet::Inlet;
 use super::lead::Lead;
-use super::machine::{Checkpointer, Loaded, RegionMachine, load};
+use super::machine::{Checkpointer, RegionMachine};
 use super::siblings::Siblings;
 use super::state::ShardState;
-use super::upkeep::{Fellows, Upkeep};
+use super::upkeep::{Fellows, Purging, Upkeep};
 use super::wishes::Wishes;
 use super::{Inner, Shard, absent, order, room};
+use repair::{repaired_state, watch_damage};
+use resume::Resumed;
 
 /// Number of appends that may wait for the sequencer.
 const JOBS_WAITING: usize = 4096;
 /// Bytes of the appends that may wait for the sequencer.
 const JOBS_BYTES: usize = 64 * 1024 * 1024;
-/// Largest table of stream heads, however much memory there is. A start loads up to one table.
-const HEAD_TABLE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Longest time that a start waits for the archive, and the pause between its attempts.
-const ARCHIVE_WITHIN: Duration = Duration::from_secs(60);
-const ARCHIVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Settings of a shard.
 #[derive(Debug, Clone)]
@@ -52,6 +51,10 @@ pub struct ShardConfig {
     pub shard: ShardId,
     /// Folder of the shard on the disk.
     pub dir: PathBuf,
+    /// Data folder of the node, which is the root of that disk.
+    pub data_dir: PathBuf,
+    /// Nodes of the region that the configuration names.
+    pub nodes: BTreeMap<u64, Node>,
     /// Regions that the configuration names, this one included. A new log is born with these as members.
     pub members: Vec<RegionName>,
     /// True if a new log joins an installation that exists, instead.
@@ -68,10 +71,20 @@ pub struct ShardConfig {
     pub compact_every: Duration,
     /// Age at which segments move to the archive, if the log has one.
     pub archive_after: Option<Duration>,
+    /// Age from which entries may be purged; `None` if they never are.
+    pub purge_after: Option<Duration>,
     /// Sizes of caches and queues.
     pub memory: super::ShardMemory,
     /// Settings of the log.
     pub log: LogOptions,
+}
+
+impl ShardConfig {
+    /// Gives a region the limits of its memory.
+    pub(super) fn limit(&self, region: &mut Region) {
+        region.remember_at_most(self.remembered);
+        region.limit_head_table(self.memory.head_table());
+    }
 }
 
 /// Parts of the node that a shard works with.
@@ -186,14 +199,19 @@ impl Shard {
         }
         let drive = parts.storage.drive(writer);
         drive.map_err(|source| OpenError::Writer { shard, source })?;
-        let (state, head_files, resume) = await_state(&config, &parts, &log, opened.range.end)
+        let Resumed { state, head_files, resume } = repaired_state(&config, &parts, &log)
             .await
             .map_err(|source| OpenError::Store { shard, source })?;
         let state =
             Arc::new(state.with_keys(parts.keys.clone()).with_siblings(parts.siblings.clone()));
-        let checkpoints = Arc::clone(&parts.checkpoints);
-        let machine =
-            Arc::new(Checkpointer::new(shard, Arc::clone(&state), checkpoints, head_files));
+        let machine = Arc::new(Checkpointer::new(
+            &config,
+            &parts,
+            &log,
+            Arc::clone(&state),
+            head_files,
+            resume,
+        ));
         let group = GroupConfig {
             identity: Arc::clone(&parts.identity),
             shard,
@@ -204,7 +222,6 @@ impl Shard {
             Arc::clone(&state),
             Arc::clone(&parts.identity),
             Arc::clone(&machine),
-            resume,
         );
         let net = Arc::clone(&parts.net);
         let tls = parts.tls.clone();
@@ -268,12 +285,14 @@ impl Shard {
         );
         let (conflicts, finding) =
             Conflicts::open(Arc::clone(&state), config.shard, &states, &stop.subscribe());
+        let conflicts = Arc::new(conflicts);
         let mut tasks = JoinSet::new();
         tasks.spawn(finding);
         tasks.spawn(folding);
         tasks.spawn(lead.run());
         tasks.spawn(order::follow(Arc::clone(&state), stop.subscribe()));
         tasks.spawn(Arc::clone(&machine.heads).keep(raft.clone(), stop.subscribe()));
+        tasks.spawn(watch_damage(Arc::clone(&machine), raft.clone(), stop.subscribe()));
         tasks.spawn(room::keep(log.clone(), stop.subscribe()));
         let region = parts.identity.region().clone();
         tasks.spawn(absent::keep(region, raft.clone(), stop.subscribe()));
@@ -287,7 +306,8 @@ impl Shard {
             archive_after: config.archive_after,
             fellows: Fellows { raft: raft.clone(), net: parts.net, tls: parts.tls },
         };
-        tasks.spawn(upkeep.run(stop.subscribe()));
+        let purging = Purging::new(&machine, &raft, &conflicts, stop.subscribe());
+        tasks.spawn(upkeep.run(purging, stop.subscribe()));
         let tasks = Mutex::new(tasks);
         let inner = Inner {
             id: config.shard,
@@ -302,6 +322,7 @@ impl Shard {
             jobs,
             room: jobs_room,
             throttle: Default::default(),
+            transfers: Default::default(),
             stop,
             tasks,
             aggregates,
@@ -338,80 +359,4 @@ impl Shard {
         }
         Ok(())
     }
-}
-
-/// Does as [`open_state`]. Waits for the archive, if an index file must be rebuilt from it.
-async fn await_state(
-    config: &ShardConfig,
-    parts: &ShardParts,
-    log: &Log,
-    log_end: u64,
-) -> Result<(ShardState, Arc<HeadFiles>, Option<bytes::Bytes>), StoreError> {
-    let deadline = Instant::now() + ARCHIVE_WITHIN;
-    loop {
-        let loaded =
-            load(config.shard, &*parts.checkpoints).filter(|loaded| loaded.index < log_end);
-        match open_state(config, parts, log, loaded) {
-            Err(StoreError::Log(error @ ReadError::Archive { .. }))
-                if Instant::now() < deadline =>
-            {
-                tracing::warn!(%error, "the start waits for the archive");
-            }
-            result => return result,
-        }
-        sleep(ARCHIVE_PAUSE).await;
-    }
-}
-
-/// Opens the store, and returns the state at the checkpoint. Starts from the beginning of the log if there is
-/// no checkpoint, or if it does not fit the store.
-fn open_state(
-    config: &ShardConfig,
-    parts: &ShardParts,
-    log: &Log,
-    loaded: Option<Loaded>,
-) -> Result<(ShardState, Arc<HeadFiles>, Option<bytes::Bytes>), StoreError> {
-    let dir = config.dir.join("index");
-    let mut options = StoreOptions::new(config.log.log_id);
-    // A decoded command keeps its record in memory.
-    options.command_cache_bytes = config.memory.commands.min(config.log.cache_bytes);
-    options.index_cache_bytes = config.memory.index;
-    let open = |applied: Option<u64>, dir: &Path| {
-        Store::open(Arc::clone(&parts.disk), dir, log.clone(), &options, applied)
-    };
-    // One table fills while another is written.
-    let table_bytes = (config.memory.heads / 8 * 3).min(HEAD_TABLE_BYTES_MAX);
-    let head_options = HeadOptions {
-        dir: config.dir.join("heads"),
-        log_id: config.log.log_id,
-        cache_bytes: config.memory.heads - 2 * table_bytes,
-    };
-    let state_of = |mut region: Region, index, store: Store, marks, resume| {
-        let files =
-            Arc::new(HeadFiles::new(Arc::clone(&parts.disk), store.clone(), head_options.clone()));
-        files.resume(region.heads_dropped_until())?;
-        region.remember_at_most(config.remembered);
-        region.limit_head_table(table_bytes);
-        let state = ShardState::new(region, index, store, marks).with_head_files(&files);
-        Ok::<_, std::io::Error>((state, files, resume))
-    };
-    if let Some(Loaded { region, index, resume, marks }) = loaded {
-        let (store, recovery) = open(Some(index), &dir)?;
-        tracing::debug!(?recovery, "opened the events");
-        // Index files may reach beyond the checkpoint, but the checkpoint must not reach beyond them.
-        if store.frontier().next_position < region.position() {
-            tracing::warn!(
-                "the checkpoint does not match the index; applying the log from its beginning"
-            );
-        } else {
-            match state_of(region, index, store, marks, Some(resume)) {
-                Ok(opened) => return Ok(opened),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot open the files of stream heads; applying the log from its beginning");
-                }
-            }
-        }
-    }
-    let (store, _) = open(None, &dir)?;
-    Ok(state_of(Region::new(), 0, store, Vec::new(), None).expect("an empty state needs no file"))
 }

@@ -1,7 +1,7 @@
 //! Follows the global order in the background: its position, its hash, and marks to seek by.
 //!
-//! Only the marks are stored. They can be made again at any time, since the order follows from the origins'
-//! events.
+//! Only the marks are stored. Those above the horizon can be made again at any time, since the order follows from the
+//! origins' events. The base has the others.
 
 mod thin;
 
@@ -100,8 +100,16 @@ impl OrderBoard {
     pub(super) fn marks(&self) -> Arc<Vec<Mark>> {
         Arc::clone(&self.board.read().marks)
     }
-    pub(super) fn last_mark(&self) -> Option<Mark> {
-        self.board.read().marks.last().cloned()
+    /// Returns the progress together with all marks up to it.
+    pub(super) fn followed(&self) -> (OrderView, Arc<Vec<Mark>>) {
+        let board = self.board.read();
+        (board.view.clone(), Arc::clone(&board.marks))
+    }
+    /// Takes over the progress of a base.
+    pub(super) fn reset(&self, view: OrderView, marks: Vec<Mark>) {
+        let position = view.position;
+        *self.board.write() = Followed { view, marks: Arc::new(marks) };
+        self.moved.send_replace(position);
     }
     pub(super) fn mark_at(&self, position: u64) -> Option<Mark> {
         let board = self.board.read();
@@ -124,18 +132,16 @@ impl OrderBoard {
     }
 }
 
-/// Progress through the global order, from a mark on.
+/// Progress through the global order.
 pub(super) struct Follower {
     merge: Merge<()>,
     hash: OrderHash,
 }
 
 impl Follower {
-    pub(super) fn after(mark: Option<Mark>) -> Self {
-        match mark {
-            Some(mark) => Self { hash: OrderHash::after(&mark), merge: Merge::after(mark.cut) },
-            None => Self { hash: OrderHash::default(), merge: Merge::after(Context::new()) },
-        }
+    pub(super) fn after(OrderView { position, cut, chain }: OrderView) -> Self {
+        let mark = Mark { position, cut, chain, stamp: Stamp::ZERO };
+        Self { hash: OrderHash::after(&mark), merge: Merge::after(mark.cut) }
     }
 
     /// Follows the order for one pass, at most to the end of its final part, and publishes the progress.

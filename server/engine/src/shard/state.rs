@@ -1,5 +1,6 @@
 //! Applied state of one shard on this node. Readers, gossip and the API share it.
 
+use std::io;
 use std::sync::Arc;
 
 use anabranch_base::keys::{Keys, Lacking};
@@ -15,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::Base;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::siblings::Siblings;
 use super::tally::Tally;
@@ -36,6 +38,7 @@ pub struct ShardState {
     applied: watch::Sender<Applied>,
     finality: RwLock<Arc<Finality>>,
     order: OrderBoard,
+    horizon: Mutex<Context>,
     follower: Mutex<Follower>,
     /// Reason why the global order cannot be followed, if it cannot.
     order_stopped: Mutex<Option<String>>,
@@ -55,7 +58,7 @@ impl ShardState {
         let finality = Arc::new(Finality::of(&region));
         let applied = Applied { index, position: region.position() };
         let order = OrderBoard::new(marks);
-        let follower = Mutex::new(Follower::after(order.last_mark()));
+        let follower = Mutex::new(Follower::after(order.view()));
         Self {
             region: RwLock::new(region),
             store,
@@ -63,6 +66,7 @@ impl ShardState {
             finality: RwLock::new(finality),
             order,
             follower,
+            horizon: Mutex::default(),
             order_stopped: Mutex::default(),
             listeners: Listeners::default(),
             tally: Tally::default(),
@@ -71,6 +75,67 @@ impl ShardState {
             lacking: Arc::default(),
             archive_problem: Mutex::default(),
             siblings: Siblings::default(),
+        }
+    }
+
+    /// Adds what only the base knows. The state must be that of the base, or a later one.
+    pub(super) fn with_base(self, base: &Base) -> Self {
+        *self.horizon.lock() = base.horizon.clone();
+        *self.follower.lock() = self.follow_from(base, &self.frontier());
+        self
+    }
+
+    /// Continues the global order from a base, unless this node has followed it further within `held`.
+    fn follow_from(&self, base: &Base, held: &Context) -> Follower {
+        let own = self.order().cut;
+        if !(own.covers(&base.order.cut) && held.covers(&own)) {
+            self.order.reset(base.order.clone(), base.marks.clone());
+        }
+        Follower::after(self.order())
+    }
+
+    /// Replaces the state by that of a base. `switch` changes the store, and returns the new region.
+    pub(super) fn replace(
+        &self,
+        base: &Base,
+        switch: impl FnOnce() -> io::Result<Region>,
+    ) -> io::Result<()> {
+        let mut follower = self.follower.lock();
+        let mut region = self.region.write();
+        self.raise_horizon(&base.horizon);
+        let old = std::mem::replace(&mut *region, switch()?);
+        *self.horizon.lock() = base.horizon.clone();
+        if old.origin() != region.origin() {
+            // A log that was set back may have followed another order.
+            self.order.reset(base.order.clone(), base.marks.clone());
+        }
+        *follower = self.follow_from(base, region.frontier());
+        self.keys.iter().for_each(|keys| bury(keys, &region));
+        let finality = Arc::new(Finality::of(&region));
+        *self.finality.write() = Arc::clone(&finality);
+        let applied = Applied { index: base.entry, position: region.position() };
+        self.siblings.note(region.newest_stamp());
+        self.siblings.note_format(region.format());
+        drop(region);
+        self.applied.send_replace(applied);
+        self.listeners.wake_all(finality);
+        Ok(())
+    }
+
+    /// Returns a cut of the global order that covers all purged events.
+    pub fn horizon(&self) -> Context {
+        self.horizon.lock().clone()
+    }
+    pub(super) fn raise_horizon(&self, horizon: &Context) {
+        self.horizon.lock().merge(horizon);
+    }
+
+    /// Makes all later checkpoints leave their heads to files. That changes no answer of the region.
+    pub(super) fn set_heads_apart(&self, table_bytes: usize) {
+        let mut region = self.region.write();
+        if region.heads_dropped_until() == 0 && region.full_head_tables() == 0 {
+            region.limit_head_table(0);
+            region.limit_head_table(table_bytes);
         }
     }
 
@@ -92,11 +157,7 @@ impl ShardState {
 
     /// Adds the keys of subjects. They may be older than the log, so they learn whom it has forgotten.
     pub(super) fn with_keys(self, keys: Option<Arc<Keys>>) -> Self {
-        if let Some(keys) = &keys {
-            for (stream, _) in self.region(Region::listing).within(subject::STREAM_PREFIX) {
-                keys.forget([stream.as_str()]);
-            }
-        }
+        keys.iter().for_each(|keys| bury(keys, &self.region.read()));
         let lacking = keys.as_deref().map(Keys::lacking).unwrap_or_default();
         Self { keys, lacking, ..self }
     }
@@ -185,6 +246,9 @@ impl ShardState {
     /// Returns all marks, for a checkpoint.
     pub fn marks(&self) -> Arc<Vec<Mark>> {
         self.order.marks()
+    }
+    pub(super) fn followed(&self) -> (OrderView, Arc<Vec<Mark>>) {
+        self.order.followed()
     }
     /// Returns true if everything in `context` is applied here.
     pub fn covers(&self, context: &Context) -> bool {
@@ -279,8 +343,15 @@ impl ShardState {
         &self,
         reach: Reach,
     ) -> Result<Pass, anabranch_log::store::StoreError> {
-        let finality = self.finality();
-        self.follower.lock().advance(&self.store, &finality, &self.order, reach)
+        let mut follower = self.follower.lock();
+        follower.advance(&self.store, &self.finality(), &self.order, reach)
+    }
+}
+
+/// Destroys the keys of the subjects that a region has forgotten.
+fn bury(keys: &Keys, region: &Region) {
+    for (stream, _) in region.listing().within(subject::STREAM_PREFIX) {
+        keys.forget([stream.as_str()]);
     }
 }
 
@@ -313,6 +384,9 @@ impl View for ShardState {
     }
     fn final_cut(&self) -> Context {
         self.order().cut
+    }
+    fn horizon(&self) -> Context {
+        Self::horizon(self)
     }
     fn listeners(&self) -> &Listeners {
         &self.listeners

@@ -20,6 +20,8 @@ pub struct Tally {
     pub(super) forgeries: AtomicU64,
     pub(super) deleted_bytes: AtomicU64,
     pub(super) applied_bytes: AtomicU64,
+    pub(super) purges: AtomicU64,
+    pub(super) installs: AtomicU64,
 }
 
 /// Counts of events that were written.
@@ -49,6 +51,7 @@ impl Size {
             | Command::Close { .. }
             | Command::Renew { .. }
             | Command::Sign { .. }
+            | Command::Adopt { .. }
             | Command::Finalize { .. } => (false, 0),
         };
         Self { is_import, events, bytes: bytes as u64 }
@@ -82,6 +85,16 @@ impl Tally {
     /// Returns the bytes of the commands that this node has applied since its start.
     pub(super) fn applied_bytes(&self) -> u64 {
         self.applied_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of times that this node has purged its log.
+    pub fn purges(&self) -> u64 {
+        self.purges.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of snapshots that this node has taken from others.
+    pub fn snapshots_installed(&self) -> u64 {
+        self.installs.load(Ordering::Relaxed)
     }
 
     /// Returns the number of wrong signatures that other regions have sent.

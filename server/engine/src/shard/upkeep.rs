@@ -1,7 +1,8 @@
-//! Upkeep of this node's log, in rounds: the index, compaction, the archive, and compression.
+//! Upkeep of this node's log, in rounds: the index, compaction, the archive or purging, and compression.
 
 mod compression;
 mod fellows;
+mod purge;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use super::rest::Rest;
 use compression::Compression;
 pub(super) use fellows::Fellows;
 use fellows::IfEmpty;
+pub(super) use purge::Purging;
 
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
 /// wait for a whole step, which doubles the p99.
@@ -58,6 +60,11 @@ pub(super) async fn step<W: Send + 'static, T: Send + 'static>(
     .await
 }
 
+/// Returns the name of the compactor's checkpoint.
+pub(super) fn name_of(shard: ShardId) -> String {
+    format!("compaction-{shard}")
+}
+
 /// Settings and surroundings of the upkeep.
 pub(super) struct Upkeep {
     pub(super) shard: ShardId,
@@ -77,6 +84,7 @@ enum Phase {
     Search,
     Compact,
     Archive,
+    Purge,
     Compress,
 }
 
@@ -92,11 +100,13 @@ struct Rounds {
     phase: Phase,
     /// Hash of the compactor's state on the disk.
     saved: Option<blake3::Hash>,
+    /// Number of snapshots that were installed before the last step.
+    installs: u64,
 }
 
 impl Upkeep {
     /// Runs until `stop`. It never ends in the middle of a step.
-    pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
+    pub(super) async fn run(self, mut purging: Option<Purging>, mut stop: watch::Receiver<bool>) {
         let mut pause = self.every;
         let now = Instant::now();
         let mut rest = Rest::new(now, self.state.tally().applied_bytes());
@@ -116,7 +126,11 @@ impl Upkeep {
                     "a segment could not be indexed, compacted, archived or compressed; it stays as it is until the next round"
                 );
             }
-            if rounds.phase == Phase::Compress {
+            if rounds.phase == Phase::Purge {
+                if let Some(purging) = &mut purging {
+                    purging.turn().await;
+                }
+            } else if rounds.phase == Phase::Compress {
                 pause = pause.min(rounds.compression.pause_max(&rest, work));
                 if rounds.compression.try_end(Instant::now()) {
                     rounds.phase = Phase::Index { steps: 0 };
@@ -128,15 +142,11 @@ impl Upkeep {
         }
     }
 
-    fn name(&self) -> String {
-        format!("compaction-{}", self.shard)
-    }
-
     fn resume(self, now: Instant) -> Rounds {
         let store = || self.state.store().clone();
         let saved = self
             .checkpoints
-            .latest(&self.name())
+            .latest(&name_of(self.shard))
             .and_then(|saved| Compactor::decode(store(), saved.bytes));
         let compactor = saved.unwrap_or_else(|| Compactor::new(store()));
         Rounds {
@@ -147,6 +157,7 @@ impl Upkeep {
             waiting: None,
             phase: Phase::Index { steps: 0 },
             saved: None,
+            installs: 0,
             of: self,
         }
     }
@@ -154,12 +165,26 @@ impl Upkeep {
 
 impl Rounds {
     fn step(&mut self) -> Result<(), RewriteError> {
+        let checkpointer = Arc::clone(&self.of.checkpointer);
+        let _upkeep = checkpointer.upkeep.lock();
+        let installs = self.of.state.tally().snapshots_installed();
+        if std::mem::replace(&mut self.installs, installs) != installs {
+            // The snapshot's table of deletions need not continue the one before.
+            self.compactor = Compactor::new(self.of.state.store().clone());
+            self.mover = Mover::new(self.of.state.store().clone());
+            self.waiting = None;
+            self.saved = None;
+        }
         self.of.state.tally().deleted_bytes.store(self.compactor.waste(), Ordering::Relaxed);
         let outcome = match self.phase {
             Phase::Index { steps } => return self.tend_index(steps + 1),
             Phase::Search => self.begin(),
             Phase::Compact => self.compactor.step(&giving_way()),
             Phase::Archive => return self.move_on(),
+            Phase::Purge => {
+                self.begin_compression();
+                return Ok(());
+            }
             Phase::Compress => return self.compression.step(&giving_way()),
         };
         self.phase = if self.compactor.is_done() { Phase::Archive } else { Phase::Compact };
@@ -199,7 +224,7 @@ impl Rounds {
             }
             ended => {
                 self.save();
-                self.begin_compression();
+                self.phase = Phase::Purge;
                 ended?;
             }
         }
@@ -251,7 +276,7 @@ impl Rounds {
         let Some(bytes) = self.compactor.encode() else { return };
         let hash = Some(blake3::hash(&bytes));
         if hash != self.saved {
-            match self.of.checkpoints.put(&self.of.name(), 0, &[bytes]) {
+            match self.of.checkpoints.put(&name_of(self.of.shard), 0, &[bytes]) {
                 Ok(()) => self.saved = hash,
                 Err(error) => {
                     tracing::warn!(%error, "after the next start, compaction reads some segments again")

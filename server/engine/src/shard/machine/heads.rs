@@ -29,7 +29,7 @@ pub(in crate::shard) struct Heads {
     is_spilling: AtomicBool,
     /// Number of full tables when the last file could not be written. The next try waits for one more.
     unwritten: AtomicUsize,
-    tidying: Mutex<()>,
+    pub(super) tidying: Mutex<()>,
     is_stopped: AtomicBool,
 }
 

@@ -1,0 +1,158 @@
+//! Makes bases from the applied state, and replaces that state by a received one.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use anabranch_core::region::Listing;
+use anabranch_core::{Context, ShardId};
+use anabranch_log::derived::heads::Pin;
+use anabranch_log::derived::{Checkpoints, States};
+use anabranch_raft::Resume;
+use bytes::Bytes;
+
+use super::{Checkpointer, name_of};
+use crate::shard::{Arrived, Base, ShardParts, upkeep};
+
+/// A base of this node whose heads are pinned.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::shard) struct Pinned {
+    pub entry: u64,
+    pin: Pin,
+}
+
+impl Checkpointer {
+    /// Copies the applied state, unless nothing is applied. `with` runs while neither it nor the store can change.
+    pub(in crate::shard) fn capture<T>(
+        &self,
+        with: impl FnOnce() -> T,
+    ) -> Option<(Base, Listing, T)> {
+        let _saving = self.heads.saving.lock();
+        self.copy(with)
+    }
+
+    fn copy<T>(&self, with: impl FnOnce() -> T) -> Option<(Base, Listing, T)> {
+        let at = self.applying.lock();
+        let Resume { index: entry, bytes: resume } = at.clone()?;
+        let (order, marks) = self.state.followed();
+        self.state.set_heads_apart(self.config.memory.head_table());
+        let (region, listing) = self.state.region(|region| (region.snapshot(), region.listing()));
+        let beside = with();
+        drop(at);
+        let region = region.encode().concat().into();
+        let horizon = self.state.horizon();
+        Some((
+            Base { entry, resume, marks: marks.to_vec(), order, horizon, region },
+            listing,
+            beside,
+        ))
+    }
+
+    /// Returns the size of the last checkpoint or base that this process wrote.
+    pub(in crate::shard) fn state_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed) as u64
+    }
+
+    /// Makes the base for a purge of the entries before `first_live`. Returns `None` if that is not possible now.
+    pub(in crate::shard) fn make_base(
+        &self,
+        horizon: Context,
+        first_live: u64,
+    ) -> Option<(Pinned, Bytes)> {
+        // This is the last moment at which the log can repair them.
+        if !self.heads.files.check_unpinned() {
+            return None;
+        }
+        let _saving = self.heads.saving.lock();
+        let (base, listing, ()) = self.copy(|| ())?;
+        if base.entry + 1 < first_live || !self.heads.save(&listing) {
+            return None;
+        }
+        self.put_lacking(base.entry).ok()?;
+        self.bytes.store(base.region.len(), Ordering::Relaxed);
+        let pin = self.heads.files.pin();
+        Some((Pinned { entry: base.entry, pin }, Base { horizon, ..base }.encode_pinned(pin)))
+    }
+
+    /// Lets `switch` put a base of this node in force. Then drops the checkpoints that it replaces.
+    pub(in crate::shard) fn rebase<T, E>(
+        &self,
+        base: Pinned,
+        horizon: &Context,
+        switch: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let _saving = self.heads.saving.lock();
+        self.state.raise_horizon(horizon);
+        let switched = switch()?;
+        self.heads.files.based(base.pin);
+        self.begins_at.store(base.entry, Ordering::Relaxed);
+        if self.entry.load(Ordering::Relaxed) <= base.entry {
+            self.unsaved_bytes.store(0, Ordering::Relaxed);
+            if let Err(error) = self.parts.checkpoints.forget(&self.name) {
+                tracing::warn!(%error, "could not remove old checkpoints; they are not used");
+            }
+        }
+        Ok(switched)
+    }
+
+    /// Replaces the applied state. `switch` gets the base, and must put it in force in the store. It must not look at
+    /// the region.
+    ///
+    /// # Errors
+    /// The disk failed. The shard must stop then.
+    pub(in crate::shard) fn install(
+        &self,
+        arrived: Arrived,
+        switch: impl FnOnce(Bytes) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let shard = self.config.shard;
+        let _upkeep = self.upkeep.lock();
+        let _tidying = self.heads.tidying.lock();
+        let _saving = self.heads.saving.lock();
+        let mut at = self.applying.lock();
+        *at = None;
+        // Even a failed attempt ends the purge that is under way.
+        self.state.tally().installs.fetch_add(1, Ordering::Relaxed);
+        forget_derived(shard, &*self.parts.checkpoints)?;
+        let (base, mut region, pin) = arrived.keep();
+        self.config.limit(&mut region);
+        let born = region.born();
+        self.state.replace(&base, || {
+            switch(base.encode_pinned(pin))?;
+            let files = &self.heads.files;
+            files.based(pin);
+            files.resume(pin.position)?;
+            region.use_stored_heads(files.stored());
+            // Before any reader sees the new state.
+            renew_states(shard, &self.parts, pin);
+            Ok(region)
+        })?;
+        born.into_iter().for_each(|born| self.parts.identity.learn(shard, born));
+        self.begins_at.store(base.entry, Ordering::Relaxed);
+        *at = Some(Resume { index: base.entry, bytes: base.resume });
+        Ok(())
+    }
+}
+
+fn states_name(shard: ShardId) -> String {
+    format!("states-{shard}")
+}
+
+/// Removes the checkpoints that may not fit a snapshot of another node.
+pub(in crate::shard) fn forget_derived(
+    shard: ShardId,
+    checkpoints: &dyn Checkpoints,
+) -> io::Result<()> {
+    let names = [name_of(shard), upkeep::name_of(shard), states_name(shard)];
+    names.iter().try_for_each(|name| checkpoints.forget(name)).map_err(io::Error::other)
+}
+
+/// Lets the views begin again, once for each received snapshot. It may have another regional order.
+pub(in crate::shard) fn renew_states(shard: ShardId, parts: &ShardParts, pin: Pin) {
+    let name = states_name(shard);
+    if parts.checkpoints.latest(&name).map_or(0, |noted| noted.at) != pin.series
+        && parts.states.remove_all(&[]).is_ok()
+        && let Err(error) = parts.checkpoints.put(&name, pin.series, &[])
+    {
+        tracing::warn!(%error, "the next start builds the views again");
+    }
+}

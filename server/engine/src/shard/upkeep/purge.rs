@@ -1,0 +1,281 @@
+//! Purging's turn in a round of upkeep (ADR 0042).
+//!
+//! A turn takes the garbage that all regions know ([`ripe`]), and estimates where a purge pays ([`survey`]). It copies
+//! the survivors ([`copy`]), adds a base, and switches the store. Until that switch, giving up changes nothing.
+
+mod copy;
+mod ripe;
+mod survey;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anabranch_base::env::blocking;
+use anabranch_core::Context;
+use anabranch_log::store::{SnapshotWriter, StoreError};
+use anabranch_raft::RaftGroup;
+use anabranch_views::conflicts::{ConflictError, Conflicts};
+use anabranch_views::read::cut_within;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::shard::ShardState;
+use crate::shard::machine::Checkpointer;
+use crate::shard::rest::Rest;
+use copy::Copying;
+use ripe::{Known, Ripening, may_purge};
+use survey::{Backoff, Plan, Survey};
+
+/// Longest time for which a snapshot that is being read holds a purge back. The reader must then begin again.
+const READERS_WITHIN: Duration = Duration::from_secs(6 * 3600);
+/// Longest wait for the views, and for this node's log to become durable.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
+const DURABLE_LOOK: Duration = Duration::from_millis(5);
+
+/// Reason why a turn ended without its purge.
+#[derive(Debug, thiserror::Error)]
+enum Skipped {
+    #[error("the shard stops, or has installed a snapshot")]
+    Interrupted,
+    #[error("the conflicts are not known yet")]
+    Conflicts(#[from] ConflictError),
+    #[error("the disk has {free} bytes free, and the purge needs {needed}")]
+    Room { free: u64, needed: u64 },
+    #[error("the applied state could not be made durable")]
+    Base,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Survivors that wait for the switch.
+struct Copied {
+    writer: SnapshotWriter,
+    plan: Plan,
+    horizon: Context,
+    dropped: u64,
+    at: Instant,
+}
+
+/// Findings that hold until a snapshot is installed.
+#[derive(Default)]
+struct Progress {
+    installs: u64,
+    ripening: Ripening,
+    survey: Survey,
+    /// Wait after purges that failed, or freed little.
+    backoff: Backoff,
+    copied: Option<Copied>,
+}
+
+pub(in crate::shard) struct Purging {
+    machine: Arc<Checkpointer>,
+    raft: RaftGroup,
+    conflicts: Arc<Conflicts<ShardState>>,
+    after: Duration,
+    stop: watch::Receiver<bool>,
+    rest: Rest,
+    progress: Progress,
+}
+
+impl Purging {
+    /// Returns `None` if the settings rule purging out.
+    pub(in crate::shard) fn new(
+        machine: &Arc<Checkpointer>,
+        raft: &RaftGroup,
+        conflicts: &Arc<Conflicts<ShardState>>,
+        stop: watch::Receiver<bool>,
+    ) -> Option<Self> {
+        let config = &machine.config;
+        Some(Self {
+            after: config
+                .purge_after
+                .filter(|_| config.shards == 1 && config.log.archive.is_none())?,
+            machine: Arc::clone(machine),
+            raft: raft.clone(),
+            conflicts: Arc::clone(conflicts),
+            stop,
+            rest: Rest::new(Instant::now(), machine.state.tally().applied_bytes()),
+            progress: Progress::default(),
+        })
+    }
+
+    /// Purges once, if that is allowed and pays.
+    pub(super) async fn turn(&mut self) {
+        // No snapshot is half installed under this lock.
+        let steady = self
+            .machine
+            .upkeep
+            .try_lock()
+            .map(|_upkeep| self.machine.state.tally().snapshots_installed());
+        let Some(installs) = steady else { return };
+        if installs != self.progress.installs {
+            self.progress = Progress { installs, ..Progress::default() };
+        }
+        match self.try_turn().await {
+            Ok(()) | Err(Skipped::Interrupted) => {}
+            Err(Skipped::Conflicts(error)) => {
+                tracing::debug!(%error, "a purge waits for the views")
+            }
+            Err(error) => {
+                if !matches!(error, Skipped::Room { .. }) {
+                    self.progress.backoff.lengthen();
+                }
+                let error = format!("{:#}", anyhow::Error::from(error));
+                tracing::warn!(error, "could not purge the log; a later round tries again");
+            }
+        }
+    }
+
+    async fn try_turn(&mut self) -> Result<(), Skipped> {
+        let state = Arc::clone(&self.machine.state);
+        if self.progress.copied.is_none()
+            && self.progress.backoff.pass_round()
+            && let Some((known, plan)) = self.plan().await?
+        {
+            self.progress.copied = Some(self.copy(known, plan).await?);
+        }
+        let is_read = state.store().scans() > 0 || self.raft.is_sending_snapshot();
+        let is_due = |copied: &mut Copied| !is_read || copied.at.elapsed() >= READERS_WITHIN;
+        match self.progress.copied.take_if(is_due).filter(|_| state.region(may_purge)) {
+            Some(copied) => self.switch(copied).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn plan(&mut self) -> Result<Option<(Known, Plan)>, Skipped> {
+        let now_ms = self.machine.parts.clock.unix_ms();
+        let before_ms = now_ms.saturating_sub(self.after.as_millis() as u64);
+        let mut ends = self.machine.state.store().boundaries();
+        ends.retain(|end| end.frontier.stamp.unix_ms() <= before_ms);
+        if ends.is_empty() && self.machine.state.store().generation() == 0 {
+            return Ok(None);
+        }
+        let Some(known) = self.progress.ripening.take(&self.machine.state) else { return Ok(None) };
+        // Garbage beyond the final cut stays, so passing it gains nothing.
+        ends.retain(|end| known.final_cut.covers(&end.frontier.held()));
+        for part in self.progress.survey.begin(self.machine.state.store(), &ends, &known.garbage) {
+            let garbage = known.garbage.clone();
+            let sampled =
+                self.step(move |machine| Ok(part.sample(machine.state.store(), &garbage)?));
+            let sampled = sampled.await?;
+            self.progress.survey.note(sampled);
+        }
+        Ok(self.progress.survey.plan(self.machine.state_bytes()).map(|plan| (known, plan)))
+    }
+
+    async fn copy(&mut self, known: Known, plan: Plan) -> Result<Copied, Skipped> {
+        let Known { garbage, final_cut, .. } = known;
+        let deleted = garbage.deleted().clone();
+        let held = plan.held.clone();
+        let bytes = plan.surviving_bytes + self.machine.state_bytes();
+        let horizon = self
+            .step(move |machine| {
+                check_room(machine, 2 * bytes)?;
+                Ok(cut_within(&machine.state, &machine.state.horizon(), &final_cut, &held)?)
+            })
+            .await?;
+        let needed = tokio::select! {
+            biased;
+            _ = self.stop.wait_for(|stop| *stop) => return Err(Skipped::Interrupted),
+            needed = self.conflicts.needed(&horizon, deleted, Instant::now() + CATCH_UP_WITHIN) => needed?,
+        };
+        let end = plan.first_live;
+        let below = horizon.clone();
+        let mut copying = self
+            .step(move |machine| {
+                Ok(Copying::begin(machine.state.store(), end, garbage, below, needed)?)
+            })
+            .await?;
+        while !copying.is_done() {
+            copying = self
+                .step(move |machine| {
+                    // The estimate may be too low, and appends need the room more.
+                    check_room(machine, copying.bytes() / 4)?;
+                    copying.step()?;
+                    Ok(copying)
+                })
+                .await?;
+        }
+        let (writer, dropped) = self.step(move |_| Ok(copying.finish()?)).await?;
+        Ok(Copied { writer, plan, horizon, dropped, at: Instant::now() })
+    }
+
+    async fn switch(&mut self, copied: Copied) -> Result<(), Skipped> {
+        let Copied { writer, plan, horizon, dropped, .. } = copied;
+        let first_live = plan.first_live;
+        let kept_bytes = writer.bytes();
+        let below = horizon.clone();
+        let (base, prepared) = self
+            .work(move |machine| {
+                let (base, bytes) = machine.make_base(below, first_live).ok_or(Skipped::Base)?;
+                Ok((base, writer.finish_purge(first_live, &[bytes])?))
+            })
+            .await?;
+        // An entry is applied once a quorum has it. This node need not be part of that quorum.
+        let deadline = Instant::now() + CATCH_UP_WITHIN;
+        while first_live <= base.entry && self.machine.log.durable_index() < Some(base.entry) {
+            if Instant::now() >= deadline {
+                return Err(Skipped::Base);
+            }
+            self.pause(DURABLE_LOOK).await?;
+        }
+        self.work(move |machine| Ok(machine.rebase(base, &horizon, || prepared.commit())?)).await?;
+        self.raft.purge();
+        self.machine.state.tally().purges.fetch_add(1, Ordering::Relaxed);
+        tracing::info!(first_live, events = dropped, kept_bytes, "purged the log");
+        self.progress.survey.purged(first_live);
+        if kept_bytes > plan.passed_bytes / 4 * 3 {
+            self.progress.backoff.lengthen();
+        } else {
+            self.progress.backoff = Backoff::default();
+        }
+        Ok(())
+    }
+
+    /// Does some work, and rests after it.
+    async fn step<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&Checkpointer) -> Result<T, Skipped> + Send + 'static,
+    ) -> Result<T, Skipped> {
+        let (done, took) = self
+            .work(|machine| {
+                let began = Instant::now();
+                Ok((work(machine)?, began.elapsed()))
+            })
+            .await?;
+        let applied_bytes = self.machine.state.tally().applied_bytes();
+        let pause = self.rest.after(took, Instant::now(), applied_bytes);
+        self.pause(pause).await?;
+        Ok(done)
+    }
+
+    /// Does work that may wait for the disk, unless a snapshot has replaced the store.
+    async fn work<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&Checkpointer) -> Result<T, Skipped> + Send + 'static,
+    ) -> Result<T, Skipped> {
+        let machine = Arc::clone(&self.machine);
+        let installs = self.progress.installs;
+        blocking(move || {
+            let _upkeep = machine.upkeep.lock();
+            if machine.state.tally().snapshots_installed() != installs {
+                return Err(Skipped::Interrupted);
+            }
+            work(&machine)
+        })
+        .await
+    }
+
+    async fn pause(&mut self, time: Duration) -> Result<(), Skipped> {
+        let has_stopped = timeout(time, self.stop.wait_for(|stop| *stop)).await.is_ok();
+        if has_stopped { Err(Skipped::Interrupted) } else { Ok(()) }
+    }
+}
+
+fn check_room(machine: &Checkpointer, needed: u64) -> Result<(), Skipped> {
+    match machine.parts.storage.free_bytes(&machine.config.data_dir) {
+        Some(free) if free < needed => Err(Skipped::Room { free, needed }),
+        _ => Ok(()),
+    }
+}
