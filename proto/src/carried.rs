@@ -57,6 +57,8 @@ pub enum Carried {
     Testimony,
     /// Asks if the region holds these bundles too.
     Confirm(Vec<Bytes>),
+    /// Asks about a snapshot, or for a page of one.
+    Snapshot(Bytes),
 }
 
 impl Carried {
@@ -75,6 +77,7 @@ impl Carried {
             Request::Keys(names) => Self::Keys(names),
             Request::Testimony(_) => Self::Testimony,
             Request::Confirm(Bundles { bundles }) => Self::Confirm(bundles),
+            Request::Snapshot(asked) => Self::Snapshot(asked),
         })
     }
 }
@@ -112,6 +115,11 @@ pub fn ask_testimony() -> Bytes {
 /// Returns the request to confirm encoded bundles as bytes.
 pub fn ask_confirm(bundles: Vec<Bytes>) -> Bytes {
     question(Request::Confirm(Bundles { bundles }))
+}
+
+/// Returns a question about a snapshot as bytes.
+pub fn ask_snapshot(asked: Bytes) -> Bytes {
+    question(Request::Snapshot(asked))
 }
 
 fn question(request: Request) -> Bytes {

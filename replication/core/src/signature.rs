@@ -16,12 +16,14 @@ pub struct Key {
 }
 
 impl Key {
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    /// Appends the key.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         out.put(&self.public);
         out.put_varint(self.after.0);
     }
 
-    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Reads what [`encode`](Self::encode) wrote.
+    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let public = reader.array("public key")?;
         Ok(Self { public, after: Seq(reader.varint("last unsigned seq")?) })
     }

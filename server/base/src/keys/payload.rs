@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anabranch_core::codec::SliceReader;
 use anabranch_core::subject::{ENCRYPTED, SUBJECT};
 use anabranch_core::{Bundle, Command, Event, EventRef, EventView};
 use anabranch_log::store::StoreError;
@@ -94,6 +95,12 @@ impl Keys {
         let mut names = BTreeSet::new();
         for command in commands.filter_map(|bytes| Command::decode(bytes).ok()) {
             names.extend(command.bundles().iter().flat_map(|placed| names_in(&placed.bundle)));
+            // A part of a snapshot begins with the names of its keys.
+            if let Command::Adopt { bytes, .. } = &command
+                && let Ok(listed) = SliceReader::new(bytes).slice("names of keys")
+            {
+                names.extend(Name::decode_all(listed, usize::MAX).unwrap_or_default());
+            }
         }
         self.wrapped(&names, 0)
     }

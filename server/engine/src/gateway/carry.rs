@@ -248,6 +248,9 @@ impl Answer for Answerer {
                 (Ok(Carried::Confirm(bundles)), Ok(shard)) => {
                     carried::answered(shard.confirm(bundles).await)
                 }
+                (Ok(Carried::Snapshot(asked)), Ok(shard)) => {
+                    carried::answered(shard.give_snapshot(from, asked).await)
+                }
                 (Ok(Carried::Founders), Ok(shard)) => {
                     shard.state().region(|region| founders_as_answer(region.founders()))
                 }

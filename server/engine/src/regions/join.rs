@@ -96,6 +96,12 @@ impl Procedure<'_> {
     /// Says how far the guest is from holding `wanted`, unless it does.
     fn lack(&self, links: &Links, wanted: &Context) -> Option<String> {
         let Some(link) = links.direct(self.region) else { return Some(self.silence(links)) };
+        if !link.holds.covers(&self.shard.state().store().purged()) {
+            return Some(format!(
+                "{} begins from a snapshot, and does not have all of it yet (`anabranch status` there shows any problem)",
+                self.region
+            ));
+        }
         let held = link.holds.meet(wanted).events();
         (held < wanted.events())
             .then(|| format!("{} holds {held} of {} events so far (if that does not rise, see `anabranch status` there)", self.region, wanted.events()))

@@ -78,6 +78,8 @@ struct AboutUs {
     trouble: Option<String>,
     /// Text for people that says what this region's log has forgotten.
     forgetful: Option<String>,
+    /// Text for people that says why the log does not get the snapshot that it needs.
+    behind: Option<String>,
 }
 
 impl AboutUs {
@@ -168,6 +170,19 @@ impl Inlet {
         self.about_us.lock().forgetful = forgetful;
     }
 
+    /// Sets why the log does not get the snapshot that it needs. Logs each reason once.
+    pub(super) fn set_behind(&self, why: Option<String>) {
+        let problem = why.map(|why| {
+            format!(
+                "this region lacks events that are purged: {why} (docs/runbooks/region-set-back.md)"
+            )
+        });
+        let before = std::mem::replace(&mut self.about_us.lock().behind, problem.clone());
+        if problem.is_some() && problem != before {
+            tracing::warn!(problem, "this region cannot catch up yet");
+        }
+    }
+
     /// Begins a leadership with an empty importer, or ends it with `None`.
     pub(super) fn set(&self, importer: Option<Importer>) {
         *self.importer.lock() = importer;
@@ -238,6 +253,7 @@ impl Inlet {
     pub(super) fn trouble(&self) -> Option<String> {
         let about_us = self.about_us.lock();
         let trouble = about_us.forgetful.clone().or_else(|| about_us.trouble.clone());
+        let trouble = trouble.or_else(|| about_us.behind.clone());
         let own = about_us.own.clone();
         drop(about_us);
         trouble.or_else(|| self.unconfirmed(&own?.region))

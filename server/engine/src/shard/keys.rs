@@ -7,7 +7,7 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_base::keys::{KeyError, Name, names_in};
 use anabranch_core::atlas::members::Status as Standing;
-use anabranch_core::{Bundle, RegionName};
+use anabranch_core::{Bundle, RegionName, ShardId};
 use anabranch_gossip::{AskError, Gossip};
 use anabranch_proto::carried::{self, CarriedError};
 use bytes::Bytes;
@@ -45,7 +45,19 @@ pub(super) async fn fetch(
     via: &RegionName,
     bundles: &[Bundle],
 ) -> Result<(), FetchError> {
-    let names: BTreeSet<Name> = bundles.iter().flat_map(names_in).collect();
+    let Some(first) = bundles.first() else { return Ok(()) };
+    let names = bundles.iter().flat_map(names_in).collect();
+    fetch_named(state, gossip, via, first.origin().shard, names).await
+}
+
+/// Does as [`fetch`], for the keys with these names.
+pub(super) async fn fetch_named(
+    state: &ShardState,
+    gossip: &Weak<watch::Receiver<Option<Gossip>>>,
+    via: &RegionName,
+    shard: ShardId,
+    names: BTreeSet<Name>,
+) -> Result<(), FetchError> {
     if names.is_empty() {
         return Ok(());
     }
@@ -57,7 +69,7 @@ pub(super) async fn fetch(
     let lacking: Vec<Name> = names.into_iter().filter(|name| keys.lacks(name)).collect();
     for names in lacking.chunks(KEYS_AT_ONCE) {
         let question = carried::ask_keys(Name::encode_all(names));
-        let answer = gossip.ask(via, bundles[0].origin().shard, question, ASK_WITHIN).await?;
+        let answer = gossip.ask(via, shard, question, ASK_WITHIN).await?;
         let wrapped = carried::read_answered(answer)??;
         let keys = Arc::clone(keys);
         blocking(move || keys.take(&wrapped)).await?;

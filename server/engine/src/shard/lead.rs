@@ -9,6 +9,7 @@
 //! unknown, the prediction no longer holds, and the leader starts over with a new sequencer. Apply refuses the
 //! commands behind a refused one as well. So every caller hears what really became of its append.
 
+mod adopt;
 mod answers;
 mod birth;
 mod collect;
@@ -149,6 +150,7 @@ impl Lead {
             if leadership.borrow().ready {
                 continue;
             }
+            self.inlet.set_behind(None);
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => return,
@@ -210,7 +212,7 @@ impl Lead {
         self.watch.begin(self.raft.was_told_whole(WORD));
         let mut reign = Reign {
             term,
-            own,
+            own: own.clone(),
             sequencer,
             memory: Memory::Whole,
             votes: Votes::default(),
@@ -225,12 +227,14 @@ impl Lead {
         };
         let gathering = gather(Arc::clone(&self.inlet), (*self.gossip).clone(), self.raft.shard());
         let upgrading = Upgrade::of(self).run(term);
-        tokio::select! {
+        let taker = self.taker(term);
+        let need = tokio::select! {
             biased;
             never = upgrading => match never {},
-            () = reign.run(self, leadership) => {}
+            () = reign.run(self, leadership) => None,
             never = gathering => match never {},
-        }
+            need = taker.await_need().boxed() => Some(need),
+        };
         self.pull(false);
         self.inlet.set(None);
         self.watch.end();
@@ -238,6 +242,8 @@ impl Lead {
         reign.settle().await;
         if let Memory::Forgetful(forgetful) = memory {
             self.renew(term, &forgetful.origin).await;
+        } else if let Some(need) = need {
+            self.meet(need, &own, &taker, leadership).await;
         }
         tracing::info!(region = %self.region, shard = %self.raft.shard(), term, "no longer leading");
     }

@@ -118,6 +118,10 @@ impl Source for Outlet {
             from,
             source: Box::new(source),
         })?;
+        // The asker needs a snapshot. Checked after the read, because a purge may have ended during it.
+        if from <= self.state.store().purged().seq(origin) {
+            return Ok(Vec::new());
+        }
         let signer = bundles.first().and_then(|_| self.signer(origin));
         let sign = |bundle: Bundle| match &signer {
             Some(signer) if !bundle.is_as_signed() => signer.bundle(bundle),

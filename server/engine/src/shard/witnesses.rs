@@ -117,5 +117,6 @@ fn holds(state: &ShardState, encoded: Bytes) -> bool {
     let hash = |bundle: &Bundle| {
         bundle.compacted(&deleted, &|| {}).map_or(bundle.content(), |(left, _)| left.content())
     };
-    ours.first().is_some_and(|ours| hash(ours.bundle()) == hash(&theirs))
+    let ours = ours.first().map(|ours| ours.bundle());
+    ours.is_some_and(|ours| !ours.is_thinned() && hash(ours) == hash(&theirs))
 }

@@ -59,7 +59,7 @@ impl Lead {
         self.raft.status().voters.into_keys().map(reads).min().flatten().unwrap_or_default()
     }
 
-    fn new_guest(&self) -> Incarnation {
+    pub(super) fn new_guest(&self) -> Incarnation {
         Incarnation::of_guest(self.seeds.next_u64()).with_rising_positions()
     }
 

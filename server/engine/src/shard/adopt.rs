@@ -1,0 +1,21 @@
+//! A region that lacks purged events begins again from the snapshot of a member.
+//!
+//! ```text
+//!  member: give ──questions──► leader: fetch ──Raft entries──► every node: apply ──► install
+//! ```
+//!
+//! The leader notices the [`need`]. It then imports nothing, and proposes each chunk of the snapshot as one entry. Every
+//! node writes the chunks aside as it applies them, and switches at the last entry. So all nodes switch at the same entry,
+//! or none does. Any other entry in between abandons the snapshot. Checkpoints stay before the first chunk, so a node that
+//! restarts applies all chunks again.
+
+mod apply;
+mod fetch;
+mod give;
+mod need;
+mod wire;
+
+pub(super) use apply::Adoption;
+pub(super) use fetch::Taker;
+pub(super) use give::Transfers;
+pub(super) use need::Need;
