@@ -146,7 +146,7 @@ impl Kafka {
         if !has_record {
             return Ok(is_lost || (is_here && has_stayed));
         }
-        let Some(Some(before)) = self.page(partition, offset - 1, 1)?.pop() else {
+        let Some((_, before)) = self.first_event(partition, offset - 1..offset)? else {
             return Ok(false);
         };
         Ok(if has_stayed {

@@ -44,9 +44,10 @@ pub(super) struct Batch {
     pub(super) is_transactional: bool,
     /// The whole batch.
     pub(super) bytes: Bytes,
+    /// Timestamp of its first record.
+    pub(super) first_time: i64,
     count: usize,
     codec: i16,
-    first_time: i64,
 }
 
 impl From<Broken> for Fault {

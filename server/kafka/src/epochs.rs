@@ -9,10 +9,9 @@ use std::sync::Arc;
 use anabranch_core::atlas::members::{Change, Decided, Status};
 use anabranch_core::kafka::Code;
 use anabranch_core::region::Region;
-use anabranch_core::{Dot, RegionName, Stamp};
+use anabranch_core::{Context, Dot, RegionName, Stamp};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
-use anabranch_views::read::groups::by_dots;
 use anabranch_views::read::revisions;
 
 use super::Kafka;
@@ -115,10 +114,13 @@ impl Kafka {
 
     /// Returns the epoch in which an event was written.
     pub(super) fn epoch_of(&self, one: &PlacedEvent) -> i32 {
-        let held = one.held();
+        self.epoch_known_to(&one.held())
+    }
+
+    fn epoch_known_to(&self, held: &Context) -> i32 {
         self.state().region(|region| {
             let members = region.membership();
-            after(&members.decided()[..members.known_to(&held) as usize])
+            after(&members.decided()[..members.known_to(held) as usize])
         })
     }
 
@@ -171,7 +173,8 @@ impl Kafka {
         let mut step = 1_u64;
         while !open.is_empty() {
             let probe = open.end.saturating_sub(step).max(open.start.midpoint(open.end));
-            let found = store.read_applied(stream, probe, Direction::Forward, 1, 1)?;
+            // Purged records count for the epoch of the record before them.
+            let found = store.read_applied(stream, probe, Direction::Backward, 1, 1)?;
             open = if found.into_iter().any(is_later) {
                 open.start..probe
             } else {
@@ -179,9 +182,19 @@ impl Kafka {
             };
             step = step.saturating_mul(2);
         }
-        let is_over = open.end < end
-            || is_settled
-            || by_dots(store, newest_of_home, is_later)?.into_values().any(|is_later| is_later);
-        Ok(is_over.then_some(open.end))
+        if open.end < end || is_settled {
+            return Ok(Some(open.end));
+        }
+        for Dot { origin, seq } in newest_of_home {
+            // A gap has the context of its last event.
+            for slice in store.read_origin(&origin, seq, 1)?.iter().take(1) {
+                let mut held = slice.bundle().header().context.clone();
+                held.advance(&origin, seq);
+                if self.epoch_known_to(&held) > epoch {
+                    return Ok(Some(end));
+                }
+            }
+        }
+        Ok(None)
     }
 }

@@ -150,15 +150,16 @@ impl Kafka {
             if open.is_empty() {
                 return Ok((-1, -1));
             }
-            let page = self.page(partition, open.start, PAGE_BYTES)?;
-            for (one, offset) in page.into_iter().zip(&mut open) {
-                let record = one.filter(|one| self.is_record(one));
-                let found = record.map_or(i64::MIN, |one| timestamp_of(&one));
+            let page = self.page(partition, open.clone(), PAGE_BYTES)?;
+            for (offset, one) in page.events.into_iter().filter(|(_, one)| self.is_record(one)) {
+                let found = timestamp_of(&one);
                 times.note(offset, found);
                 if found >= time {
                     return Ok((found, offset.cast_signed()));
                 }
             }
+            times.note(page.end - 1, i64::MIN);
+            open.start = page.end;
         }
     }
 }

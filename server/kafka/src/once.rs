@@ -4,11 +4,15 @@
 //! region cannot tell, the partition can: the log keeps the retry key of each append, also after compaction. This node searches
 //! its copy of the partition, and then expects the revision up to which it has searched. If others have written since,
 //! the refusal names the true end. After a search up to there, the batch is known to be younger than that refusal.
+//!
+//! A purge removes retry keys too. If the search passes purged records, the batch must be younger than these. Otherwise it is
+//! refused for good: after a code that lets a producer go on, it would send the batch again in a new epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::event::{ContentHash, ProducerTag};
+use anabranch_core::refusal::Invalid;
 use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
@@ -52,6 +56,21 @@ pub(super) struct Retry {
     pub(super) floor: Stamp,
     /// Time before which it was not written, if one is known.
     pub(super) since: Option<Instant>,
+    /// Timestamp that its producer gave it. `None` for the copies of a commit, which are not purged before it ends.
+    pub(super) made_ms: Option<u64>,
+}
+
+impl Retry {
+    /// Returns true if the batch may be among purged events, of which the newest has this stamp.
+    fn may_be_purged(&self, newest: Stamp, now_ms: u64) -> bool {
+        let purged_ms = newest.unix_ms();
+        let age = Duration::from_millis(now_ms.saturating_sub(purged_ms));
+        // Half of that age is left for clocks that differ.
+        let is_recent = |ms: u64| Duration::from_millis(ms.abs_diff(now_ms)) < age / 2;
+        self.floor <= newest
+            && self.since.is_none_or(|since| since.elapsed() >= age / 2)
+            && !self.made_ms.is_none_or(is_recent)
+    }
 }
 
 /// Batch that is in this node's log.
@@ -62,12 +81,14 @@ pub(super) struct Written {
 }
 
 /// Result of the search for a retry key.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Searched {
     At(u64, ContentHash),
     /// The producer has written in this later epoch.
     Fenced(u32),
     NotBefore(u64),
+    /// The batch may have been written and purged.
+    Purged,
 }
 
 /// Searches that were made. One that outlasts its request serves the next attempt.
@@ -181,14 +202,15 @@ impl Writer<'_> {
             return Ok(Err(end));
         }
         let state = Arc::clone(self.state());
+        let now_ms = self.gateway.clock().unix_ms();
         let searches = Arc::clone(self.searches);
         let searching = self.call.pass.account.append_work(move |_| {
             let start = match searches.of(&tag) {
                 Some(Searched::NotBefore(start)) => start,
+                None | Some(Searched::Purged) => 0,
                 Some(searched) => return Ok(searched),
-                None => 0,
             };
-            search(state.store(), &stream, start..end, retry)
+            search(state.store(), &stream, start..end, retry, now_ms)
                 .inspect(|searched| searches.keep(tag, *searched))
         });
         match searching.await {
@@ -198,6 +220,10 @@ impl Writer<'_> {
             Ok(Searched::At(..)) => Err(Refusal::SequenceReused { sequence: tag.sequence }.into()),
             Ok(Searched::Fenced(epoch)) => Err(Refusal::Fenced { epoch }.into()),
             Ok(Searched::NotBefore(end)) => Ok(Err(end)),
+            Ok(Searched::Purged) => {
+                let problem = "may repeat records that are purged; continue with a new producer";
+                Err(Refusal::Invalid(Invalid::new("batch", problem, 0, 0)).into())
+            }
             Err(error) => Err(self.in_doubt(format!("look for an earlier attempt: {error}"))),
         }
     }
@@ -208,11 +234,15 @@ fn search(
     store: &Store,
     stream: &str,
     mut open: std::ops::Range<u64>,
-    Retry { tag, floor, .. }: Retry,
+    retry: Retry,
+    now_ms: u64,
 ) -> Result<Searched, StoreError> {
     let absent = Searched::NotBefore(open.end);
-    while let Some(revision) = open.next_back() {
+    let Retry { tag, floor, .. } = retry;
+    let mut has_holes = false;
+    'bundles: while let Some(revision) = open.next_back() {
         let last = store.read_applied(stream, revision, Direction::Backward, 1, 1)?.pop();
+        has_holes |= last.as_ref().is_none_or(|last| last.revision < revision);
         let Some(last) = last.filter(|last| last.stamp() >= floor) else { break };
         for request in last.source.bundle().look().iter().rev() {
             let Some(first) = request.events.iter().find(|event| event.stream == stream) else {
@@ -222,6 +252,7 @@ fn search(
             open.end = open.end.min(offset);
             let Some(other) = request.producer.filter(|other| other.id == tag.id) else { continue };
             if other == tag {
+                let offset = offset.saturating_sub(request.purged);
                 return Ok(Searched::At(offset, request.content_hash()));
             }
             if other.epoch > tag.epoch {
@@ -229,9 +260,54 @@ fn search(
             }
             let behind = tag.sequence.wrapping_sub(other.sequence) % SEQUENCES;
             if other.epoch < tag.epoch || behind < SEQUENCES / 2 {
-                return Ok(absent);
+                break 'bundles;
             }
         }
     }
-    Ok(absent)
+    let is_in_doubt = has_holes && retry.may_be_purged(newest_purged(store)?, now_ms);
+    Ok(if is_in_doubt { Searched::Purged } else { absent })
+}
+
+/// Returns a stamp that no purged event exceeds.
+fn newest_purged(store: &Store) -> Result<Stamp, StoreError> {
+    store.purged().iter().try_fold(Stamp::ZERO, |newest, (origin, seq)| {
+        let slices = store.read_origin(origin, seq, 1)?;
+        Ok(newest.max(slices.first().map_or(Stamp::MAX, |slice| slice.bundle().stamp())))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_core::id::ProducerId;
+    use anabranch_core::retention::{Record, Scope};
+    use anabranch_core::{Request, Seq};
+    use anabranch_views::read::testing::{Site, event, origin};
+
+    use super::*;
+
+    #[test]
+    fn a_batch_that_may_be_purged_is_never_taken_for_a_new_one() {
+        let tag = |id| ProducerTag { id: ProducerId([id; 16]), epoch: 0, sequence: 3 };
+        let batch = |id| Request { producer: Some(tag(id)), events: vec![event("t-0", "E", 9); 3] };
+        let site = Site::new("eu", &["eu"], 1024);
+        site.append_requests(1_000, vec![batch(1)]);
+        site.append_requests(2_000, vec![batch(2)]);
+        let cuts =
+            vec![(Scope::Category("t".into()), [(origin("eu"), Seq(4))].into_iter().collect())];
+        site.append(3_000, vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]]);
+        (0..3).for_each(|_| site.append(4_000, vec![vec![event("filler", "E", 5_000)]]));
+        let find = |id, born_ms, made_ms| {
+            let floor = Stamp::from_unix_ms(EPOCH_UNIX_MS + born_ms);
+            let made_ms = Some(EPOCH_UNIX_MS + made_ms);
+            let retry = Retry { tag: tag(id), previous: None, floor, since: None, made_ms };
+            search(site.state.store(), "t-0", 0..6, retry, EPOCH_UNIX_MS + 100_000).unwrap()
+        };
+        assert_eq!(find(1, 0, 1_000), Searched::At(0, batch(1).content_hash()));
+        site.purge_keeping(&site.frontier(), |_, _| false);
+        assert_eq!(find(1, 0, 1_000), Searched::Purged);
+        assert_eq!(find(1, 0, 9_000), Searched::Purged, "the producer's clock is ahead");
+        assert_eq!(find(2, 0, 2_000), Searched::At(3, batch(2).content_hash()), "a part is left");
+        assert_eq!(find(3, 0, 99_000), Searched::NotBefore(6), "a new batch of an idle producer");
+        assert_eq!(find(3, 5_000, 0), Searched::NotBefore(6), "a new producer");
+    }
 }

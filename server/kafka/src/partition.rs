@@ -25,6 +25,15 @@ const PAGE: usize = 4096;
 const PAGE_BUNDLE_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes of events on a page, while the first record is searched.
 const SEARCH_BYTES: usize = 64 * 1024;
+/// Largest number of offsets that a batch spans. Its records name theirs by a difference of 32 bits.
+const BATCH_OFFSETS: u64 = i32::MAX as u64;
+
+/// Events of a partition, from some offset up to `end`.
+pub(super) struct Page {
+    /// The events with their offsets. Those that are missing are deleted.
+    pub(super) events: Vec<(u64, PlacedEvent)>,
+    pub(super) end: u64,
+}
 
 /// Records that were found in a partition.
 pub(super) struct Found {
@@ -119,14 +128,12 @@ impl Kafka {
             if start.record.is_some() || start.offset >= end {
                 break;
             }
-            let page = self.page(partition, start.offset, SEARCH_BYTES);
+            let page = self.page(partition, start.offset..end, SEARCH_BYTES);
             start.has_failed = page.is_err();
-            for one in page.iter().flatten().take((end - start.offset) as usize) {
-                if let Some(one) = one.as_ref().filter(|one| self.is_record(one)) {
-                    start.record = Some((one.event.stream.to_string(), one.dot()));
-                    break;
-                }
-                start.offset += 1;
+            if let Ok(page) = &page {
+                let first = page.events.iter().find(|(_, one)| self.is_record(one));
+                start.offset = first.map_or(page.end, |(offset, _)| *offset);
+                start.record = first.map(|(_, one)| (one.event.stream.to_string(), one.dot()));
             }
             self.starts.keep(partition.clone(), start.clone());
             page?;
@@ -144,7 +151,7 @@ impl Kafka {
     pub(super) fn read(
         &self,
         partition: &Partition,
-        open: Range<u64>,
+        mut open: Range<u64>,
         room: usize,
     ) -> Result<Found, Code> {
         let place = (partition.clone(), open.start);
@@ -152,14 +159,17 @@ impl Kafka {
         let mut found = Found { next, records: Vec::new(), bytes: 0, epoch: NO_EPOCH };
         let mut bundle = None;
         let restores = self.state().region(Restores::of);
-        for _ in 0..PAGES {
+        'pages: for _ in 0..PAGES {
             if found.next >= open.end || found.bytes >= room {
                 break;
             }
-            let page = self.page(partition, found.next, room - found.bytes)?;
-            for one in page.into_iter().take((open.end - found.next) as usize) {
-                if let Some(one) = one
-                    && !adds_partition(&one.event.stream, &one.event.kind)
+            let page = self.page(partition, found.next..open.end, room - found.bytes)?;
+            for (offset, one) in page.events {
+                if offset >= open.end {
+                    break;
+                }
+                found.next = offset;
+                if !adds_partition(&one.event.stream, &one.event.kind)
                     && let Some(plain) = payload(self.state(), &one).map_err(unreadable)?
                 {
                     // A bundle has one epoch. Bundles of two regions can share a stamp.
@@ -176,13 +186,15 @@ impl Kafka {
                     }
                     let record = record_of(&one, plain);
                     found.bytes += record.bytes();
-                    found.records.push((found.next, record));
+                    found.records.push((offset, record));
+                    open.end = open.end.min(offset + BATCH_OFFSETS);
                 }
                 found.next += 1;
                 if found.bytes >= room {
-                    break;
+                    break 'pages;
                 }
             }
+            found.next = page.end.min(open.end);
         }
         if found.records.is_empty() {
             self.holes.keep(place, found.next);
@@ -190,16 +202,32 @@ impl Kafka {
         Ok(found)
     }
 
-    /// Returns the events from an offset below the end on: at least one, and about `bytes` bytes at most. `None` stands for one
-    /// that is known to be deleted.
+    /// Returns the first events of `open`, about `bytes` bytes at most. The page spans at least one offset.
+    ///
+    /// `open` must not be empty, nor reach beyond the end of the partition.
     pub(super) fn page(
         &self,
         partition: &Partition,
-        offset: u64,
+        open: Range<u64>,
         bytes: usize,
-    ) -> Result<Vec<Option<PlacedEvent>>, Code> {
-        let page = self.events(partition, offset, bytes)?;
-        if page.is_empty() {
+    ) -> Result<Page, Code> {
+        let offset = open.start;
+        let mut page = match partition {
+            Partition::Log(stream) => {
+                let store = self.state().store();
+                let events = store
+                    .read_applied(stream, offset, Direction::Forward, PAGE.min(bytes), bytes)
+                    .map_err(unreadable)?;
+                let end = events.last().map_or(open.end, |last| last.revision + 1);
+                Page { events: events.into_iter().map(|one| (one.revision, one)).collect(), end }
+            }
+            Partition::Category(category, nth) => {
+                self.page_of_category(category, *nth, offset, bytes)?
+            }
+        };
+        page.events.retain(|(offset, _)| *offset < open.end);
+        page.end = page.end.min(open.end);
+        if page.end <= offset {
             tracing::warn!(
                 ?partition,
                 offset,
@@ -210,44 +238,60 @@ impl Kafka {
         Ok(page)
     }
 
-    fn events(
+    /// Returns the first event that the pages of `open` have, and its offset.
+    pub(super) fn first_event(
         &self,
         partition: &Partition,
+        mut open: Range<u64>,
+    ) -> Result<Option<(u64, PlacedEvent)>, Code> {
+        while !open.is_empty() {
+            let page = self.page(partition, open.clone(), 1)?;
+            if let Some(first) = page.events.into_iter().next() {
+                return Ok(Some(first));
+            }
+            open.start = page.end;
+        }
+        Ok(None)
+    }
+
+    fn page_of_category(
+        &self,
+        category: &str,
+        nth: usize,
         offset: u64,
         bytes: usize,
-    ) -> Result<Vec<Option<PlacedEvent>>, Code> {
+    ) -> Result<Page, Code> {
         let store = self.state().store();
-        let (category, nth) = match partition {
-            Partition::Log(stream) => {
-                let events = store
-                    .read_applied(stream, offset, Direction::Forward, PAGE.min(bytes), bytes)
-                    .map_err(unreadable)?;
-                return Ok(events.into_iter().map(Some).collect());
-            }
-            Partition::Category(category, nth) => (category, *nth),
-        };
-        let positions = self.offsets.positions(category, nth, offset).map_err(not_built)?;
+        let run = self.offsets.positions(category, nth, offset).map_err(not_built)?;
+        let (offsets, positions): (Vec<_>, Vec<_>) = run.events.into_iter().unzip();
         let kept = first_kept_in(&**self.state(), category);
-        let mut page = Vec::new();
+        let mut gap = 0..0;
+        let mut events = Vec::new();
+        let mut passed = 0;
         let mut read = 0;
         let mut pinned = 0;
         while let Some(&first) =
-            positions.get(page.len()).filter(|_| read < bytes && pinned < PAGE_BUNDLE_BYTES)
+            positions.get(passed).filter(|_| read < bytes && pinned < PAGE_BUNDLE_BYTES)
         {
-            if first < kept {
-                page.push(None);
+            if first < kept || gap.contains(&first) {
+                passed += 1;
                 continue;
             }
             // One bundle at a time: the next offset can be far away in the regional order.
             let slices =
                 store.read_positions(first, Direction::Forward, 1, 1).map_err(unreadable)?;
             let Some(slice) = slices.first() else { break };
+            if slice.bundle().is_gap() {
+                gap = slice.source.position..slice.source.end_position();
+                continue;
+            }
             pinned += slice.bundle().encoded().len();
-            for one in slice.pick(&positions[page.len()..]) {
+            for one in slice.pick(&positions[passed..]) {
                 read += one.event.encoded.len();
-                page.push(Some(one));
+                events.push((offsets[passed], one));
+                passed += 1;
             }
         }
-        Ok(page)
+        Ok(Page { events, end: offsets.get(passed).copied().unwrap_or(run.end) })
     }
 }

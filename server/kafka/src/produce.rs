@@ -293,6 +293,7 @@ impl Session {
             previous: Some(numbered.tag(sequences.first)),
             floor: birth_of(producer.id, state.region(|region| region.newest_stamp())),
             since: self.outcomes.since(numbered),
+            made_ms: Some(batch.first_time.try_into().unwrap_or(0)),
         };
         if self.outcomes.is_next(numbered, |tag| state.region(|region| region.has_written(tag))) {
             return Ok(writer.append_once(retry, events).await?);

@@ -64,13 +64,19 @@ impl Kafka {
         if !self.offsets.has_counted(kept) {
             return Err(Code::NotLeaderOrFollower);
         }
-        let mut open = 0..self.end(partition)?;
+        let mut open = self.first(partition)?..self.end(partition)?;
+        // If the epoch has ended among deleted records, the next record counts as its end.
+        let mut end = open.end;
         while !open.is_empty() {
             let probe = open.start.midpoint(open.end);
-            let first = self.page(partition, probe, 1)?.into_iter().flatten().next();
-            let is_later = first.is_some_and(|one| !kept.covers_dot(&one.dot()));
-            open = if is_later { open.start..probe } else { probe + 1..open.end };
+            match self.first_event(partition, probe..open.end)? {
+                Some((offset, one)) if kept.covers_dot(&one.dot()) => open.start = offset + 1,
+                later => {
+                    end = later.map_or(end, |(offset, _)| offset);
+                    open.end = probe;
+                }
+            }
         }
-        Ok(Some(open.end))
+        Ok(Some(end))
     }
 }

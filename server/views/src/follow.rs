@@ -6,17 +6,20 @@
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_log::derived::states::StateError;
-use anabranch_log::store::StoreError;
+use anabranch_log::derived::states::{StateError, States};
+use anabranch_log::store::{BundleSlice, StoreError};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::pace::Pace;
+use super::read::View;
 
 /// Number of events that one pass looks at, roughly. Readers then see progress, and other tasks get a turn.
 pub(super) const PASS_EVENTS: u64 = 8192;
+/// Work of passing over any number of events without reading them, in events.
+pub(super) const SKIP_WORK: u64 = 8;
 /// Shortest time from the start of one pass to the start of the next.
 const GAP: Duration = Duration::from_millis(5);
 /// Longest time that new events wait for a pass, while no reader waits for the view. Each pass wakes a thread.
@@ -60,6 +63,31 @@ pub(super) trait Handler: Send + 'static {
     ///
     /// Returns [`Pass::More`] to begin again at once, or the error to begin again after a pause.
     fn recover(&mut self, error: StateError) -> Result<Pass, PassError>;
+}
+
+/// Returns the part of [`PASS_EVENTS`] that a slice takes. A gap is little work, however long it is.
+pub(super) fn work(slice: &BundleSlice) -> u64 {
+    if slice.bundle().is_gap() { SKIP_WORK } else { slice.len() as u64 }
+}
+
+/// Notes the region's incarnation under a view's `prefix`. Fails if the view's rows may have positions of another order.
+///
+/// A region that begins from another region's snapshot takes that region's order, and a new incarnation.
+pub(super) fn check_life(
+    view: &impl View,
+    states: &dyn States,
+    prefix: &[u8],
+) -> Result<(), StateError> {
+    let Some(life) = view.region(|region| Some(region.origin()?.incarnation.0.to_be_bytes()))
+    else {
+        return Ok(());
+    };
+    let key = [prefix, b"life"].concat();
+    match states.get(&key)? {
+        Some(known) if *known == life => Ok(()),
+        Some(_) if view.store().generation() > 0 => Err(StateError::InDoubt),
+        _ => states.write(&[(key, Some(life.to_vec().into()))]),
+    }
 }
 
 /// Runs `handler` whenever `applied` has moved, until `stop` is true or one of the two senders is gone.

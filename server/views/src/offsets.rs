@@ -5,8 +5,14 @@
 //! the newest ones in memory, the others on disk in *runs*.
 //!
 //! A declaration before the first event gives a category another number of partitions. At most [`PARTITIONS`] of them get events.
+//!
+//! Purged events keep their offsets: a gap in the log tells how many of them each partition had.
 
 mod pending;
+mod run;
+mod sweep;
+
+pub use run::Run;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,14 +29,13 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError};
+use super::follow::{self, Handler, PASS_EVENTS, Pass, PassError, check_life, work};
 use super::read::{Bells, Order, View};
 use super::states::SharedStates;
+use run::{RUN, row_key};
 
 /// Number of partitions of a category that declares none. Another number would change all offsets.
 pub const PARTITIONS: usize = 8;
-/// Largest number of positions in a run.
-const RUN: usize = 1024;
 /// Numbers of categories and of events in memory at which they are written.
 const RECENT_CATEGORIES: usize = 1000;
 const RECENT_EVENTS: usize = 64 * RUN;
@@ -41,6 +46,7 @@ const PREFIX: &[u8] = b"offsets";
 const PROGRESS: u8 = 0;
 const ENDS: u8 = 1;
 const RUNS: u8 = 2;
+const SWEPT: u8 = 3;
 /// Name of the progress. A node that finds none under this name counts again.
 const FORMAT: &str = "2";
 
@@ -87,22 +93,6 @@ fn partition_of(stream: &str, partitions: Option<u32>) -> usize {
     part_of(stream, declared.unwrap_or(u32::MAX).min(PARTITIONS as u32) as u16).into()
 }
 
-/// Positions of the events from an offset on.
-#[derive(Default)]
-struct Run {
-    first: u64,
-    positions: Vec<u64>,
-}
-
-impl Run {
-    fn end(&self) -> u64 {
-        self.first + self.positions.len() as u64
-    }
-    fn from(&self, offset: u64) -> Option<&[u64]> {
-        self.positions.get(usize::try_from(offset.checked_sub(self.first)?).ok()?..)
-    }
-}
-
 impl Offsets {
     /// Returns the view and its task. The caller must run the task; it ends after `stop`.
     pub fn open<V: View>(
@@ -135,29 +125,27 @@ impl Offsets {
         self.recent.read().counted.covers(events)
     }
 
-    /// Returns the positions of the events from an offset on: some, but not all. The result is empty only at the end.
+    /// Returns the positions of the events from an offset on: some, but not all. The run has no offsets only at the end.
     pub fn positions(
         &self,
         category: &str,
         partition: usize,
         offset: u64,
-    ) -> Result<Vec<u64>, NotBuilt> {
+    ) -> Result<Run, NotBuilt> {
         self.look(|recent| {
-            if let Some(positions) =
+            if let Some(run) =
                 recent.categories.get(category).and_then(|topic| topic.runs[partition].from(offset))
             {
-                return Ok(positions[..positions.len().min(RUN)].to_vec());
+                return Ok(run);
             }
-            let found = self.states.scan(
-                &runs_key(category, partition),
-                Some(&run_key(category, partition, offset)),
-                1,
-            )?;
-            let Some((key, value)) = found.into_iter().next() else { return Ok(Vec::new()) };
-            let run = decode_run(value).ok();
-            run.as_ref()
+            let prefix = runs_key(category, partition);
+            let found = self.states.scan(&prefix, Some(&row_key(&prefix, offset)), 1)?;
+            let Some((key, value)) = found.into_iter().next() else {
+                return Ok(Run::empty_at(offset));
+            };
+            Run::decode(value)
+                .ok()
                 .and_then(|run| run.from(offset))
-                .map(<[u64]>::to_vec)
                 .ok_or(StateError::Damaged { key })
         })
     }
@@ -185,10 +173,39 @@ impl Offsets {
         })
     }
 
+    /// Returns the newest positions of a category, unless it cannot be a topic.
+    fn topic<'a>(
+        &self,
+        recent: &'a mut Recent,
+        name: &str,
+    ) -> Result<Option<&'a mut Topic>, StateError> {
+        if !recent.categories.contains_key(name) && kafka::has_topic(name) {
+            let (ends, partitions) = self.counts(recent, name)?;
+            recent
+                .categories
+                .insert(name.to_owned(), Topic { partitions, runs: ends.map(Run::empty_at) });
+        }
+        Ok(recent.categories.get_mut(name))
+    }
+
+    /// Writes rows. If they are too many for one write, the last one must be the progress.
+    fn store(&self, recent: &Recent, changes: &[Change]) -> Result<(), StateError> {
+        if changes.len() > CHANGES_MAX {
+            // After a crash in between, the events are counted again.
+            self.states.write(&[(key(PROGRESS, FORMAT), None)])?;
+        }
+        changes.chunks(CHANGES_MAX).try_for_each(|changes| self.states.write(changes))?;
+        if recent.removals != Some(self.states.removals()) {
+            // Another view has removed what these rows rest on.
+            return self.states.remove_all(PREFIX);
+        }
+        Ok(())
+    }
+
     /// Returns the ends of a category, and its number of partitions if that is decided.
     fn counts(&self, recent: &Recent, category: &str) -> Result<(Ends, Option<u32>), StateError> {
         if let Some(topic) = recent.categories.get(category) {
-            return Ok((topic.runs.each_ref().map(Run::end), topic.partitions));
+            return Ok((topic.runs.each_ref().map(|run| run.end), topic.partitions));
         }
         let key = key(ENDS, category);
         let Some(stored) = self.states.get(&key)? else { return Ok(Default::default()) };
@@ -206,11 +223,6 @@ fn runs_key(category: &str, partition: usize) -> Vec<u8> {
     [key(RUNS, category), vec![0, partition as u8]].concat()
 }
 
-/// Returns the key of the run that ends before an offset.
-fn run_key(category: &str, partition: usize, end: u64) -> Vec<u8> {
-    [runs_key(category, partition), end.to_be_bytes().to_vec()].concat()
-}
-
 fn encode(numbers: impl IntoIterator<Item = u64>) -> Option<Bytes> {
     let mut out = Vec::new();
     numbers.into_iter().for_each(|number| out.put_varint(number));
@@ -220,11 +232,6 @@ fn encode(numbers: impl IntoIterator<Item = u64>) -> Option<Bytes> {
 fn numbers(bytes: Bytes) -> Result<Vec<u64>, DecodeError> {
     let mut reader = Reader::new(bytes);
     std::iter::from_fn(|| (!reader.is_empty()).then(|| reader.varint("number"))).collect()
-}
-
-fn decode_run(bytes: Bytes) -> Result<Run, DecodeError> {
-    let mut reader = Reader::new(bytes);
-    Ok(Run { first: reader.varint("first offset")?, positions: numbers(reader.rest())? })
 }
 
 /// Position and stamp of an event. They tell one log from another.
@@ -238,6 +245,7 @@ struct Follower<V> {
     last: Option<Witness>,
     /// Categories whose consumers are not woken yet.
     grown: BTreeSet<String>,
+    sweep: Option<sweep::Sweep>,
 }
 
 impl<V: View> Follower<V> {
@@ -256,11 +264,13 @@ impl<V: View> Follower<V> {
             order: Order::after(Context::new()),
             last: None,
             grown: BTreeSet::new(),
+            sweep: None,
         }
     }
 
     /// Continues from the disk. Returns false if the log is not applied that far yet.
     fn resume(&mut self, removals: u64) -> Result<bool, PassError> {
+        check_life(&*self.view, &*self.offsets.states, PREFIX)?;
         let key = key(PROGRESS, FORMAT);
         let decode = |mut reader: Reader| {
             Ok::<_, DecodeError>((
@@ -285,6 +295,7 @@ impl<V: View> Follower<V> {
         }
         self.order = Order::after(counted.clone());
         self.last = None;
+        self.sweep = None;
         self.offsets.walked.send_replace(counted.events());
         *self.offsets.recent.write() =
             Recent { removals: Some(removals), counted, ..Recent::default() };
@@ -300,11 +311,43 @@ impl<V: View> Follower<V> {
             .next())
     }
 
-    /// Counts the events of the next bundle, and returns false if none is final.
-    fn count_bundle(&mut self) -> Result<bool, PassError> {
+    /// Counts the events of a gap by its tally.
+    fn count_gap(&mut self, slice: &BundleSlice) -> Result<(), PassError> {
+        let gap = slice.bundle();
+        let offsets = Arc::clone(&self.offsets);
+        let mut recent = offsets.recent.write();
+        if recent.counted.seq(gap.origin()).next() != gap.first() {
+            // A purge has overtaken this view, and a tally cannot be divided. So all is counted again.
+            *recent = Recent::default();
+            drop(recent);
+            offsets.states.remove_all(PREFIX)?;
+            return self.resume(offsets.states.removals()).map(drop);
+        }
+        for (name, counts) in gap.tally().iter().filter(|_| !planted::is(Bug::GapTallyIgnored)) {
+            let Some(topic) = offsets.topic(&mut recent, name)? else { continue };
+            let partitions = *topic.partitions.get_or_insert(PARTITIONS as u32);
+            let counts = counts.by_part(partitions.min(PARTITIONS as u32));
+            topic.runs.iter_mut().zip(counts).for_each(|(run, events)| run.end += events);
+            self.grown.insert(name.to_owned());
+        }
+        recent.counted.advance(gap.origin(), gap.last());
+        self.last = Some((slice.source.position, gap.stamp().0));
+        if recent.categories.len() >= RECENT_CATEGORIES {
+            self.write(&mut recent)?;
+        }
+        Ok(())
+    }
+
+    /// Counts the events of the next bundle. Returns the work, or `None` if no bundle is final.
+    fn count_bundle(&mut self) -> Result<Option<u64>, PassError> {
         let Some(next) = self.order.next(self.view.store(), &self.view.finality())? else {
-            return Ok(false);
+            return Ok(None);
         };
+        let work = work(&next.bundle.item);
+        if next.bundle.item.bundle().is_gap() {
+            self.count_gap(&next.bundle.item)?;
+            return Ok(Some(work));
+        }
         let slice = if planted::is(Bug::KafkaOffsetsByRegion) {
             self.slice_at(next.position, usize::MAX)?
         } else {
@@ -325,12 +368,7 @@ impl<V: View> Follower<V> {
         {
             let declared = read_declaration(event.stream, event.payload);
             let name = declared.map_or_else(|| category(event.stream), |(name, _)| name);
-            if !recent.categories.contains_key(name) && kafka::has_topic(name) {
-                let (ends, partitions) = offsets.counts(&recent, name)?;
-                let runs = ends.map(|first| Run { first, positions: Vec::new() });
-                recent.categories.insert(name.to_owned(), Topic { partitions, runs });
-            }
-            match (recent.categories.get_mut(name), declared) {
+            match (offsets.topic(&mut recent, name)?, declared) {
                 (Some(topic), Some((_, count))) => {
                     topic.partitions = topic.partitions.or(Some(count))
                 }
@@ -338,7 +376,7 @@ impl<V: View> Follower<V> {
                     if partitions.is_none() && !is_topic_stream(event.stream) {
                         *partitions = Some(PARTITIONS as u32);
                     }
-                    runs[partition_of(event.stream, *partitions)].positions.push(position);
+                    runs[partition_of(event.stream, *partitions)].push(position);
                     recent.events += 1;
                     if noted.replace(name) != Some(name) && !self.grown.contains(name) {
                         self.grown.insert(name.to_owned());
@@ -353,7 +391,7 @@ impl<V: View> Follower<V> {
             }
         }
         recent.counted.advance(&next.origin, next.bundle.last);
-        Ok(true)
+        Ok(Some(work))
     }
 
     fn write(&mut self, recent: &mut Recent) -> Result<(), StateError> {
@@ -362,25 +400,16 @@ impl<V: View> Follower<V> {
         progress.put_varint(position);
         progress.put_varint(stamp);
         recent.counted.encode(&mut progress);
-        let mut changes: Vec<Change> = vec![(key(PROGRESS, FORMAT), Some(progress.into()))];
+        let mut changes = Vec::new();
         for (category, Topic { partitions, runs }) in &recent.categories {
-            let counts = runs.iter().map(Run::end).chain(partitions.map(u64::from));
+            let counts = runs.iter().map(|run| run.end).chain(partitions.map(u64::from));
             changes.push((key(ENDS, category), encode(counts)));
             for (partition, run) in runs.iter().enumerate() {
-                for (positions, first) in run.positions.chunks(RUN).zip((run.first..).step_by(RUN))
-                {
-                    let key = run_key(category, partition, first + positions.len() as u64);
-                    changes
-                        .push((key, encode([first].into_iter().chain(positions.iter().copied()))));
-                }
+                changes.extend(run.rows(&runs_key(category, partition)));
             }
         }
-        let states = &self.offsets.states;
-        states.write(&changes)?;
-        if recent.removals != Some(states.removals()) {
-            // Another view has removed what this progress rests on.
-            return states.remove_all(PREFIX);
-        }
+        changes.push((key(PROGRESS, FORMAT), Some(progress.into())));
+        self.offsets.store(recent, &changes)?;
         recent.categories.clear();
         recent.events = 0;
         Ok(())
@@ -400,14 +429,20 @@ impl<V: View> Handler for Follower<V> {
         if self.offsets.recent.read().removals != Some(removals) && !self.resume(removals)? {
             return Ok(Pass::Done);
         }
-        let end = self.order.position() + PASS_EVENTS;
-        while self.order.position() < end && self.count_bundle()? {}
+        check_life(&*self.view, &*self.offsets.states, PREFIX)?;
+        let mut done = 0;
+        while done < PASS_EVENTS
+            && let Some(work) = self.count_bundle()?
+        {
+            done += work;
+        }
         let walked = self.order.position();
         self.offsets.walked.send_if_modified(|known| std::mem::replace(known, walked) != walked);
         let mut bells = self.offsets.grown.lock();
         bells.begin_round();
         std::mem::take(&mut self.grown).iter().for_each(|category| bells.ring(category));
-        Ok(if walked < end { Pass::Done } else { Pass::More })
+        drop(bells);
+        if done < PASS_EVENTS { self.sweep() } else { Ok(Pass::More) }
     }
 
     fn flush(&mut self) -> Result<(), PassError> {
@@ -428,10 +463,11 @@ impl<V: View> Handler for Follower<V> {
 #[cfg(test)]
 mod tests {
     use anabranch_core::Dot;
+    use anabranch_core::retention::DELETED;
     use anabranch_log::derived::states::MemoryStates;
 
     use super::*;
-    use crate::read::testing::{Site, event, global, settle, world};
+    use crate::read::testing::{Rng, Site, event, global, play, settle, world};
 
     fn follower(site: &Arc<Site>, states: &Arc<SharedStates>) -> Follower<Site> {
         Follower::new(Arc::clone(site), Arc::clone(states))
@@ -450,15 +486,17 @@ mod tests {
             let mut found: Vec<&Dot> = Vec::new();
             while (found.len() as u64) < end {
                 let positions =
-                    follower.offsets.positions(name, partition, found.len() as u64).unwrap();
+                    follower.offsets.positions(name, partition, found.len() as u64).unwrap().events;
                 assert!(!positions.is_empty(), "{name} has a hole at {}", found.len());
-                found.extend(positions.into_iter().map(|position| &known[position as usize].dot));
+                found.extend(
+                    positions.into_iter().map(|(_, position)| &known[position as usize].dot),
+                );
             }
             let wanted = order.iter().filter(|one| {
                 category(&one.stream) == name && usize::from(part_of(&one.stream, 8)) == partition
             });
             assert!(wanted.map(|one| &one.dot).eq(found), "partition {partition} of {name}");
-            assert_eq!(follower.offsets.positions(name, partition, end), Ok(Vec::new()));
+            assert_eq!(follower.offsets.positions(name, partition, end), Ok(Run::empty_at(end)));
         }
     }
 
@@ -483,6 +521,61 @@ mod tests {
                 );
             }
             settle(&sites, 10_000 * (round + 1) + 1);
+        }
+    }
+
+    /// Catches up, and returns each partition of a category as one run.
+    fn runs(follower: &mut Follower<Site>, name: &str) -> Vec<Run> {
+        while follower.pass().unwrap() == Pass::More {}
+        let whole = |(partition, end)| {
+            let mut all = Run::empty_at(0);
+            while all.end < end {
+                let run = follower.offsets.positions(name, partition, all.end).unwrap();
+                assert!(run.end > all.end);
+                all.end = run.end;
+                all.events.extend(run.events);
+            }
+            all
+        };
+        follower.offsets.ends(name).unwrap().into_iter().enumerate().map(whole).collect()
+    }
+
+    #[test]
+    fn a_purge_changes_no_offset_and_frees_the_rows_of_its_events() {
+        for partitions in 1..=9 {
+            let mut rng = Rng(partitions.into());
+            let sites = world(0, 0);
+            let site = &sites[0];
+            site.append(2_000, vec![vec![kafka::kind::declaration("cart", partitions)]]);
+            let [states, stale] = [empty(), empty()];
+            let mut running = follower(site, &states);
+            let mut overtaken = follower(site, &stale);
+            let mut ms = 3_000;
+            for round in 0..4 {
+                ms = play(&sites, &mut rng, ms, 30);
+                for one in [&mut running, &mut overtaken].into_iter().take(2 - round / 2) {
+                    runs(one, "cart");
+                    one.flush().unwrap();
+                }
+            }
+            let streams = ["plain", "order-1", "order-2", "cart-1", "cart-2"];
+            let markers = streams.map(|stream| event(stream, DELETED, 0));
+            site.append(ms, vec![markers[..4 + partitions as usize % 2].to_vec()]);
+            play(&sites, &mut rng, ms, 30);
+            let mut wanted = runs(&mut running, "cart");
+            let rows = || states.scan(&key(RUNS, "plain"), None, 99).unwrap().len();
+            assert!(rows() > 2);
+
+            site.purge_keeping(&site.frontier(), |_, _| false);
+            let is_purged = |position| running.slice_at(position, 1).unwrap().unwrap().is_gap();
+            wanted
+                .iter_mut()
+                .for_each(|run| run.events.retain(|(_, position)| !is_purged(*position)));
+            assert!(wanted.iter().any(|run| run.end > run.events.len() as u64));
+            for mut one in [running, follower(site, &empty()), overtaken] {
+                assert_eq!(runs(&mut one, "cart"), wanted, "{partitions} partitions");
+            }
+            assert!(rows() <= 2);
         }
     }
 

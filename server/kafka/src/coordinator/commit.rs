@@ -14,18 +14,18 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
-use anabranch_core::kafka::{Code, STAGED_PREFIX, STAGED_STREAM, group};
+use anabranch_core::kafka::{COMMIT_PREFIX, Code, STAGED_PREFIX, STAGED_STREAM, group};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Event, Limits, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
 use anabranch_engine::shard::ShardState;
-use anabranch_log::index::Direction;
+use anabranch_views::conflicts::COMMIT_BEGAN;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::ledger::{Along, Ledger, events_in, read, stream_of};
+use super::ledger::{Along, Ledger, events_in, stream_of};
 use super::question::{Question, Reply, question};
 use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of};
 use crate::batch::Batch;
@@ -33,7 +33,6 @@ use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
 use crate::record::events_of;
 
-const COMMIT_PREFIX: &str = "$kafka.commit-";
 /// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
 const PAGE_EVENTS: usize = 5_000;
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
@@ -270,7 +269,7 @@ fn along(
 ) -> Along {
     let (Request::Stage(_, heads), Ok(Answer::Staged(outcomes))) = (asked.request, answer) else {
         let began = state.commit().map(|_| {
-            Event::bare(stream_of_kind(COMMIT_PREFIX, id, state), "CommitBegan", Bytes::new())
+            Event::bare(stream_of_kind(COMMIT_PREFIX, id, state), COMMIT_BEGAN, Bytes::new())
         });
         return Along { events: began.into_iter().collect(), ..Along::default() };
     };
@@ -309,7 +308,7 @@ async fn copy_page(
     let (reader, name) = (writer.gateway.clone(), staging.clone());
     let (floor, (end, mut streams)) = blocking(move || {
         let log = reader.shard_of_access().state();
-        let first = read(log, &name, staged.start)?;
+        let first = log.store().read_revision(&name, staged.start)?.ok_or(Trouble::Compacted)?;
         Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
     })
     .await?;
@@ -320,7 +319,9 @@ async fn copy_page(
             let written = if planted::is(Bug::KafkaCommitCopiedTwice) {
                 writer.append(submission(None, events).into()).await
             } else {
-                writer.append_once(Retry { tag, previous: None, floor, since }, events).await
+                writer
+                    .append_once(Retry { tag, previous: None, floor, since, made_ms: None }, events)
+                    .await
             };
             (stream, written)
         }
@@ -348,8 +349,8 @@ fn read_page(
     let mut events = 0;
     let mut bytes = 0;
     for revision in staged.clone() {
-        let found = store.read_applied(staging, revision, Direction::Forward, 1, 1)?.pop();
-        if found.as_ref().is_some_and(|one| one.event.is_stub()) {
+        let found = store.read_revision(staging, revision)?;
+        if found.as_ref().is_none_or(|one| one.event.is_stub()) {
             return Err(Trouble::Compacted);
         }
         let batch = found.and_then(|one| {

@@ -8,11 +8,11 @@
 
 use std::sync::Arc;
 
+use anabranch_core::kafka::WHOLE_EVERY;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Event, RegionName, Request};
 use anabranch_engine::gateway::{Call, Gateway, Pass};
 use anabranch_engine::shard::ShardState;
-use anabranch_log::index::Direction;
 use anabranch_log::store::PlacedEvent;
 use anabranch_views::read::revisions;
 use serde::Serialize;
@@ -25,8 +25,6 @@ const STATE: &str = "State";
 const CHANGE: &str = "Change";
 const EPOCH: &str = "epoch";
 const HOME: &str = "home";
-/// Number of events after which the whole state is written again.
-const WHOLE_EVERY: u64 = 32;
 
 /// Last event of the stream that counts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +49,12 @@ pub(super) fn read(
     stream: &str,
     revision: u64,
 ) -> Result<PlacedEvent, Trouble> {
-    Ok(state.store().read_applied(stream, revision, Direction::Forward, 1, 1)?.remove(0))
+    // If the event is purged, the ledger has moved on since the caller found its head.
+    state
+        .store()
+        .read_revision(stream, revision)?
+        .filter(|one| !one.event.is_stub())
+        .ok_or(Trouble::Elsewhere)
 }
 
 impl Head {

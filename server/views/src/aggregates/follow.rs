@@ -24,7 +24,7 @@ use super::seen::{Seen, seen};
 use super::walk::{Walk, Walked, earliest};
 use crate::board::Board;
 use crate::budget::Budget;
-use crate::follow::{Handler, PASS_EVENTS, Pass, PassError};
+use crate::follow::{Handler, PASS_EVENTS, Pass, PassError, SKIP_WORK, check_life, work};
 use crate::read::View;
 use crate::stability::Stability;
 use catch_up::CatchingUp;
@@ -177,19 +177,22 @@ impl<V: View> Follower<V> {
         Ok(pass)
     }
 
-    /// Gives the events before `end` to the aggregates that are served.
+    /// Gives the events before `end` to the aggregates that are served, as far as one pass gets.
     fn look_at(&mut self, end: u64) -> Result<(), PassError> {
         let mut serving = self.board.serving();
-        while self.next < end {
+        let mut done = 0;
+        while self.next < end && done < PASS_EVENTS {
             // Most events belong to no aggregate. The index knows that without reading them.
             let candidate = self.next_candidate(&serving)?;
             if candidate > self.next {
                 self.next = candidate.min(end);
+                done += SKIP_WORK;
                 continue;
             }
             let slices = self.read(self.next)?;
             for slice in &slices {
                 self.take_in(slice, end, &mut serving)?;
+                done += work(slice);
             }
             if slices.is_empty() {
                 break;
@@ -341,6 +344,7 @@ impl<V: View> Handler for Follower<V> {
         if let Some(error) = self.board.take_reported() {
             return Err(error.into());
         }
+        check_life(&*self.view, &*self.states, &kept::key(self.shard))?;
         let held = self.view.region(|region| {
             self.stability.hear(region);
             region.position()
@@ -350,7 +354,7 @@ impl<V: View> Handler for Follower<V> {
             return Ok(Pass::Done);
         }
         self.verify()?;
-        self.look_at(held.min(self.next + PASS_EVENTS))?;
+        self.look_at(held)?;
         let mut pass = if self.next < held { Pass::More } else { Pass::Done };
         for name in self.catching_up.keys().cloned().collect::<Vec<_>>() {
             if self.catch_up(&name)? == Pass::More {

@@ -64,7 +64,7 @@ impl Lane<'_> {
         while self.queue.is_empty() && self.next < end {
             let forward = Direction::Forward;
             let page = store.read_applied(stream, self.next, forward, READ_EVENTS, READ_BYTES)?;
-            self.next += page.len() as u64;
+            self.next = page.last().map_or(end, |last| last.revision + 1);
             let page = page.iter().filter(|event| event.revision < end);
             let own = page.filter(|event| {
                 let dot = event.dot();

@@ -364,6 +364,7 @@ fn completed(
     let stream = shown.stream.clone();
     let show = || {
         let Some(mut shown) = projection.leave_out_deleted(view, shown)? else { return Ok(None) };
+        shown.events = Without::of(view, &stream).after_hole(shown.events)?;
         let Some(settled) = projection.settled() else { return Ok(Some(shown)) };
         Ok(settled.show(view, awaited, &mut shown)?.then_some(shown))
     };
@@ -396,6 +397,8 @@ impl<V: View> Past<'_, V> {
         let none = Context::new();
         let deleted = Without::of(self.view, self.stream);
         let mut next = 0;
+        // Purged events have no identity left, so they count in every cut.
+        let mut purged = 0;
         let mut of = BTreeSet::new();
         while next < self.events {
             if !self.awaited.still() {
@@ -404,7 +407,9 @@ impl<V: View> Past<'_, V> {
             let store = self.view.store();
             let forward = Direction::Forward;
             let page = store.read_applied(self.stream, next, forward, READ_EVENTS, READ_BYTES)?;
-            next += page.len() as u64;
+            let end = page.last().map_or(self.events, |last| last.revision + 1);
+            purged += end - next - page.len() as u64;
+            next = end;
             let wanted = page.into_iter().filter(|event| self.cut.covers_dot(&event.dot()));
             for seen in seen::placed(&wanted.collect::<Vec<_>>()) {
                 // The state counts bad events itself.
@@ -412,9 +417,11 @@ impl<V: View> Past<'_, V> {
                 of.insert(seen.dot.origin);
             }
         }
+        state.skip(purged);
         let mut shown = projection.shown(self.stream, &state);
         if definition.has_ordered() {
             let mut ordered = Ordered::new(definition);
+            ordered.skip(purged);
             let wanted = |dot: &anabranch_core::Dot| self.cut.covers_dot(dot);
             let take = |seen: &seen::Seen| {
                 deleted.order(&mut ordered, definition, seen, &none, &mut origins);

@@ -202,11 +202,16 @@ impl Projection {
         let stream = input.stream;
         let event_bytes = input.payload.len();
         let applied = cache.change(stream, event_bytes, |state, definition, origins| {
+            if state.events() < revision && deleted.after_hole(state.events())? >= revision {
+                state.skip(revision - state.events());
+            }
             // Another number means that the state does not fit the progress: the disk has lost a write, or
             // brought back an old one.
             let in_step = state.events() == revision;
-            in_step.then(|| deleted.merge(state, definition, seen, stable, origins))
-        })?;
+            Ok::<_, PassError>(
+                in_step.then(|| deleted.merge(state, definition, seen, stable, origins)),
+            )
+        })??;
         let bad = applied.ok_or_else(|| cache.damaged(stream))?;
         tally.count(input, bad);
         folding.next = position + 1;

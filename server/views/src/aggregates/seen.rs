@@ -74,7 +74,7 @@ fn seen_at<'a>(
     let requests = bundle.look().into_iter();
     let events = requests.flat_map(|request| {
         let producer = request.producer;
-        (0..).zip(request.events).map(move |(nth, event)| (producer, nth, event))
+        (request.purged..).zip(request.events).map(move |(nth, event)| (producer, nth, event))
     });
     let events = events.enumerate().skip(slice.range.start).take(slice.range.len());
     let events = events.filter(move |(nth, (_, _, event))| wanted(*nth, event));

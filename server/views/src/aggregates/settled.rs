@@ -210,6 +210,9 @@ impl Settled {
             let deleted = Without::of(view, input.stream);
             deleted.check_key(seen)?;
             folding.leave_out(&deleted)?;
+            if deleted.is_purged(seen)? {
+                continue;
+            }
             let Folding { cache, stable, tally, cut, .. } = &mut *folding;
             let take = |held: &mut Held, definition: &Definition, origins: &mut Origins| {
                 deleted.order(&mut held.settled, definition, seen, stable, origins)
@@ -243,7 +246,8 @@ impl Settled {
                 return Ok(false);
             }
             deleted = Without::of(view, &shown.stream);
-            let has_state = folding.cache.get(&shown.stream)?.is_some();
+            let has_state = folding.cache.get(&shown.stream)?.is_some()
+                || (shown.events > 0 && deleted.may_have_holes());
             if has_state {
                 folding.leave_out(&deleted)?;
             }
@@ -368,6 +372,9 @@ impl<V: View> Reading<'_, V> {
             }
             self.check()?;
             let page = self.page(newest, Direction::Backward)?;
+            if page.is_empty() {
+                return Ok(None);
+            }
             for event in page {
                 from = event.revision;
                 let dot = event.dot();

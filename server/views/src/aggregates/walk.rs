@@ -9,7 +9,7 @@ use anabranch_core::event::category;
 use super::projection::Projection;
 use super::seen::seen;
 use super::settled::Settled;
-use crate::follow::{PASS_EVENTS, Pass, PassError};
+use crate::follow::{PASS_EVENTS, Pass, PassError, work};
 use crate::read::{Order, View};
 use crate::stability::Stability;
 
@@ -41,11 +41,11 @@ impl Walk {
     ) -> Result<Walked, PassError> {
         let finality = view.finality();
         view.region(|region| self.stability.hear(region));
-        let begin = self.order.position();
+        let mut done = 0;
         let settled = |name: &str| to.get(name).and_then(|of| of.settled());
         let mut news = false;
         let mut before = self.order.cut().clone();
-        while self.order.position() < begin + PASS_EVENTS {
+        while done < PASS_EVENTS {
             let Some(next) = self.order.next(view.store(), &finality)? else {
                 let cut = self.order.cut();
                 // After a start, the node may still be applying again what it had applied before.
@@ -57,6 +57,7 @@ impl Walk {
                 return Ok(Walked { pass: Pass::Done, news });
             };
             let slice = &next.bundle.item;
+            done += work(slice);
             self.stability.pass_in_order(slice.bundle(), self.order.cut());
             let wanted = seen(slice, |name| settled(name).is_some());
             let wanted = wanted.filter(|seen| seen.dot.seq >= next.first);

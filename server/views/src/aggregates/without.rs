@@ -4,6 +4,9 @@
 //! that it leaves out. If the stream's cut has another size when the state is next used, it is folded again.
 //!
 //! Events of forgotten subjects are left out in the same way: each destroyed key of the stream adds one to that size.
+//!
+//! A purge keeps the stubs of a category with aggregates. Events that were purged before the first definition leave *holes* in the
+//! revisions. A hole counts like events that are deleted and settled.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -18,7 +21,7 @@ use anabranch_log::store::StoreError;
 use super::in_order::in_order;
 use super::seen::{Seen, placed};
 use super::{READ_BYTES, READ_EVENTS};
-use crate::read::{View, revisions_in};
+use crate::read::{View, revisions, revisions_in, visit};
 
 /// Bit of a size that marks a stream with encrypted payloads. Its state must not reach the disk.
 pub(super) const PRIVATE: u64 = 1 << 63;
@@ -48,6 +51,30 @@ impl<'a, V: View> Without<'a, V> {
     /// Returns the size of the cut. The cut only grows, so equal sizes mean equal cuts.
     pub(super) fn size(&self) -> u64 {
         self.cut.events() + self.graves.map_or(0, |graves| PRIVATE + graves)
+    }
+
+    /// Returns false if surely no event of the stream is purged.
+    pub(super) fn may_have_holes(&self) -> bool {
+        !self.cut.is_empty() && self.view.store().generation() > 0
+    }
+
+    /// Returns the first revision from `revision` on that is not purged. That may be the end of the stream.
+    pub(super) fn after_hole(&self, revision: u64) -> Result<u64, StoreError> {
+        if !self.may_have_holes() {
+            return Ok(revision);
+        }
+        let end = self.view.region(|region| revisions(region, self.stream));
+        if revision >= end {
+            return Ok(revision);
+        }
+        let next =
+            self.view.store().read_applied(self.stream, revision, Direction::Forward, 1, 1)?;
+        Ok(next.first().map_or(end, |next| next.revision))
+    }
+
+    /// Returns true if the event was purged after it was read.
+    pub(super) fn is_purged(&self, seen: &Seen) -> Result<bool, StoreError> {
+        Ok(self.cut.covers_dot(&seen.dot) && self.after_hole(seen.revision)? > seen.revision)
     }
 
     /// Returns false for an event that is deleted, or deletes.
@@ -146,8 +173,12 @@ impl<'a, V: View> Without<'a, V> {
                 left,
                 READ_BYTES,
             )?;
-            for seen in placed(&page) {
-                self.merge(&mut state, definition, &seen, &Context::new(), origins);
+            for seen in placed(&page).iter().take_while(|seen| seen.revision < events) {
+                state.skip(seen.revision - state.events());
+                self.merge(&mut state, definition, seen, &Context::new(), origins);
+            }
+            if page.last().is_none_or(|last| last.revision >= events) {
+                state.skip(events - state.events());
             }
         }
         Ok(state)
@@ -164,13 +195,14 @@ impl<'a, V: View> Without<'a, V> {
         let events = self
             .view
             .region(|region| region.stream(self.stream).map_or(0, |head| head.next_revision));
-        state.skip(revisions_in(self.view, self.stream, &self.cut.meet(cut), events));
+        let first = revisions_in(self.view, self.stream, &self.cut.meet(cut), events);
+        state.skip(first);
         let places = self.view.region(|region| region.membership().places().clone());
         let of: BTreeSet<_> = cut.iter().map(|(origin, _)| origin.clone()).collect();
         in_order(
             self.view.store(),
             self.stream,
-            state.events()..events,
+            first..events,
             &of,
             &places,
             |dot: &Dot| cut.covers_dot(dot),
@@ -179,6 +211,13 @@ impl<'a, V: View> Without<'a, V> {
                 true
             },
         )?;
+        if self.may_have_holes() {
+            let mut later = 0;
+            visit(self.view.store(), self.stream, first..events, |one| {
+                later += u64::from(!cut.covers_dot(&one.dot()));
+            })?;
+            state.skip((events - later).saturating_sub(state.events()));
+        }
         Ok(state)
     }
 }

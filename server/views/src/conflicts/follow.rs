@@ -1,6 +1,7 @@
 //! The follower of the conflicts: goes through one order of a shard's events and finds concurrent ones.
 
 mod kept;
+mod sweep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use super::rewind::Rewind;
 use super::rows::{Keys, Row};
 use super::way::Way;
 use crate::board::Board;
-use crate::follow::{Handler, PASS_EVENTS, Pass, PassError};
+use crate::follow::{Handler, PASS_EVENTS, Pass, PassError, SKIP_WORK, check_life, work};
 use crate::read::View;
 use crate::stability::Stability;
 use crate::states::SharedStates;
@@ -63,6 +64,7 @@ pub(super) struct Follower<V> {
     stability: Stability,
     /// Events that every region holds, as of some time ago.
     stable: Context,
+    sweep: Option<sweep::Sweep>,
 }
 
 impl<V: View> Follower<V> {
@@ -92,6 +94,7 @@ impl<V: View> Follower<V> {
             rewind: Rewind::new(),
             stability: Stability::default(),
             stable: Context::new(),
+            sweep: None,
         };
         if let Err(error) = follower.resume() {
             follower.give_up(&error);
@@ -126,7 +129,7 @@ impl<V: View> Follower<V> {
         (self.walked, self.done, self.last) = (rewind, walked, last);
         self.recents = Recents::new(&self.states.budget());
         (self.verified, self.rewind) = (false, Rewind::new());
-        (self.stability, self.stable) = Default::default();
+        (self.stability, self.stable, self.sweep) = Default::default();
     }
 
     /// Drops all conflicts. They are derived, so they are found in the log again.
@@ -150,13 +153,14 @@ impl<V: View> Follower<V> {
             return Ok(Pass::Done);
         };
         let mut walked = self.board.look(|found| found.walked.clone());
-        let enough = walked.events().saturating_add(PASS_EVENTS).min(end.0);
-        while walked.events() < enough {
+        let mut done = 0;
+        while walked.events() < end.0 && done < PASS_EVENTS {
             let next = walked.events();
             let wanted = [Wanted::Category(Declaration::CATEGORY)];
             let candidate = self.view.store().next_candidate(next, &wanted)?;
             if candidate > next {
                 walked.advance(origin, Seq(candidate.min(end.0)));
+                done += SKIP_WORK;
                 continue;
             }
             let bundles = Way::Regional.next(&*self.view, &walked)?;
@@ -165,6 +169,7 @@ impl<V: View> Follower<V> {
             }
             for slice in bundles {
                 self.take_policies(slice.bundle());
+                done += work(&slice);
                 walked.advance(origin, slice.bundle().last());
             }
         }
@@ -213,6 +218,23 @@ impl<V: View> Follower<V> {
         tracing::warn!(order = ?self.order, "the conflicts on disk belong to another log; searching this one from its beginning");
         self.begin(Kept::default());
         self.states.remove_all(self.keys.all())
+    }
+
+    /// Returns false if a purge has joined events on both sides of the walk, so that its cut names no position any more.
+    fn is_next(&self, slice: &BundleSlice) -> bool {
+        let next = self.walked.seq(slice.bundle().origin()).next();
+        self.order == ReadOrder::Global
+            || (slice.positions().start == self.walked.events() && slice.seqs().start == next)
+    }
+
+    /// Returns the row with the progress. All conflicts that were found must be on disk before it.
+    fn progress(&mut self) -> Change {
+        let rewind = self.rewind.from(&self.stable, &self.walked);
+        let (policies, counts) =
+            self.board.look(|found| (found.policies.clone(), found.counts.clone()));
+        let kept =
+            Kept { walked: self.walked.clone(), rewind, last: self.last.clone(), policies, counts };
+        (self.keys.progress(), Some(kept.encode()))
     }
 
     /// Searches a bundle for conflicts. Events in `done` were searched already, and are only remembered.
@@ -324,7 +346,9 @@ impl<V: View> Follower<V> {
     }
 
     /// Shows new conflicts to readers.
-    fn put_up(&self, rows: Vec<Row>) {
+    fn put_up(&self, mut rows: Vec<Row>) {
+        let horizon = self.view.horizon();
+        rows.retain(|row| !self.is_gone(row, &horizon));
         self.board.change(|found| {
             for row in rows {
                 let name = category(&row.conflict.stream);
@@ -387,19 +411,25 @@ impl<V: View> Handler for Follower<V> {
             1 => return self.pass_alone(&held),
             _ => {}
         }
+        check_life(&*self.view, &*self.states, self.keys.all())?;
         if !self.verify(&held)? {
             return Ok(Pass::Done);
         }
-        let end = self.walked.events().saturating_add(PASS_EVENTS);
-        while self.walked.events() < end {
+        let mut done = 0;
+        while done < PASS_EVENTS {
             let bundles = self.way.next(&*self.view, &self.walked)?;
             if bundles.is_empty() {
                 self.publish();
-                return Ok(Pass::Done);
+                return self.sweep();
             }
             let mut rows = Vec::new();
             for slice in &bundles {
+                if !self.is_next(slice) {
+                    self.begin_anew();
+                    return Ok(Pass::More);
+                }
                 self.take(slice, &mut rows)?;
+                done += work(slice);
             }
             self.put_up(rows);
             if self.recents.is_full() || self.board.look(|found| found.rows.len() >= FLUSH_ROWS) {
@@ -422,13 +452,6 @@ impl<V: View> Handler for Follower<V> {
             return Ok(());
         }
         let found = self.board.look(Found::clone);
-        let kept = Kept {
-            walked: self.walked.clone(),
-            rewind: from,
-            last: self.last.clone(),
-            policies: found.policies,
-            counts: found.counts,
-        };
         let rows = found.rows.values().flat_map(|row| {
             let bytes = row.encode();
             let of_stream = self.keys.of_stream(&row.conflict.stream, row.position);
@@ -440,7 +463,7 @@ impl<V: View> Handler for Follower<V> {
             (self.keys.resolved(stream, *stamp, *position), Some(Bytes::from(bytes)))
         });
         let mut changes: Vec<Change> = rows.chain(resolved).collect();
-        changes.push((self.keys.progress(), Some(kept.encode())));
+        changes.push(self.progress());
         // The progress comes last. After a crash before it, the same rows are found again, under the same
         // keys.
         changes.chunks(WRITE_ROWS * 2).try_for_each(|changes| self.states.write(changes))?;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anabranch_core::conflict::{Declaration, Resolved};
+use anabranch_core::conflict::{Conflict, Declaration, Resolved};
 use anabranch_core::declared::Declarations;
+use anabranch_core::event::category;
 use anabranch_core::{Context, Stamp};
 
 use super::rows::Row;
@@ -27,6 +28,8 @@ pub(super) struct Found {
     pub(super) policies: Declarations<Declaration>,
     /// Counts by category.
     pub(super) counts: BTreeMap<String, Count>,
+    /// Conflicts that were taken out of the counts. It is not kept on disk.
+    pub(super) purged: Count,
     pub(super) rows: BTreeMap<u64, Arc<Row>>,
     pub(super) of_stream: BTreeMap<(String, u64), Arc<Row>>,
     pub(super) resolved: BTreeMap<(String, Stamp, u64), Arc<Resolved>>,
@@ -35,6 +38,22 @@ pub(super) struct Found {
     /// Value of [`SharedStates::removals`](crate::states::SharedStates::removals) when the search
     /// began with the states on disk.
     pub(super) removals: u64,
+}
+
+impl Found {
+    /// Takes a conflict out of the counts.
+    pub(super) fn uncount(&mut self, conflict: &Conflict) {
+        let name = category(&conflict.stream);
+        let name = if self.counts.contains_key(name) { name } else { "" };
+        let Some(count) = self.counts.get_mut(name) else { return };
+        count.conflicts = count.conflicts.saturating_sub(1);
+        count.pairs = count.pairs.saturating_sub(conflict.pairs());
+        self.purged.conflicts += 1;
+        self.purged.pairs = self.purged.pairs.saturating_add(conflict.pairs());
+        if count.conflicts == 0 {
+            self.counts.remove(name);
+        }
+    }
 }
 
 impl Board<Found> {

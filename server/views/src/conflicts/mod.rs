@@ -13,6 +13,7 @@
 mod error;
 mod follow;
 mod found;
+mod needed;
 mod recents;
 mod rewind;
 mod rows;
@@ -23,6 +24,7 @@ mod way;
 
 pub use error::ConflictError;
 pub use found::Count;
+pub use needed::{COMMIT_BEGAN, Needed};
 pub use standing::{Asked, Concurrency};
 
 use std::collections::BTreeMap;
@@ -34,12 +36,14 @@ use anabranch_core::declared::Declared;
 use anabranch_core::event::category;
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, ShardId};
 use anabranch_log::derived::states::StateError;
+use anabranch_log::index::Direction;
+use anabranch_log::store::StoreError;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::board::Board;
 use crate::follow::run;
-use crate::read::{NotCovered, Snapshot, Target, View, await_covered, first_uncovered};
+use crate::read::{NotCovered, Snapshot, Target, View, await_covered, cut_at, first_uncovered};
 use crate::states::SharedStates;
 use follow::Follower;
 use found::Found;
@@ -173,6 +177,11 @@ impl<V: View> Conflicts<V> {
         self.side(order).board.next()
     }
 
+    /// Returns the conflicts that purges have taken out of the regional counts since the start.
+    pub fn purged(&self) -> Count {
+        self.regional.board.look(|found| found.purged)
+    }
+
     /// Returns the policies and counts of an order at once.
     pub fn overview(&self, order: ReadOrder) -> Overview {
         self.side(order).board.look(|found| Overview {
@@ -236,7 +245,10 @@ impl<V: View> Conflicts<V> {
                 (None, ReadOrder::Regional) if after.is_empty() => 0,
                 (None, ReadOrder::Regional) => {
                     let from = first_uncovered(view.store(), &Snapshot::of(&*view), &after)?;
-                    if from != after.events() && !query.of_any_region {
+                    if from != after.events()
+                        && !query.of_any_region
+                        && !ends_in_gaps(&*view, &after, from)?
+                    {
                         return Err(ConflictError::OfAnotherRegion);
                     }
                     from
@@ -327,6 +339,18 @@ impl<V: View> Conflicts<V> {
             }
         }
     }
+}
+
+/// Returns true if a cut holds nothing beyond the gaps that begin at `start`. A purge changes the order within these.
+fn ends_in_gaps(view: &impl View, cut: &Context, start: u64) -> Result<bool, StoreError> {
+    let store = view.store();
+    let mut position = start;
+    while let Some(slice) = store.read_positions(position, Direction::Forward, 1, 1)?.first()
+        && slice.bundle().is_gap()
+    {
+        position = slice.source.end_position();
+    }
+    Ok(position > start && cut_at(store, &Snapshot::of(view), position)?.covers(cut))
 }
 
 impl Clone for Side {

@@ -17,6 +17,8 @@ const OF_STREAM: u8 = 2;
 const RESOLVED: u8 = 3;
 /// Events that may still be concurrent with a later one, of the streams that were moved out of memory.
 const RECENT: u8 = 4;
+/// Generation of the store whose spent conflicts are removed.
+const SWEPT: u8 = 5;
 
 /// A conflict with its place in the order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,6 +92,9 @@ impl Keys {
     }
     pub(super) fn progress(&self) -> Vec<u8> {
         self.kind(PROGRESS)
+    }
+    pub(super) fn swept(&self) -> Vec<u8> {
+        self.kind(SWEPT)
     }
     pub(super) fn row(&self, position: u64) -> Vec<u8> {
         at(self.kind(ROW), position)

@@ -1,5 +1,7 @@
 //! Conflicts over real logs and stores, in several regions, compared with the definition.
 
+mod purged;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

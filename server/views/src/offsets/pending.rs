@@ -64,6 +64,10 @@ impl Offsets {
                 let first = count.cut.seq(origin).next();
                 let page =
                     view.store().read_origin(origin, first, PAGE_BYTES).map_err(unreadable)?;
+                if page.iter().any(|slice| slice.bundle().is_gap()) {
+                    // Purged events are final, so the view is still being built.
+                    return Err(NotBuilt);
+                }
                 let requests = page.iter().flat_map(|slice| slice.bundle().look());
                 for event in requests.flat_map(|request| request.events) {
                     if event.seq >= first && category(event.stream) == name {

@@ -10,7 +10,7 @@ use super::super::projection::Projection;
 use super::super::seen::seen;
 use super::super::walk::{Walk, Walked};
 use super::Follower;
-use crate::follow::{PASS_EVENTS, Pass, PassError};
+use crate::follow::{PASS_EVENTS, Pass, PassError, SKIP_WORK, work};
 use crate::read::View;
 use crate::stability::Stability;
 
@@ -69,13 +69,14 @@ impl<V: View> Follower<V> {
         stability: &mut Stability,
     ) -> Result<u64, PassError> {
         let mut at = projection.next();
-        let until = self.next.min(at + PASS_EVENTS);
-        while at < until {
+        let mut done = 0;
+        while at < self.next && done < PASS_EVENTS {
             let wanted = [Wanted::Category(name)];
             let candidate = self.view.store().next_candidate(at, &wanted)?;
             if candidate > at {
                 at = candidate.min(self.next);
                 projection.passed(at);
+                done += SKIP_WORK;
                 continue;
             }
             self.view.region(|region| stability.hear(region));
@@ -86,6 +87,7 @@ impl<V: View> Follower<V> {
                 for seen in wanted.filter(|seen| seen.position < self.next) {
                     projection.take(&*self.view, &seen, stability.cut())?;
                 }
+                done += work(slice);
                 at = slice.positions().end.min(self.next);
                 projection.passed(at);
             }

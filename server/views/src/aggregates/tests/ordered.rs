@@ -386,3 +386,39 @@ async fn a_deletion_leaves_only_concurrent_and_later_events_in_every_field() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_definition_after_a_purge_gives_what_a_region_without_purges_has() {
+    use anabranch_core::Stamp;
+    use anabranch_core::retention::{Record, Scope};
+
+    let sites: Vec<_> = REGIONS.iter().map(|region| Site::new(region, &REGIONS, 16)).collect();
+    for step in 0..30 {
+        let at = step % 3;
+        let events = STREAMS[..3 - at].iter().map(|name| change(name, step as i64, 9, REGIONS[at]));
+        sites[at].append(10 + step as u64, vec![events.collect()]);
+        sites[1].import(&sites[step % 2 * 2], 9);
+    }
+    // The first region has seen no other. So holes lie between survivors, and one stream has only a hole.
+    let cuts = vec![(Scope::Category("file".into()), sites[0].frontier())];
+    sites[0].append(50, vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]]);
+    let ms = crate::read::testing::play(&sites, &mut Rng(1), 100, 80);
+    sites[1].purge_keeping(&sites[1].frontier(), |_, _| false);
+    assert_eq!(sites[1].store().read_revision("file-c", 9).unwrap(), None);
+    sites[2].append(ms, vec![vec![ledger(1)]]);
+
+    let mut kept = [Kept::new(&sites[1]), Kept::new(&sites[2])];
+    for ms in [ms + 10, ms + 20] {
+        settle(&sites, ms);
+        kept.iter_mut().for_each(Kept::follow);
+        let cut = sites[1].frontier();
+        for stream in &STREAMS[..3] {
+            let past = async |kept: &Kept| {
+                kept.aggregates().get_at(stream, &cut, soon(), &account()).await.unwrap()
+            };
+            assert_eq!(shown(&kept[0], stream).await, shown(&kept[1], stream).await);
+            assert_eq!(past(&kept[0]).await, past(&kept[1]).await);
+            sites[0].append(ms + 5, vec![vec![change(stream, 1, 0, "ada")]]);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Removes the conflicts that are spent after a purge, so that the list equals one that is built again.
+
+use anabranch_core::Context;
+use anabranch_core::event::category;
+use anabranch_log::derived::states::States;
+use bytes::Bytes;
+
+use super::super::needed::is_spent;
+use super::super::rows::{self, Row};
+use super::Follower;
+use crate::follow::{Handler, Pass, PassError};
+use crate::read::View;
+
+/// Number of rows in one step.
+const STEP_ROWS: usize = if cfg!(test) { 7 } else { 1000 };
+
+/// Sweep that is under way.
+pub(super) struct Sweep {
+    /// Generation of the store when the sweep began.
+    generation: u64,
+    /// Position of the next row.
+    next: u64,
+}
+
+impl<V: View> Follower<V> {
+    /// Returns true if a row is not listed any more. A category with aggregates keeps its stubs, and so its conflicts.
+    pub(super) fn is_gone(&self, row: &Row, horizon: &Context) -> bool {
+        horizon.covers_dot(&row.conflict.events.newest())
+            && self.view.region(|region| {
+                is_spent(&row.conflict, horizon, region.retention().deleted())
+                    && !region.has_aggregates(category(&row.conflict.stream))
+            })
+    }
+
+    /// Makes one step, if the store was purged since the last sweep.
+    pub(super) fn sweep(&mut self) -> Result<Pass, PassError> {
+        let encode = |generation: u64| Some(Bytes::from(generation.to_be_bytes().to_vec()));
+        let generation = self.view.store().generation();
+        if generation == 0
+            || self.walked.events() < self.done.events()
+            || self.states.get(&self.keys.swept())? == encode(generation)
+        {
+            return Ok(Pass::Done);
+        }
+        let Sweep { generation, next } = self.sweep.take().unwrap_or(Sweep { generation, next: 0 });
+        self.flush()?;
+        let horizon = self.view.horizon();
+        let kept_end = self.view.store().kept_end();
+        let mut rows = rows::read(&*self.states, &self.keys, None, next, STEP_ROWS)?;
+        rows.retain(|row| row.position < kept_end.min(self.walked.events()));
+        self.sweep = rows.last().map(|last| Sweep { generation, next: last.position + 1 });
+        let mut changes = Vec::new();
+        if self.sweep.is_none() {
+            changes.push((self.keys.swept(), encode(generation)));
+        }
+        for row in rows.iter().filter(|row| self.is_gone(row, &horizon)) {
+            changes.push((self.keys.row(row.position), None));
+            changes.push((self.keys.of_stream(&row.conflict.stream, row.position), None));
+            self.board.change(|found| found.uncount(&row.conflict));
+        }
+        // The progress has the counts, so it is in the same write.
+        changes.push(self.progress());
+        self.states.write(&changes)?;
+        Ok(Pass::More)
+    }
+}
