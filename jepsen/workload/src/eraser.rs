@@ -18,6 +18,8 @@ pub(crate) async fn run(mut home: Home, nth: u32, forgets: bool) {
     let mut rules =
         vec![(FEW, Rule::new(Some(MOST), None)), (BRIEF, Rule::new(None, Some(AGE_MS)))];
     let mut replays: BTreeMap<String, Replay> = BTreeMap::new();
+    // Large payloads make compaction pay, but large survivors prevent purges.
+    let bytes_max = if home.plan.mix.churners == 0 { 4_000 } else { 100 };
     while !home.stopped() {
         if let Some((category, Ok(rule))) = rules.last()
             && client.set_retention(Scope::Category((*category).to_owned()), *rule).await.is_ok()
@@ -28,7 +30,7 @@ pub(crate) async fn run(mut home: Home, nth: u32, forgets: bool) {
         // New streams take the place of those that are closed.
         let stream =
             format!("{category}-{}", home.ledger.now().as_secs() / 8 + rng.random_range(0..2));
-        let mut filler = event("Filled").payload(vec![b'x'; rng.random_range(0..4_000)]);
+        let mut filler = event("Filled").payload(vec![b'x'; rng.random_range(0..bytes_max)]);
         let mut second = filler.clone();
         if forgets {
             // All regions share the subjects, and new ones keep coming.

@@ -5,7 +5,7 @@
 //!  Plan::draw(seed) ─► Workload::start(.., home) ─► registers, transactors, collectors, hoppers,
 //!  Sites (whose sockets?) ─┘    one a region        producers, tellers, probers, definers,
 //!                                                   residents, spenders, changers,
-//!                                                   consumers, sinks, erasers, subscribers, surge
+//!                                                   consumers, sinks, erasers, churners, subscribers, surge
 //!                                                              │
 //!                                              ledger ◄────────┘      harvest: converge, read, prints
 //! ```
@@ -14,6 +14,7 @@
 //! and against real processes.
 
 mod changer;
+mod churner;
 mod collector;
 mod consumer;
 mod definer;
@@ -218,6 +219,9 @@ fn writers(home: &Home, surging: watch::Receiver<bool>) -> JoinSet<()> {
     }
     for nth in 0..mix.erasers {
         writers.spawn(eraser::run(home.clone(), nth, mix.forgets));
+    }
+    for nth in 0..mix.churners {
+        writers.spawn(churner::run(home.clone(), nth));
     }
     writers.spawn(surge::run(home.clone(), surging));
     writers

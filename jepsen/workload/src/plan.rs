@@ -38,6 +38,8 @@ pub struct Mix {
     pub consumers: u32,
     /// Clients that delete events. They have their own pace, too.
     pub erasers: u32,
+    /// Clients that make garbage for purges, at their own pace.
+    pub churners: u32,
     /// True if the erasers also name subjects, and forget them.
     pub forgets: bool,
 }
@@ -128,6 +130,7 @@ impl Plan {
             changers: 1,
             consumers: 0,
             erasers: 0,
+            churners: 0,
             forgets: false,
         };
         let reach = match rng.random_range(0..100) {
@@ -170,6 +173,7 @@ impl Plan {
             changers: 1,
             consumers: 1,
             erasers: 0,
+            churners: 0,
             forgets: false,
         };
         Self {
@@ -189,6 +193,11 @@ impl Plan {
     pub fn deleting(self, regions: usize) -> Self {
         let mix = Mix { registers: 1, collectors: 1, definers: 1, erasers: 1, ..Mix::default() };
         Self { mix, subscribers: 0, ..self }.at_rate(15.0, regions)
+    }
+
+    /// Adds churners and consumers to a plan that deletes. The others write little, so that most of the log is garbage.
+    pub fn purging(self, regions: usize) -> Self {
+        Self { mix: Mix { churners: 1, consumers: 1, ..self.mix }, ..self }.at_rate(6.0, regions)
     }
 
     /// Sets the pauses so that the whole cluster gets about `per_second` operations a second, and ten times

@@ -6,7 +6,7 @@
 //! It cannot see: forced moves and sealed homes, after which records may be handled twice. It relies on members that
 //! commit only forwards from the offsets that they fetched.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Verdict;
@@ -84,6 +84,8 @@ pub enum Outcome {
     Committed,
     /// The commit was never requested, or it was refused.
     Aborted,
+    /// Any of the records may be deleted at any time, which leaves holes in the offsets.
+    Deleted,
 }
 
 /// Records of one partition in one answer.
@@ -101,6 +103,14 @@ pub struct Read {
 
 /// Value at each offset of each partition.
 type Logs<'a> = BTreeMap<(&'a Partition, i64), &'a str>;
+
+impl Told {
+    /// Returns the values that may be deleted.
+    fn deleted(&self) -> BTreeSet<&str> {
+        let writes = self.writes.iter().filter(|write| write.outcome == Outcome::Deleted);
+        writes.flat_map(|write| &write.values).map(String::as_str).collect()
+    }
+}
 
 /// Checks all laws.
 pub fn check(told: &Told) -> Vec<Verdict> {
@@ -155,15 +165,26 @@ fn commits(told: &Told) -> Verdict {
 fn offsets(told: &Told) -> (Verdict, Logs<'_>) {
     let mut verdict = Verdict::new("kafka-offsets", "offsets are dense, and equal in all regions");
     let mut logs = Logs::new();
-    for Read { region, partition, from, records } in &told.reads {
-        for (due, (offset, value)) in (*from..).zip(records) {
-            verdict.check(due == *offset, || {
-                format!("{region} gave offset {offset} of {partition:?} instead of {due}")
-            });
+    for Read { region, partition, records, .. } in &told.reads {
+        for (offset, value) in records {
             let first = *logs.entry((partition, *offset)).or_insert(value.as_str());
             verdict.check(first == value, || {
                 format!("offset {offset} of {partition:?} was {first}, and is {value} in {region}")
             });
+        }
+    }
+    let deleted = told.deleted();
+    for Read { region, partition, from, records } in &told.reads {
+        // A record may be deleted before anyone has read it.
+        let is_hole = |at| {
+            logs.get(&(partition, at)).map_or(!deleted.is_empty(), |value| deleted.contains(value))
+        };
+        let mut due = *from;
+        for (offset, _) in records {
+            verdict.check(due <= *offset && (due..*offset).all(is_hole), || {
+                format!("{region} gave offset {offset} of {partition:?} instead of {due}")
+            });
+            due = offset + 1;
         }
     }
     (verdict, logs)
@@ -186,7 +207,7 @@ fn records(told: &Told, logs: &Logs<'_>) -> Verdict {
                 verdict
                     .check(before <= Some(nth), || format!("{value} at {place:?} is out of order"));
             }
-            Some((_, Write { outcome: Outcome::Unknown, .. })) => {}
+            Some((_, Write { outcome: Outcome::Unknown | Outcome::Deleted, .. })) => {}
             _ => {
                 verdict.check(false, || format!("{value} at {place:?} was aborted, or never sent"))
             }
@@ -195,7 +216,7 @@ fn records(told: &Told, logs: &Logs<'_>) -> Verdict {
     for Write { values, outcome, .. } in &told.writes {
         let found = values.iter().filter(|value| places.contains_key(value.as_str())).count();
         let is_absent = found == 0 && *outcome != Outcome::Committed;
-        verdict.check(is_absent || found == values.len(), || {
+        verdict.check(is_absent || *outcome == Outcome::Deleted || found == values.len(), || {
             format!("{found} of {values:?} were read; the outcome is {outcome:?}")
         });
         verdict.reach("aborted transactions of Kafka", (*outcome == Outcome::Aborted).into());
@@ -205,11 +226,14 @@ fn records(told: &Told, logs: &Logs<'_>) -> Verdict {
 
 fn recovery(told: &Told, logs: &Logs<'_>) -> Verdict {
     let mut verdict = Verdict::new("kafka-recovery", "after the faults, all clients work again");
-    let due: BTreeMap<_, _> = logs.keys().map(|(partition, last)| (*partition, last + 1)).collect();
+    let deleted = told.deleted();
+    let lasting = logs.iter().filter(|(_, value)| !deleted.contains(*value));
+    let due: BTreeMap<_, _> =
+        lasting.map(|((partition, last), _)| (*partition, last + 1)).collect();
     for (region, ends) in &told.ends {
         for (partition, due) in &due {
             let end = ends.get(*partition);
-            verdict.check(end == Some(due), || {
+            verdict.check(end >= Some(due), || {
                 format!("{region} has read {partition:?} up to {end:?} instead of {due}")
             });
         }
@@ -289,6 +313,11 @@ mod tests {
         assert_eq!(broken(|told| told.writes[0].values.reverse()), ["kafka-records"]);
         assert_eq!(broken(|told| told.writes[2].outcome = Outcome::Committed), ["kafka-records"]);
         assert_eq!(broken(|told| drop(told.ends.insert("us".into(), at(1)))), ["kafka-recovery"]);
+        let skips_deleted = |told: &mut Told| {
+            told.writes[0].outcome = Outcome::Deleted;
+            told.reads[1].records.remove(0);
+        };
+        assert!(broken(skips_deleted).is_empty());
         assert_eq!(broken(|told| told.stuck[0].0 = "eu".into()), ["kafka-recovery"]);
     }
 }

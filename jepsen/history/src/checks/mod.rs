@@ -27,6 +27,7 @@ pub mod one_content;
 pub mod operations;
 pub mod prefix;
 pub mod processes;
+pub mod purging;
 pub mod recovery;
 pub mod selections;
 pub mod sessions;

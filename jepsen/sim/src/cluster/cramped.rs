@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 /// Draws the settings for one life of one node. No answer may depend on them.
-pub fn draw(mut random: SmallRng) -> Log {
+pub fn draw(mut random: SmallRng, purges: bool) -> Log {
     let mut one_of = |sizes: &[u64]| Size(*sizes.choose(&mut random).expect("not empty"));
     Log {
         segment_size: one_of(&[8 << 10, 16 << 10]),
@@ -16,6 +16,8 @@ pub fn draw(mut random: SmallRng) -> Log {
         reserve_size: Size(64 << 10),
         compact_every: Span::millis(500),
         compress: random.random_bool(0.8),
+        purge: purges,
+        purge_after: Span::millis(*[0, 1_000, 3_000].choose(&mut random).expect("not empty")),
         ..Log::default()
     }
 }

@@ -91,6 +91,7 @@ impl Cluster {
                     journal,
                     encrypts,
                     is_cramped,
+                    purges: shape.purges_in(region),
                 }))
             };
             let spare = usize::from(with_spare && shape.spare() == Some(region));
@@ -369,5 +370,6 @@ fn storage(seed: u64, at: NodeAt, sync: Duration, archive: Arc<MemoryArchive>) -
         states: MemoryStates::new(),
         pace: DiskPace::new(sync, seeds::rng(seed, &format!("pace of {at}"))),
         gate: Gate::new(),
+        tripwire: Default::default(),
     }
 }

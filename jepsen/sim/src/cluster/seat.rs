@@ -68,6 +68,7 @@ pub struct Seat {
     journal: Journal,
     encrypts: bool,
     is_cramped: bool,
+    purges: bool,
     sitting: Mutex<Sitting>,
 }
 
@@ -103,12 +104,15 @@ pub struct SeatParts {
     pub encrypts: bool,
     /// True if the node has tiny segments and caches.
     pub is_cramped: bool,
+    /// True if the node, which must be cramped, purges its log within seconds.
+    pub purges: bool,
 }
 
 impl Seat {
     /// Creates a seat without a process.
     pub fn new(parts: SeatParts) -> Self {
-        let SeatParts { at, ip, storage, seed, weather, journal, encrypts, is_cramped } = parts;
+        let SeatParts { at, ip, storage, seed, weather, journal, encrypts, is_cramped, purges } =
+            parts;
         let gate = storage.gate.clone();
         let clock = SimClock::new();
         let sitting = Mutex::default();
@@ -128,6 +132,7 @@ impl Seat {
             journal,
             encrypts,
             is_cramped,
+            purges,
             sitting,
         }
     }
@@ -287,7 +292,7 @@ impl Seat {
         sitting.ended = None;
         if self.is_cramped {
             let purpose = format!("sizes of {}, life {}", self.at, sitting.lives);
-            config = config.with_log(cramped::draw(seeds::rng(self.seed, &purpose)));
+            config = config.with_log(cramped::draw(seeds::rng(self.seed, &purpose), self.purges));
         }
         let lives = (1..=sitting.lives).rev().filter(|_| self.encrypts);
         let keys = lives.map(|life| <[u8; 32]>::from(blake3::hash(&life.to_le_bytes())).into());

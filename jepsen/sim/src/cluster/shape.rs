@@ -26,6 +26,10 @@ pub const KAFKA_FROM: u64 = 3_000_000;
 pub const SHARDED_FROM: u64 = 4_000_000;
 /// First seed of the runs with five regions. All are cramped, and two in three have `throttle-after`.
 pub const WIDE_FROM: u64 = 5_000_000;
+/// First seed of the runs in which all regions but one purge. All are cramped, and one in four has Kafka's clients.
+pub const PURGING_FROM: u64 = 6_000_000;
+/// Nodes of the regions in these runs.
+const PURGING_NODES: [&[usize]; 5] = [&[3, 1, 1], &[3, 1, 1], &[1, 1, 1], &[3, 1], &[1, 1]];
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -51,6 +55,8 @@ pub struct Shape {
     pub remembered: usize,
     /// True if clients delete events.
     pub deletes: bool,
+    /// Number of the one region that never purges, in the runs in which the others do.
+    pub reference: Option<usize>,
     /// True if old segments move to an archive.
     pub archives: bool,
     /// True if nodes have a master key, and clients forget subjects.
@@ -74,7 +80,8 @@ impl Shape {
     pub fn draw(seed: u64) -> Self {
         let mut random = seeds::rng(seed, "shape");
         let regions = *[2, 2, 2, 2, 3, 3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
-        let is_wide = seed >= WIDE_FROM;
+        let is_wide = (WIDE_FROM..PURGING_FROM).contains(&seed);
+        let purges = seed >= PURGING_FROM;
         let regions = if is_wide { 5 } else { regions };
         let mut nodes: Vec<usize> = (0..regions).map(|_| draw_nodes(&mut random)).collect();
         let most = if seed < LEAN_FROM { NODES_MAX } else { LEAN_NODES_MAX.max(regions + 2) };
@@ -82,6 +89,10 @@ impl Shape {
             let largest = (0..regions).max_by_key(|at| nodes[*at]).expect("there are regions");
             nodes[largest] = if nodes[largest] > 3 { 3 } else { 1 };
         }
+        if purges {
+            nodes = PURGING_NODES.choose(&mut random).expect("not empty").to_vec();
+        }
+        let regions = nodes.len();
         let millis =
             |random: &mut SmallRng, from, to| Duration::from_millis(random.random_range(from..=to));
         let tick = *[2, 5, 5, 5, 5, 10, 10].choose(&mut random).expect("not empty");
@@ -90,12 +101,13 @@ impl Shape {
             let way = millis(&mut random, 5, 120);
             (far[one][other], far[other][one]) = (way, way);
         }
-        let speaks_kafka = (KAFKA_FROM..SHARDED_FROM).contains(&seed);
-        let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed);
+        let speaks_kafka = (KAFKA_FROM..SHARDED_FROM).contains(&seed) || (purges && seed % 4 == 2);
+        let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed) || (purges && !speaks_kafka);
         Self {
             nodes,
             guests: BTreeSet::new(),
-            archives: deletes && seed.is_multiple_of(2),
+            reference: purges.then_some(regions - 1),
+            archives: deletes && !purges && seed.is_multiple_of(2),
             deletes,
             forgets: deletes && seed % 2 == 1,
             encrypts: seed >= LEAN_FROM && seed % 7 == 3,
@@ -103,6 +115,7 @@ impl Shape {
             speaks_kafka,
             shards: (SHARDED_FROM..WIDE_FROM).contains(&seed).then_some(1 + (seed % 4) as u16),
             is_cramped: is_wide
+                || purges
                 || (seed >= LEAN_FROM && seeds::rng(seed, "cramped").random_bool(0.4)),
             throttle_after: [None, Some(0), Some(300)][(seed % 3) as usize]
                 .filter(|_| is_wide)
@@ -121,6 +134,10 @@ impl Shape {
     /// Returns the number of regions.
     pub fn regions(&self) -> usize {
         self.nodes.len()
+    }
+    /// Returns true if the nodes of this region purge their logs.
+    pub fn purges_in(&self, region: usize) -> bool {
+        self.reference.is_some_and(|reference| reference != region)
     }
     /// Returns the number of nodes in all regions.
     pub fn size(&self) -> usize {
@@ -172,6 +189,9 @@ impl fmt::Display for Shape {
         write!(f, "{regions} regions of {nodes} nodes{shards}, steps of {tick:?}, sync {sync:?}")?;
         if let Some(lag) = self.throttle_after {
             write!(f, ", throttled after {lag:?}")?;
+        }
+        if let Some(reference) = self.reference {
+            write!(f, ", all but {} purge", region_name(reference))?;
         }
         f.write_str(if self.is_cramped { ", cramped" } else { "" })
     }

@@ -97,14 +97,9 @@ impl Nemesis {
         &self.gone
     }
 
-    /// Returns the regions that were lost for good, rebuilt, or restored from an old copy.
-    pub fn lost(&self) -> BTreeSet<usize> {
-        self.plan.active().filter_map(|(_, fault)| fault.what.gives_up()).collect()
-    }
-
     /// Returns the lost regions that are not renewed. The other regions continue without them.
     pub fn given_up(&self) -> BTreeSet<usize> {
-        &self.lost() - &self.plan.changed_by(Kind::RenewedRegion)
+        &self.plan.lost() - &self.plan.changed_by(Kind::RenewedRegion)
     }
 
     /// Switches off the regions that the others continue without.
@@ -405,7 +400,7 @@ impl Nemesis {
         }
     }
 
-    /// Flips a bit in a sealed segment of a node that was just killed, and starts the node again. After the
+    /// Flips a bit in a sealed segment or the snapshot of a node that was just killed, and starts the node again. After the
     /// restart, nothing in memory hides the damage. A spare node replaces the node.
     fn rot(&mut self, cluster: &mut Cluster, nth: usize, at: NodeAt, bit: u64) -> bool {
         if !self.is_up(cluster, at) || !self.is_whole(cluster, at.0) {
@@ -415,10 +410,13 @@ impl Nemesis {
         let names = disk.list(Path::new(LOG_FOLDER)).unwrap_or_default();
         let segments: Vec<&String> = names.iter().filter(|name| name.ends_with(".seg")).collect();
         let [sealed @ .., _active] = &segments[..] else { return false };
-        if sealed.is_empty() {
+        let mut files = cluster.seat(at).storage.snapshot_files();
+        files.retain(|file| disk.content(file).is_some_and(|content| !content.is_empty()));
+        files.extend(sealed.iter().map(|name| Path::new(LOG_FOLDER).join(name)));
+        if files.is_empty() {
             return false;
         }
-        let file: PathBuf = Path::new(LOG_FOLDER).join(sealed[bit as usize % sealed.len()]);
+        let file: PathBuf = files.swap_remove(bit as usize % files.len());
         let bits = disk.content(&file).map_or(0, |content| content.len() as u64 * 8);
         self.take_down(cluster, nth, at, false);
         disk.flip_bit(&file, bit % bits);

@@ -55,6 +55,11 @@ impl Plan {
         self.operators().filter(|(kind, ..)| *kind == change).map(|(_, region, _)| region).collect()
     }
 
+    /// Returns the regions that are lost for good, rebuilt, or restored from an old copy.
+    pub fn lost(&self) -> BTreeSet<usize> {
+        self.active().filter_map(|(_, fault)| fault.what.gives_up()).collect()
+    }
+
     /// Returns what operators ask for: the kind, the region, and the region where they ask.
     pub fn operators(&self) -> impl Iterator<Item = (Kind, usize, usize)> {
         self.active().filter_map(|(_, fault)| match fault.what {
@@ -96,6 +101,11 @@ impl Plan {
                     lost,
                 ));
                 faults.extend(scene::of_lost_answers(seeds::rng(seed, "answers"), shape, lasts));
+            }
+            let newcomer = scene::of_a_newcomer(seeds::rng(seed, "newcomer"), shape, lasts);
+            if !newcomer.is_empty() {
+                faults.retain(|fault| !is_for_good(fault.what.kind()));
+                faults.extend(newcomer);
             }
         }
         // Lies are told between regions that stay, and to regions that begin a log. The other kinds of runs have laws of

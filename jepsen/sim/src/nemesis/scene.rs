@@ -162,6 +162,45 @@ pub(super) fn of_a_liar(
     stage.faults
 }
 
+/// Draws a node or a region that needs history which the others have purged, in most of the runs that purge.
+pub(super) fn of_a_newcomer(mut random: SmallRng, shape: &Shape, lasts: Duration) -> Vec<Fault> {
+    if shape.reference.is_none() || !random.random_bool(0.7) || lasts < CALM_BEFORE * 4 {
+        return Vec::new();
+    }
+    let late = lasts.mul_f64(random.random_range(0.5..0.8));
+    let mut stage = Stage { random, shape, lasts, region: 0, faults: Vec::new() };
+    // Of two regions, the one that stays has all history.
+    let of_nodes =
+        shape.spare().is_some() && (shape.regions() == 2 || stage.random.random_bool(0.4));
+    let node = stage.node();
+    if !of_nodes {
+        stage.region = stage.random.random_range(0..shape.regions() - 1);
+    }
+    let away = late - CALM_BEFORE;
+    match stage.random.random_range(0..4) {
+        0 if of_nodes => {
+            let down = What::Down { kind: Kind::PowerLoss, nodes: vec![node], power: true };
+            stage.put(CALM_BEFORE, away, down);
+        }
+        1 if of_nodes => {
+            let bit = stage.random.random();
+            stage.put(late, lasts - late, What::RottenBit(node, bit));
+        }
+        _ if of_nodes => stage.put(late, lasts - late, What::EmptyNode(node)),
+        _ if shape.regions() == 2 => {}
+        0 if !shape.speaks_kafka => {
+            stage.put(late, lasts - late, What::RebuiltRegion(stage.region));
+            stage.ask(Kind::RenewedRegion, late, lasts);
+        }
+        1 if !shape.speaks_kafka => {
+            stage.put(CALM_BEFORE, away, What::RestoredRegion(stage.region));
+            stage.ask(Kind::RenewedRegion, late, lasts);
+        }
+        _ => stage.ask(Kind::JoinedRegion, late, lasts),
+    }
+    stage.faults
+}
+
 struct Stage<'a> {
     random: SmallRng,
     shape: &'a Shape,

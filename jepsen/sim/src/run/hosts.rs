@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_client::Cursor;
 use anabranch_history::Ledger;
 use anabranch_history::checks::access::Met;
 use anabranch_history::checks::kafka::Told;
+use anabranch_history::checks::purging::Readings;
 use anabranch_history::checks::shards::Lived;
 use anabranch_history::evidence::{
     Blame, Listed, Print, RegionRead, Selection, Served, Subscribed,
@@ -18,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::READING;
+use super::purging::probes;
 
 /// Stage of the run. The clients and the judge wait for their stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +66,10 @@ pub struct Gathered {
     pub told: Told,
     /// Experiences of the clients, in runs with shards.
     pub lived: Lived,
+    /// Results of the reads, in runs that purge.
+    pub readings: Readings,
+    /// Cursors that readers had during such a run.
+    pub cursors: Vec<Cursor>,
     /// Reads that failed.
     pub unread: Vec<String>,
 }
@@ -74,6 +81,8 @@ pub struct Judging {
     pub sites: Arc<dyn Sites>,
     /// Regions that hold the global order back. If there are none, all events must become final.
     pub hold_back: BTreeSet<String>,
+    /// True if nodes have purged their logs.
+    pub purges: bool,
 }
 
 /// Results so far, shared by all hosts.
@@ -135,7 +144,7 @@ pub async fn judge(
     shared: Shared,
 ) -> turmoil::Result {
     stages.wait_for(|stage| *stage == Stage::Agree).await?;
-    let Judging { sites, hold_back } =
+    let Judging { sites, hold_back, purges } =
         shared.lock().judging.clone().expect("set before the stage `Agree`");
     let nodes = Nodes::all(&*sites);
     let agreed = nodes.converge(hold_back.is_empty(), patience).await;
@@ -156,6 +165,9 @@ pub async fn judge(
             Ok(Err(error)) => shared.lock().unread.push(format!("{error:#}")),
             Err(_) => shared.lock().unread.push(format!("reading region {name} took too long")),
         }
+    }
+    if purges {
+        probes::read_nodes(&*sites, seed, &shared).await;
     }
     match nodes.prints().await {
         Ok(prints) => shared.lock().prints = prints,

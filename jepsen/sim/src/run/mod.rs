@@ -4,6 +4,7 @@ mod guarded;
 mod hosts;
 mod kafka;
 mod observe;
+mod purging;
 mod sharded;
 mod wear;
 
@@ -25,6 +26,7 @@ use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
 use crate::panics;
 use crate::world::EPOCH_MS;
 use hosts::{Judging, Shared, Stage};
+use purging::crashes::Crashes;
 use wear::Wear;
 
 /// Interval at which the nodes are observed.
@@ -125,6 +127,9 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     let mut plan = Plan::draw(settings.seed, &shape, settings.lasts, &settings.choice);
     plan.left_out = settings.without.clone();
     shape.guests = plan.changed_by(Kind::JoinedRegion);
+    // The reference must hold all history, from the beginning to the end.
+    let unfit = &plan.lost() | &shape.guests;
+    shape.reference = shape.reference.and_then(|last| (0..=last).rfind(|at| !unfit.contains(at)));
     let journal = Journal::new(settings.echo);
     journal.note(format!("seed {}: {shape}", settings.seed));
     let cluster = Cluster::new(settings.seed, shape, plan.needs_spare(), journal.clone())?;
@@ -151,6 +156,7 @@ struct Run {
     cluster: Cluster,
     nemesis: Nemesis,
     wear: Wear,
+    crashes: Option<Crashes>,
     ledger: Arc<Ledger>,
     stage: watch::Sender<Stage>,
     shared: Shared,
@@ -171,9 +177,13 @@ impl Run {
         let mut work = Work::draw(settings.seed, cluster.shape().regions());
         // Older seeds stay as they are, because the corpus names them.
         work.mix.consumers = (settings.seed >= LEAN_FROM && settings.seed.is_multiple_of(5)).into();
+        let purges = cluster.shape().reference.is_some();
         if cluster.shape().deletes {
             work = work.deleting(cluster.shape().regions());
             work.mix.forgets = cluster.shape().forgets;
+            if purges {
+                work = work.purging(cluster.shape().regions());
+            }
         }
         for home in 0..cluster.shape().regions() {
             let sites = sites.clone();
@@ -199,6 +209,23 @@ impl Run {
                 continue;
             }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };
+            if purges {
+                let shared = clients.shared.clone();
+                let readers = purging::readers::of_region(
+                    &cluster,
+                    &plan,
+                    home,
+                    settings.seed,
+                    shared,
+                    stages.clone(),
+                );
+                cluster.client_host(home, async move {
+                    let readers = tokio::task::spawn_local(readers);
+                    clients.run(stages, pressed).await?;
+                    Ok(readers.await?)
+                });
+                continue;
+            }
             cluster.client_host(home, clients.run(stages, pressed));
         }
         let judge = hosts::judge(settings.seed, settings.patience, stages, shared.clone());
@@ -208,6 +235,7 @@ impl Run {
             cluster,
             nemesis: Nemesis::new(plan, overload),
             wear: Wear::new(settings.seed),
+            crashes: purges.then(|| Crashes::new(settings.seed)),
             ledger,
             stage,
             shared,
@@ -218,6 +246,9 @@ impl Run {
 
     fn step(&mut self) -> anyhow::Result<bool> {
         let ended = self.cluster.step()?;
+        if let Some(crashes) = &mut self.crashes {
+            crashes.strike(&mut self.cluster);
+        }
         self.nemesis.turn(&mut self.cluster);
         if self.cluster.elapsed() >= self.observed + OBSERVE_EVERY {
             self.observed = self.cluster.elapsed();
@@ -225,6 +256,9 @@ impl Run {
             self.wear.observe(&self.cluster);
             let Settings { choice, lasts, .. } = &self.settings;
             let is_wanted = choice.only.is_empty() && !choice.plain && self.observed < *lasts;
+            if let Some(crashes) = &mut self.crashes {
+                crashes.arm(&self.cluster, is_wanted);
+            }
             if is_wanted && self.cluster.shape().is_cramped {
                 self.wear.damage(&mut self.cluster, self.nemesis.plan());
             }
@@ -322,13 +356,15 @@ impl Run {
         if self.cluster.shape().deletes {
             rested += self.await_retention()?;
         }
+        self.rebuild();
         let given_up = self.nemesis.given_up();
         let gone = self.nemesis.gone().clone();
         let sites: Arc<dyn Sites> = Arc::new(self.cluster.sites(&gone));
         let regions = 0..self.cluster.shape().regions();
         self.shared.lock().left = regions.filter(|region| !given_up.contains(region)).collect();
         let hold_back = self.expectations().hold_back();
-        self.shared.lock().judging = Some(Judging { sites, hold_back });
+        let purges = self.cluster.shape().reference.is_some();
+        self.shared.lock().judging = Some(Judging { sites, hold_back, purges });
         self.stage.send_replace(Stage::Agree);
         let limit = self.cluster.elapsed() + self.settings.patience * 2;
         self.until(limit, "the judge compares the regions", |run| {
@@ -351,6 +387,13 @@ impl Run {
             agreed: agreed.is_ok().then_some(took),
             not_converged: agreed.err().into_iter().flatten().chain(unfinished).collect(),
         })
+    }
+
+    /// Makes nodes build their views again from purged logs, before the last reads.
+    fn rebuild(&mut self) {
+        if let Some(crashes) = &mut self.crashes {
+            crashes.rebuild(&mut self.cluster);
+        }
     }
 
     /// Waits until the rules of retention have nothing more to delete. Returns the time that this took.
@@ -397,7 +440,12 @@ impl Run {
             expectations: self.expectations(),
             ..Evidence::default()
         };
-        let verdicts = if self.cluster.shape().deletes {
+        let verdicts = if let Some(reference) = self.cluster.shape().reference.map(region_name) {
+            let is_whole =
+                |node: &str| node.starts_with(&reference) && evidence.prints.contains_key(node);
+            let logs = observe::logs(&self.cluster, is_whole);
+            checks::purging::all(&evidence, &logs, &gathered.readings, &reference)
+        } else if self.cluster.shape().deletes {
             checks::deletion::all(
                 &evidence,
                 &observe::logs(&self.cluster, |node| evidence.prints.contains_key(node)),
@@ -409,11 +457,13 @@ impl Run {
     }
 
     fn findings(&self, evidence: Evidence, verdicts: Vec<Verdict>) -> Findings {
+        let mut reached = self.wear.reached(&self.cluster);
+        reached.extend(self.crashes.iter().flat_map(|crashes| &crashes.reached));
         Findings {
             shape: self.cluster.shape().clone(),
             plan: self.nemesis.plan().clone(),
             struck: self.nemesis.struck().clone(),
-            reached: self.wear.reached(&self.cluster),
+            reached,
             evidence,
             healed: self.healed,
             verdicts,
@@ -437,7 +487,8 @@ impl Run {
     fn expectations(&self) -> Expectations {
         // A region that was rebuilt or restored from an old copy counts as lost for the others. They keep its
         // events that they already have, and accept none from its new life unless it is renewed.
-        let lost: BTreeSet<String> = self.nemesis.lost().into_iter().map(region_name).collect();
+        let lost: BTreeSet<String> =
+            self.nemesis.plan().lost().into_iter().map(region_name).collect();
         let rebuilt = self.nemesis.plan().active().filter_map(|(_, fault)| match fault.what {
             What::RebuiltRegion(region) => Some(region_name(region)),
             _ => None,

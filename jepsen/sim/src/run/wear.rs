@@ -24,6 +24,8 @@ const DERIVED: [(&str, &str, &str); 3] = [
 const WHILE_UP: f64 = 0.05;
 const WHILE_DOWN: f64 = 0.3;
 const DELAYED: &str = "an append that waited for another region";
+const PURGED: &str = "a purge";
+const INSTALLED: &str = "an installed snapshot";
 
 pub struct Wear {
     random: SmallRng,
@@ -41,14 +43,18 @@ impl Wear {
         // A node must stop if it can read neither a head nor the events behind it.
         let may_lack_events = cluster.shape().archives
             || plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
-        let kinds = DERIVED.iter().filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
         for seat in cluster.seats().cloned().collect::<Vec<_>>() {
             let is_up = cluster.runs(seat.at);
-            for &(folder, ending, what) in kinds.clone() {
+            let may_lack_events = may_lack_events || cluster.shape().purges_in(seat.at.0);
+            let kinds =
+                DERIVED.iter().filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
+            for &(folder, ending, what) in kinds {
+                let mut files = seat.storage.snapshot_files();
+                files.retain(|file| file.to_string_lossy().ends_with(ending));
+                files.extend(seat.storage.files(folder, ending));
                 let count = self.counts.entry((what, seat.at, 0)).or_default();
                 if self.random.random_bool(if is_up { WHILE_UP } else { WHILE_DOWN })
-                    && let Some(done) =
-                        spoil(&seat, &seat.storage.files(folder, ending), is_up, &mut self.random)
+                    && let Some(done) = spoil(&seat, &files, is_up, &mut self.random)
                 {
                     cluster.journal().note(format!("{}: {done}", seat.at));
                     *count += 1;
@@ -69,10 +75,17 @@ impl Wear {
                     ("a repair of a file of heads", heads.repairs),
                     ("a summary of the index", shard.state().store().index().summaries() as u64),
                     (DELAYED, shard.throttle().delayed()),
+                    (PURGED, shard.state().tally().purges()),
+                    (INSTALLED, shard.state().tally().snapshots_installed()),
                 ])
             });
             for (what, count) in of_node.flatten().into_iter().flatten() {
-                if what != DELAYED || cluster.shape().throttle_after.is_some() {
+                let is_possible = match what {
+                    DELAYED => cluster.shape().throttle_after.is_some(),
+                    PURGED | INSTALLED => cluster.shape().reference.is_some(),
+                    _ => true,
+                };
+                if is_possible {
                     let most = self.counts.entry((what, seat.at, seat.lives())).or_default();
                     *most = count.max(*most);
                 }

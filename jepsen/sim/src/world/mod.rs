@@ -5,6 +5,7 @@ pub mod gate;
 pub mod net;
 pub mod seeds;
 pub mod storage;
+pub mod tripwire;
 pub mod udp;
 pub mod weather;
 

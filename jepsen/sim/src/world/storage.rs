@@ -19,6 +19,10 @@ use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 
 use super::Gate;
+use super::tripwire::{Tripwire, Wired};
+
+/// Folder of a node's snapshots.
+pub(super) const SNAPSHOT: &str = "shard-0/snapshot";
 
 /// Time that a disk takes to sync. Clones share it.
 #[derive(Debug, Clone)]
@@ -65,6 +69,8 @@ pub struct SimStorage {
     pub pace: DiskPace,
     /// Gate that is closed while the node is paused.
     pub gate: Gate,
+    /// Step of a purge at which the node stops.
+    pub tripwire: Tripwire,
 }
 
 impl SimStorage {
@@ -93,6 +99,27 @@ impl SimStorage {
         files
     }
 
+    /// Returns the files of all snapshots.
+    pub fn snapshot_files(&self) -> Vec<PathBuf> {
+        self.below(Path::new(SNAPSHOT)).unwrap_or_default()
+    }
+
+    /// Returns all files in a folder and its subfolders, or `None` if it is no folder.
+    fn below(&self, folder: &Path) -> Option<Vec<PathBuf>> {
+        let paths = self.disk.list(folder).ok()?.into_iter().map(|name| folder.join(name));
+        Some(paths.flat_map(|path| self.below(&path).unwrap_or(vec![path])).collect())
+    }
+
+    /// Deletes the indexes of the first shard's log and snapshot.
+    pub fn lose_indexes(&self) {
+        let files = self.below(Path::new("shard-0")).unwrap_or_default();
+        let is_index =
+            |file: &&PathBuf| file.extension().is_some_and(|it| it == "idx" || it == "sum");
+        for file in files.iter().filter(is_index) {
+            self.disk.remove(file).expect("files in the list can be removed");
+        }
+    }
+
     /// Returns the number of compressed segments. On an encrypted disk, none can be recognised.
     pub fn compressed(&self) -> usize {
         let segments = self.files("log", ".seg").into_iter();
@@ -113,7 +140,7 @@ impl SimStorage {
 
 impl Storage for SimStorage {
     fn disk(&self, _: &Path) -> Arc<dyn Disk> {
-        Arc::new(self.disk.clone())
+        Arc::new(Wired(self.clone()))
     }
 
     fn checkpoints(&self, _: &Path) -> Result<(Arc<dyn Checkpoints>, Opened), OpenError> {
@@ -171,7 +198,9 @@ mod tests {
             let gate = Gate::new();
             let disk = MemoryDisk::new(seed);
             let states = MemoryStates::new();
-            let storage = SimStorage { archive: Arc::default(), disk, states, pace, gate };
+            let tripwire = Tripwire::default();
+            let storage =
+                SimStorage { archive: Arc::default(), disk, states, pace, gate, tripwire };
             storage.lose_checkpoints();
             for lose in [SimStorage::lose_checkpoints, SimStorage::lose] {
                 let (checkpoints, _) = storage.checkpoints(Path::new("")).unwrap();

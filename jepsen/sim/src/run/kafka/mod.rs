@@ -71,6 +71,7 @@ pub(super) fn clients(
     let seats = cluster.seats().filter(|seat| seat.at.0 == home);
     let nodes: Vec<_> = seats.map(|seat| (seat.ip, KAFKA_PORT).into()).collect();
     let sites = cluster.sites(&Default::default());
+    let purges = cluster.shape().reference.is_some();
     let actor = move |role| {
         let name = format!("{}.{role}", region_name(home));
         let mut random = seeds::rng(seed, &name);
@@ -99,6 +100,9 @@ pub(super) fn clients(
         spawn_local(appender.append());
         spawn_local(member.consume());
         spawn_local(operator.move_group());
+        if purges {
+            spawn_local(actor("eraser").erase());
+        }
         actor("reader").read().await
     }
 }
@@ -199,6 +203,7 @@ impl Run {
             run.shared.lock().told.stuck.iter().all(|(region, _)| !regions.contains(region))
         })?;
         self.cluster.journal().note("the last reads begin");
+        self.rebuild();
         self.wait_for(LINGER, |_| false)?;
         self.shared.lock().told.ends.extend(regions.into_iter().map(|name| (name, Table::new())));
         self.stage.send_replace(Stage::Read);

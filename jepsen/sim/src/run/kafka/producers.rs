@@ -140,7 +140,7 @@ impl Actor {
                 match self.transaction(&mut life).await {
                     Ok(Outcome::Committed) if is_last => return self.rest(),
                     Ok(Outcome::Committed | Outcome::Aborted) => {}
-                    Ok(Outcome::Unknown) | Err(_) => break,
+                    Ok(_) | Err(_) => break,
                 }
             }
         }
@@ -201,6 +201,24 @@ impl Actor {
                 return self.rest();
             }
             self.pause().await;
+        }
+    }
+
+    /// Appends events to the category and deletes them, so that its partitions get holes.
+    pub(super) async fn erase(mut self) {
+        while !self.is_healed() {
+            // Long names make large stubs, so that purging pays.
+            let stream = format!("{CATEGORY}-{:0200}", self.random.random_range(0..16));
+            let records = self.random.random_range(1..30);
+            let (_, values) = self.begin(records, Outcome::Deleted);
+            let events: Vec<_> =
+                values.into_iter().map(|value| event("Placed").payload(value)).collect();
+            let _ = self.native.append(&stream, events).await;
+            self.pause().await;
+            let newest = self.native.read_stream(&stream).backwards().limit(1).collect().await;
+            if let Some(newest) = newest.unwrap_or_default().first() {
+                let _ = self.native.truncate(&stream, newest.revision).await;
+            }
         }
     }
 
