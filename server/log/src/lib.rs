@@ -18,6 +18,7 @@ pub mod index;
 pub mod log;
 mod offsets;
 pub mod options;
+mod purge;
 mod reader;
 mod recent;
 pub mod record;

@@ -270,6 +270,31 @@ impl Log {
         found.first().map(|record| Some(record.id())).ok_or(beyond)
     }
 
+    /// Removes the segments that hold only records before `first`. A durable snapshot must stand for those. If no
+    /// record from `first` on exists, the log becomes empty, and its range is `first..first`.
+    ///
+    /// Readers see the change when this call returns; `done` is called when the files are gone. If the log is closed
+    /// or crashes before that, some of the records are back at the next start.
+    ///
+    /// # Errors
+    /// Reported through `done`: the errors of a stopped log.
+    pub fn purge_before(&self, first: u64, done: Done) {
+        self.enqueue(done, |state, done| match state.hide_before(first) {
+            Some(purge) => Op::Purge { purge, done },
+            None => Op::Nothing { done },
+        });
+    }
+
+    /// Returns the last record that the snapshot of this log's [`Store`](crate::store::Store) stands for. It is `None`
+    /// until the store is open. The log may still have that record, and earlier ones.
+    pub fn before(&self) -> Option<RecordId> {
+        self.shared.state.lock().before
+    }
+
+    pub(crate) fn set_before(&self, last: RecordId) {
+        self.shared.state.lock().before = Some(last);
+    }
+
     /// Saves the vote. `done` is called when it is durable.
     ///
     /// # Errors

@@ -68,6 +68,7 @@ pub(crate) fn open(
         tail: Default::default(),
         tail_bytes: 0,
         floor: found.last,
+        before: None,
         before_last: found.views.iter().rev().skip(1).fold(Sizes::default(), Sizes::with),
         segments: found.views,
         cuts: 0,

@@ -81,7 +81,7 @@ impl Writer {
     }
 
     /// Sets aside a segment that was begun but got no record.
-    fn drop_empty_segment(&mut self) -> Result<(), Failed> {
+    pub(crate) fn drop_empty_segment(&mut self) -> Result<(), Failed> {
         let Some(active) = self.active.as_ref().filter(|active| active.empty) else {
             return Ok(());
         };
@@ -116,6 +116,10 @@ impl Writer {
     /// Removes the records from `end` on. The cut is durable only after the active segment is synced. If
     /// there is no room for it, it can be tried again and continues where it stopped.
     pub(crate) fn cut(&mut self, end: u64) -> Result<(), Failed> {
+        if end <= self.start {
+            // Otherwise a crash could leave purged segments as the end of the log.
+            self.remove_purged(usize::MAX)?;
+        }
         // Otherwise the records to remove never reached the disk.
         if end < self.end {
             self.drop_empty_segment()?;

@@ -27,6 +27,7 @@ use crate::failure::{Lack, Stopped};
 use crate::hard_state::HardState;
 use crate::log::{Done, Room, SegmentInfo, Sizes};
 use crate::options::LogOptions;
+use crate::purge::Purge;
 use crate::reader::OpenSegment;
 use crate::recent::Recent;
 use crate::record::{Record, RecordId};
@@ -76,6 +77,10 @@ pub(crate) enum Op {
         end: u64,
         done: Done,
     },
+    Purge {
+        purge: Purge,
+        done: Done,
+    },
     Vote {
         vote: Bytes,
         done: Done,
@@ -89,14 +94,17 @@ impl Op {
         match self {
             Self::Append { record, .. } => record.stored_bytes(),
             Self::Vote { vote, .. } => vote.len(),
-            Self::Nothing { .. } | Self::Cut { .. } | Self::Reserve => 0,
+            Self::Nothing { .. } | Self::Cut { .. } | Self::Purge { .. } | Self::Reserve => 0,
         }
     }
 
     pub(crate) fn into_done(self) -> Option<Done> {
         match self {
             Self::Append { done, .. } => done,
-            Self::Nothing { done } | Self::Cut { done, .. } | Self::Vote { done, .. } => Some(done),
+            Self::Nothing { done }
+            | Self::Cut { done, .. }
+            | Self::Purge { done, .. }
+            | Self::Vote { done, .. } => Some(done),
             Self::Reserve => None,
         }
     }
@@ -111,6 +119,8 @@ pub(crate) struct State {
     pub tail_bytes: usize,
     /// Identity of the record before the tail.
     pub floor: Option<RecordId>,
+    /// Identity of the last record that a snapshot stands for.
+    pub before: Option<RecordId>,
     /// Segments as the writer published them, oldest first.
     pub segments: Vec<SegmentView>,
     /// Bytes of all segments but the last.

@@ -12,6 +12,7 @@
 //! ([`Log::restore_reserve`](crate::log::Log::restore_reserve)). Nothing may overtake a stalled turn: Raft
 //! takes a durable vote as proof that everything written before it is durable too.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::disk::DiskFile;
 use crate::failure::{Failed, Lack, StopOnPanic, Stopped, failed, failed_write, is_full};
 use crate::hard_state::{Acknowledged, HardState, HardStateFile};
 use crate::log::Done;
+use crate::purge::Purge;
 use crate::record::{self, Record};
 use crate::segment::SegmentId;
 use crate::state::{Op, Shared, State, WriterThread};
@@ -43,6 +45,8 @@ pub struct Writer {
     /// First record on disk, and one after the last: the records of all segments.
     pub(crate) start: u64,
     pub(crate) end: u64,
+    /// Segments before `start` whose files are still there, oldest first.
+    pub(crate) purged: VecDeque<u64>,
     pub(crate) reserve: bool,
     /// The turn that found no room.
     pub(crate) stalled: Option<Turn>,
@@ -98,13 +102,14 @@ pub(crate) enum Turn {
     Records(Vec<Record>, Vec<Done>),
     Vote(Bytes, Done),
     Cut(u64, Done),
+    Purge(Purge, Done),
 }
 
 impl Turn {
     pub(crate) fn into_dones(self) -> Vec<Done> {
         match self {
             Self::Records(_, dones) => dones,
-            Self::Vote(_, done) | Self::Cut(_, done) => vec![done],
+            Self::Vote(_, done) | Self::Cut(_, done) | Self::Purge(_, done) => vec![done],
         }
     }
 }
@@ -139,6 +144,7 @@ impl Writer {
             start,
             end,
             reserve,
+            purged: VecDeque::new(),
             stalled: None,
             said_none: false,
             in_flight: InFlight::Nothing,
@@ -254,6 +260,7 @@ impl Writer {
             None => return Next::Rest,
             Some(Op::Vote { vote, done }) => Next::Write(Turn::Vote(vote, done)),
             Some(Op::Cut { end, done }) => Next::Write(Turn::Cut(end, done)),
+            Some(Op::Purge { purge, done }) => Next::Write(Turn::Purge(purge, done)),
             Some(Op::Reserve) => Next::Reserve,
             Some(first @ (Op::Append { .. } | Op::Nothing { .. })) => {
                 Next::Write(self.take_run(&mut state, first))
@@ -278,7 +285,9 @@ impl Writer {
                     dones.extend(done);
                 }
                 Op::Nothing { done } => dones.push(done),
-                Op::Cut { .. } | Op::Vote { .. } | Op::Reserve => unreachable!("not in a run"),
+                Op::Cut { .. } | Op::Purge { .. } | Op::Vote { .. } | Op::Reserve => {
+                    unreachable!("not in a run")
+                }
             }
             let offset = self.active.as_ref().map_or(0, |active| active.offset);
             // The first record may not fit and begin a new segment. The others then go into the next turn.
@@ -304,7 +313,17 @@ impl Writer {
                 self.in_flight = InFlight::Records(batch, dones);
             }
             (Ok(_), Turn::Vote(_, done)) => self.in_flight = InFlight::Vote(done),
-            (Ok(_), Turn::Cut(_, done)) => self.in_flight = InFlight::Cut(done),
+            (Ok(_), Turn::Cut(_, done) | Turn::Purge(Purge::All(_), done)) => {
+                self.in_flight = InFlight::Cut(done)
+            }
+            (Ok(batch), Turn::Purge(_, done)) => {
+                let mut state = self.shared.state.lock();
+                if self.purged.is_empty() || state.closing {
+                    self.in_flight = InFlight::Records(batch, vec![done]);
+                } else {
+                    state.push(Op::Purge { purge: Purge::Next, done });
+                }
+            }
             (Err(failed), turn) => {
                 return match failed.lack {
                     Some(lack) => self.stall(turn, lack),
@@ -323,6 +342,7 @@ impl Writer {
                 self.written.vote = vote.clone();
                 self.write_hard_state().map(|()| Batch::default())
             }
+            Turn::Purge(purge, _) => self.purge(*purge).map(|()| Batch::default()),
             Turn::Cut(end, _) => self.cut(*end).map(|()| Batch::default()),
         }
     }

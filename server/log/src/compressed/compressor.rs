@@ -2,12 +2,86 @@
 
 use crate::log::{Log, SegmentInfo};
 use crate::rewrite::Rewrite;
-use crate::store::{RewriteError, StoreError};
+use crate::store::{RewriteError, Store, StoreError};
 
-/// Compression of one log. It takes a segment one round after that was sealed, so the newest history stays plain.
+/// Compression of a log or a store. It takes a segment one round after that was sealed, so the newest history stays plain.
 ///
 /// Compaction and the archive may take a step only [between segments](Self::is_between_segments).
 pub struct Compressor {
+    live: Sweep,
+    kept: Option<Sweep>,
+    store: Option<Store>,
+    /// The generation that `kept` belongs to.
+    generation: u64,
+}
+
+impl Compressor {
+    /// Returns a compressor whose first round takes the segments that are sealed now.
+    pub fn new(log: Log) -> Self {
+        Self { live: Sweep::new(log), kept: None, store: None, generation: 0 }
+    }
+
+    pub(crate) fn of_store(live: Log, store: Store) -> Self {
+        Self { store: Some(store), ..Self::new(live) }
+    }
+
+    /// Begins a round, or extends an unfinished one. The entries before `committed_end` are committed.
+    pub fn begin(&mut self, committed_end: u64) {
+        self.follow_switch();
+        self.live.begin(committed_end);
+        self.kept.iter_mut().for_each(|kept| kept.begin(u64::MAX));
+    }
+
+    /// Returns true once the round has no more steps.
+    pub fn is_done(&self) -> bool {
+        self.live.is_done() && self.kept.iter().all(Sweep::is_done)
+    }
+
+    /// Returns true if no segment is half written.
+    pub fn is_between_segments(&self) -> bool {
+        self.kept.iter().chain([&self.live]).all(|sweep| sweep.rewrite.is_none())
+    }
+
+    /// Compresses about `bytes` more. Calls `give_way` often, and never under a lock that readers or appends need.
+    ///
+    /// # Errors
+    /// [`RewriteError`]. An unreadable segment is passed over, and a failed write ends the round. The next round
+    /// tries again.
+    pub fn step(&mut self, bytes: usize, give_way: &dyn Fn()) -> Result<(), RewriteError> {
+        let store = self.store.clone();
+        let _no_switch = store.as_ref().map(Store::hold_switch);
+        self.follow_switch();
+        let kept = self.kept.as_mut().filter(|kept| !kept.is_done());
+        kept.unwrap_or(&mut self.live).step(bytes, give_way)
+    }
+
+    /// Compresses every sealed segment at once. All records of the log must be committed.
+    ///
+    /// # Errors
+    /// The first one of a [`step`](Self::step).
+    pub fn compress_all(&mut self) -> Result<(), RewriteError> {
+        self.live.seen_end = u64::MAX;
+        self.begin(u64::MAX);
+        while !self.is_done() {
+            self.step(4 << 20, &|| ())?;
+        }
+        Ok(())
+    }
+
+    /// Gives up the segments that a new generation has replaced.
+    fn follow_switch(&mut self) {
+        let Some(store) = &self.store else { return };
+        let generation = store.generation();
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.kept = store.kept_log().map(Sweep::new);
+            let first = store.first_live();
+            (self.live.plain_from, self.live.next, self.live.rewrite) = (first, first, None);
+        }
+    }
+}
+
+/// Progress in one log.
+struct Sweep {
     log: Log,
     /// Entry before which no segment is plain.
     plain_from: u64,
@@ -19,15 +93,13 @@ pub struct Compressor {
     rewrite: Option<Rewrite>,
 }
 
-impl Compressor {
-    /// Returns a compressor whose first round takes the segments that are sealed now.
-    pub fn new(log: Log) -> Self {
+impl Sweep {
+    fn new(log: Log) -> Self {
         let seen_end = log.range().end;
         Self { log, plain_from: 0, next: 0, due_end: 0, seen_end, rewrite: None }
     }
 
-    /// Begins a round, or extends an unfinished one. The entries before `committed_end` are committed.
-    pub fn begin(&mut self, committed_end: u64) {
+    fn begin(&mut self, committed_end: u64) {
         if !self.log.options().compress {
             return;
         }
@@ -39,22 +111,11 @@ impl Compressor {
         self.seen_end = durable_end;
     }
 
-    /// Returns true once the round has no more steps.
-    pub fn is_done(&self) -> bool {
+    fn is_done(&self) -> bool {
         self.next >= self.due_end
     }
 
-    /// Returns true if no segment is half written.
-    pub fn is_between_segments(&self) -> bool {
-        self.rewrite.is_none()
-    }
-
-    /// Compresses about `bytes` more. Calls `give_way` often, and never under a lock.
-    ///
-    /// # Errors
-    /// [`RewriteError`]. An unreadable segment is passed over, and a failed write ends the round. The next round
-    /// tries again.
-    pub fn step(&mut self, bytes: usize, give_way: &dyn Fn()) -> Result<(), RewriteError> {
+    fn step(&mut self, bytes: usize, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let Some(segment) = self.next_plain() else {
             self.next = self.due_end;
             return Ok(());
@@ -63,19 +124,6 @@ impl Compressor {
             let is_unreadable = matches!(error, RewriteError::Read(_));
             self.next = if is_unreadable { segment.end_index } else { self.due_end };
         })
-    }
-
-    /// Compresses every sealed segment at once. All records of the log must be committed.
-    ///
-    /// # Errors
-    /// The first one of a [`step`](Self::step).
-    pub fn compress_all(&mut self) -> Result<(), RewriteError> {
-        self.seen_end = u64::MAX;
-        self.begin(u64::MAX);
-        while !self.is_done() {
-            self.step(4 << 20, &|| ())?;
-        }
-        Ok(())
     }
 
     /// Finds the next plain segment that is due. A committed record follows it, so no cut of Raft can make it the

@@ -79,6 +79,10 @@ fn names(disk: &dyn Disk) {
     let again = disk.remove(Path::new("x/a")).map_err(|e| e.kind());
     assert_eq!(again, Err(ErrorKind::NotFound), "removing twice");
     assert_eq!(disk.list(Path::new("x")).expect("list"), ["b", "y"]);
+    assert!(disk.remove_dir(Path::new("x/y")).is_err(), "removing a folder with a file");
+    disk.remove(Path::new("x/y/c")).expect("remove");
+    disk.remove_dir(Path::new("x/y")).expect("remove an empty folder");
+    assert_eq!(disk.list(Path::new("x")).expect("list"), ["b"]);
 }
 
 fn renames(disk: &dyn Disk) {

@@ -52,13 +52,17 @@ enum Move {
     Unlink(PathBuf),
     Rename(PathBuf, PathBuf),
     MakeDir(PathBuf),
+    RemoveDir(PathBuf),
 }
 
 impl Move {
     fn touches(&self, dir: &Path) -> bool {
         let within = |path: &PathBuf| parent(path) == dir;
         match self {
-            Self::Link(path, _) | Self::Unlink(path) | Self::MakeDir(path) => within(path),
+            Self::Link(path, _)
+            | Self::Unlink(path)
+            | Self::MakeDir(path)
+            | Self::RemoveDir(path) => within(path),
             Self::Rename(from, to) => within(from) || within(to),
         }
     }
@@ -78,6 +82,7 @@ impl Names {
                     self.files.insert(to.clone(), file);
                 }
             }
+            Move::RemoveDir(path) => drop(self.dirs.remove(path)),
             Move::MakeDir(path) => drop(self.dirs.insert(path.clone())),
         }
     }
@@ -347,6 +352,14 @@ impl Disk for MemoryDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         tree.change(Move::Unlink(path.to_owned()));
+        Ok(())
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        if !self.list(dir)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        self.0.lock().change(Move::RemoveDir(dir.to_owned()));
         Ok(())
     }
 

@@ -68,6 +68,10 @@ impl Disk for RealDisk {
         fs::remove_file(self.full(path)?)
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir(self.full(dir)?)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         File::open(self.full(dir)?)?.sync_all()
     }

@@ -23,7 +23,7 @@ pub(crate) struct Files {
     /// Number of blocks and directories that were asked for, cached or not.
     pub(crate) asked: AtomicU64,
     blocks: ClockCache<(u64, u32), Bytes>,
-    recent: Recent<u64, Arc<dyn DiskFile>>,
+    pub(crate) recent: Recent<u64, Arc<dyn DiskFile>>,
     ids: AtomicU64,
 }
 

@@ -47,7 +47,13 @@ impl Frontier {
         self.find(origin).map_or(Head::START, |nth| self.heads[nth].1)
     }
 
-    pub(crate) fn held(&self) -> Context {
+    /// Returns true if both follow the same events. They may differ in promises.
+    pub(crate) fn has_events_of(&self, other: &Self) -> bool {
+        self.next_position == other.next_position && self.heads == other.heads
+    }
+
+    /// Returns the events before this frontier.
+    pub fn held(&self) -> Context {
         let mut held = Context::new();
         for (origin, head) in &self.heads {
             held.advance(origin, Seq(head.next.0 - 1));
@@ -73,11 +79,15 @@ impl Frontier {
         if command.position().is_some_and(|position| position != self.next_position) {
             return false;
         }
+        if command.bundles().iter().any(|placed| placed.bundle.is_thinned()) {
+            return false;
+        }
         match command {
             Command::Genesis { .. }
             | Command::Close { .. }
             | Command::Renew { .. }
             | Command::Sign { .. }
+            | Command::Adopt { .. }
             | Command::Finalize { .. } => true,
             Command::Local { placed, .. } => {
                 let bundle = &placed.bundle;
@@ -87,6 +97,22 @@ impl Frontier {
             }
             Command::Import { bundles, digests, .. } => self.accepts_import(bundles, digests),
         }
+    }
+
+    /// Returns true if a kept command may come next. Gaps need not be in causal order, so contexts do not count.
+    pub(crate) fn is_continued_by(&self, command: &Command) -> bool {
+        let mut heads: BTreeMap<&Origin, Head> = BTreeMap::new();
+        command.position().is_none_or(|position| position == self.next_position)
+            && command.bundles().iter().all(|PlacedBundle { bundle, revisions }| {
+                let head =
+                    heads.entry(bundle.origin()).or_insert_with(|| self.head(bundle.origin()));
+                let events = if bundle.is_gap() { 0 } else { bundle.header().events as usize };
+                let continues = head.continued_by(bundle) && revisions.len() == events;
+                if continues {
+                    *head = Head::after(bundle);
+                }
+                continues
+            })
     }
 
     /// Checks that each bundle continues its origin, and that all events in its context are held by then.

@@ -32,6 +32,11 @@ impl EventIndex {
         limit: usize,
     ) -> Result<Vec<EntryPlace>, IndexError> {
         let mut found: Vec<EntryPlace> = Vec::new();
+        let first = self.first_position();
+        if direction == Direction::Backward && from < first {
+            return Ok(found);
+        }
+        let before = |position: u64| (first < position).then(|| position - 1);
         let mut from = from;
         while found.len() < limit {
             let left = limit - found.len();
@@ -43,7 +48,7 @@ impl EventIndex {
                     if direction == Direction::Forward {
                         break;
                     }
-                    match found.last().and_then(|place| place.position.checked_sub(1)) {
+                    match found.last().and_then(|place| before(place.position)) {
                         Some(before) => from = before,
                         None => break,
                     }
@@ -51,7 +56,7 @@ impl EventIndex {
                 }
             };
             found.extend(part.open()?.entries(from, direction, left)?);
-            match (direction, part.span.positions().start.checked_sub(1)) {
+            match (direction, before(part.span.positions().start)) {
                 (Direction::Forward, _) => from = part.span.positions().end,
                 (Direction::Backward, Some(before)) => from = before,
                 (Direction::Backward, None) => break,
@@ -97,6 +102,7 @@ impl EventIndex {
             (Some(place), Direction::Backward) => 0..place.position + 1,
             (None, _) => 0..u64::MAX,
         };
+        window.start = window.start.max(self.first_position());
         let mut found = Vec::new();
         while found.len() < limit {
             let next = self.skip(&window, direction, &|summary, from| {
@@ -130,8 +136,8 @@ impl EventIndex {
         limit: usize,
     ) -> Result<Vec<BundlePlace>, IndexError> {
         let mut found: Vec<BundlePlace> = Vec::new();
-        // No part holds the number 0, so the search would never leave the first one.
-        let from = from.max(Seq(1));
+        // No part holds an earlier number, so the search would never leave the first one.
+        let from = from.max(self.shared.state.read().start().head(origin).next);
         while found.len() < limit {
             let from = found.last().map_or(from, |place| place.last.next());
             let left = limit - found.len();
@@ -256,9 +262,11 @@ impl EventIndex {
     ) -> Step<T> {
         let state = self.shared.state.read();
         let start = state.tail.rows.start.next_position;
+        let first = state.start().next_position;
+        let position = position.max(first);
         // A backward look-up finds nothing in an empty tail to continue from.
-        let tail_is_empty = state.tail.rows.events.is_empty();
-        let skip_tail = direction == Direction::Backward && tail_is_empty && start > 0;
+        let tail_is_empty = state.tail.rows.entries.is_empty();
+        let skip_tail = direction == Direction::Backward && tail_is_empty && start > first;
         if position >= start && !skip_tail {
             return Step::Done(tail(&state.tail));
         }

@@ -23,6 +23,7 @@ mod rows;
 mod runs;
 mod sealed;
 mod search;
+mod start;
 mod summary;
 mod tables;
 mod tail;
@@ -124,10 +125,23 @@ impl Scan {
     pub fn offer(&mut self, entry: u64, command: &Command) -> bool {
         let accepted = self.frontier.accepts(command);
         if accepted {
-            self.frontier.advance(command);
-            self.rows.push(entry, command, self.hash);
+            self.push(entry, command);
         }
         accepted
+    }
+
+    /// Takes the next command of a snapshot if it continues those before. Returns true if it does.
+    pub(crate) fn offer_kept(&mut self, entry: u64, command: &Command) -> bool {
+        let continues = self.frontier.is_continued_by(command);
+        if continues {
+            self.push(entry, command);
+        }
+        continues
+    }
+
+    fn push(&mut self, entry: u64, command: &Command) {
+        self.frontier.advance(command);
+        self.rows.push(entry, command, self.hash);
     }
 }
 
@@ -143,11 +157,20 @@ impl EventIndex {
         options: &IndexOptions,
         hash: NameHash,
     ) -> Self {
+        Self::over(Arc::new(Files::new(disk, options.cache_bytes)), dir, options.log_id, hash)
+    }
+
+    /// Returns an empty index in another folder, which shares the caches of this one.
+    pub(crate) fn sibling(&self, dir: &Path) -> Self {
+        Self::over(self.shared.files.clone(), dir, self.shared.log_id, self.shared.hash)
+    }
+
+    fn over(files: Arc<Files>, dir: &Path, log_id: [u8; 16], hash: NameHash) -> Self {
         let tail = Tail::new(Rows::new(Frontier::default(), 0), 0, hash);
         let shared = Shared {
-            files: Arc::new(Files::new(disk, options.cache_bytes)),
+            files,
             dir: dir.to_owned(),
-            log_id: options.log_id,
+            log_id,
             hash,
             state: RwLock::new(State { sealed: Vec::new(), summaries: Vec::new(), tail }),
             writing: Mutex::new(()),
@@ -179,6 +202,21 @@ impl EventIndex {
     /// Returns one past the last entry that the index covers.
     pub fn end_entry(&self) -> u64 {
         self.shared.state.read().tail.end_entry
+    }
+
+    pub(crate) fn end_position(&self) -> u64 {
+        self.shared.state.read().tail.frontier.next_position
+    }
+
+    /// Frees the memory that is held for further rows.
+    pub(crate) fn release_tail(&self) {
+        let tail = &mut self.shared.state.write().tail;
+        *tail = Tail::new(tail.rows.clone(), tail.end_entry, self.shared.hash);
+    }
+
+    /// Closes the files that were read recently. A removed file takes space while it is open.
+    pub(crate) fn close_files(&self) {
+        self.shared.files.recent.clear();
     }
 
     /// Returns the first entry that is not in an index file, or 0 if there is no file yet.

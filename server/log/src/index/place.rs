@@ -46,8 +46,8 @@ pub struct EntryPlace {
     pub entry: u64,
     /// Regional position of its first event.
     pub position: u64,
-    /// Number of its events.
-    pub events: u32,
+    /// Number of its events, with the purged ones.
+    pub events: u64,
     /// Greatest stamp of its bundles.
     pub time: Stamp,
 }
@@ -60,7 +60,7 @@ impl EntryPlace {
 
     /// Returns one past the position of its last event.
     pub fn end_position(&self) -> u64 {
-        self.position + u64::from(self.events)
+        self.position + self.events
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct SegmentRows {
     pub(crate) bundles: Vec<(Origin, Vec<BundlePlace>)>,
 }
 
-/// An event. Its position is the start position of the rows plus its index among them.
+/// An event. Its position follows from its index among the rows, see [`Rows::position_of`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EventRow {
     pub(crate) stream: u64,
@@ -49,6 +49,8 @@ pub(crate) struct Rows {
     pub(crate) first_entry: u64,
     pub(crate) entries: Vec<EntryPlace>,
     pub(crate) events: Vec<EventRow>,
+    /// For each gap, the index in `events` and the position of what follows it.
+    gaps: Vec<(usize, u64)>,
     pub(crate) postings: ByField<Postings>,
     pub(crate) bundles: BTreeMap<Origin, Vec<BundlePlace>>,
     /// Stamps to which commands without events raised the log's last stamp, by entry.
@@ -62,6 +64,7 @@ impl Rows {
             first_entry,
             entries: Vec::new(),
             events: Vec::new(),
+            gaps: Vec::new(),
             postings: Field::ALL.map(Postings::new),
             bundles: BTreeMap::new(),
             promises: Vec::new(),
@@ -77,7 +80,7 @@ impl Rows {
             }
             return;
         };
-        let events = command.events() as u32;
+        let events = command.events();
         self.entries.push(EntryPlace { entry, position, events, time });
         for (ordinal, placed) in command.bundles().iter().enumerate() {
             let bundle = &placed.bundle;
@@ -95,6 +98,11 @@ impl Rows {
                 None => {
                     self.bundles.insert(bundle.origin().clone(), vec![place]);
                 }
+            }
+            if bundle.is_gap() {
+                let end = self.end_position() + u64::from(bundle.header().events);
+                self.gaps.push((self.events.len(), end));
+                continue;
             }
             let requests = bundle.look();
             let alike =
@@ -117,7 +125,21 @@ impl Rows {
 
     /// Returns one past the last position.
     pub(crate) fn end_position(&self) -> u64 {
-        self.start.next_position + self.events.len() as u64
+        self.position_of(self.events.len())
+    }
+
+    /// Returns the position of the event at `nth` in `events`.
+    pub(crate) fn position_of(&self, nth: usize) -> u64 {
+        let before = &self.gaps[..self.gaps.partition_point(|(next, _)| *next <= nth)];
+        let (first, position) = before.last().copied().unwrap_or((0, self.start.next_position));
+        position + (nth - first) as u64
+    }
+
+    /// Returns the numbers of gaps and of events before `position`, where an entry begins or the rows end.
+    fn count_before(&self, position: u64) -> (usize, usize) {
+        let before = &self.gaps[..self.gaps.partition_point(|(_, end)| *end <= position)];
+        let (events, end) = before.last().copied().unwrap_or((0, self.start.next_position));
+        (before.len(), events + (position - end) as usize)
     }
 
     /// Returns the input for the index file of the entries before `end`.
@@ -125,13 +147,13 @@ impl Rows {
         let entries = self.entries[..self.entries_before(end)].to_vec();
         let start = self.start.next_position;
         let next_position = entries.last().map_or(start, EntryPlace::end_position);
-        let events = &self.events[..(next_position - start) as usize];
-        let row = |(position, row): (u64, &EventRow)| StreamRow {
+        let (_, events) = self.count_before(next_position);
+        let row = |(nth, row): (usize, &EventRow)| StreamRow {
             hash: row.stream,
             revision: row.revision,
-            position,
+            position: self.position_of(nth),
         };
-        let streams = (start..).zip(events).map(row).collect();
+        let streams = self.events[..events].iter().enumerate().map(row).collect();
         let bundles = self.bundles.iter().map(|(origin, places)| {
             let count = places.partition_point(|place| place.entry < end);
             (origin.clone(), places[..count].to_vec())
@@ -152,9 +174,11 @@ impl Rows {
 
     /// Drops the rows of entries before `end`. `start` is the frontier at `end`.
     pub(crate) fn drop_before(&mut self, end: u64, start: Frontier) {
-        let events = start.next_position - self.start.next_position;
+        let (gaps, events) = self.count_before(start.next_position);
         self.entries.drain(..self.entries_before(end));
-        self.events.drain(..events as usize);
+        self.events.drain(..events);
+        self.gaps.drain(..gaps);
+        self.gaps.iter_mut().for_each(|(next, _)| *next -= events);
         self.postings.iter_mut().for_each(|postings| postings.drop_before(start.next_position));
         self.promises.drain(..self.promises_before(end));
         for places in self.bundles.values_mut() {

@@ -28,7 +28,7 @@ impl EventIndex {
         limit: usize,
     ) -> Result<Candidates, IndexError> {
         let limit = limit.max(1);
-        let end = positions.end.min(self.shared.state.read().tail.rows.end_position());
+        let end = positions.end.min(self.end_position());
         let rest = direction.mirror(positions.start..end.max(positions.start));
         let mut found = Candidates { runs: Vec::new(), rest };
         for _ in 0..STEPS_MAX {

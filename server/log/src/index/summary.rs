@@ -254,12 +254,14 @@ impl EventIndex {
         Some(loaded)
     }
 
-    /// Removes the summaries among `names` that were not loaded.
+    /// Removes the summaries among `names` that are not in use, and the files of entries before the first.
     pub(crate) fn remove_unused(&self, names: &BTreeSet<String>) {
         let used: Vec<_> =
             self.shared.state.read().summaries.iter().map(|of| of.entries()).collect();
+        let first = file_name(self.first_entry());
         for name in names {
             if name == UNFINISHED
+                || (name.contains(".idx") && *name < first)
                 || entries_in(name).is_some_and(|entries| !used.contains(&entries))
             {
                 self.shared.remove(name);

@@ -64,7 +64,7 @@ pub(crate) fn write_entries(
         let mut time = 0;
         for row in rows {
             content.put_varint(row.entry - entry);
-            content.put_varint(u64::from(row.events));
+            content.put_varint(row.events);
             content.put_varint(zigzag(time, row.time.0));
             (entry, time) = (row.entry, row.time.0);
             time_max = time_max.max(row.time);
@@ -86,10 +86,10 @@ pub(crate) fn read_entries(
     let mut rows = Vec::with_capacity(count);
     for _ in 0..count {
         entry += reader.varint("entry")?;
-        let events = reader.varint("events")? as u32;
+        let events = reader.varint("events")?;
         time = unzigzag(time, reader.varint("time")?);
         rows.push(EntryPlace { entry, position, events, time: Stamp(time) });
-        position += u64::from(events);
+        position += events;
     }
     Ok(rows)
 }

@@ -148,11 +148,13 @@ impl Tail {
         let events = self.events_of(seek.hash);
         let start = self.rows.start.next_position;
         let place = |nth: &u32| {
-            let position = start + u64::from(*nth);
+            let position = self.rows.position_of(*nth as usize);
             let entry = self.rows.entry_at(position).entry;
             StreamPlace { revision: self.rows.events[*nth as usize].revision, position, entry }
         };
-        let key = |nth: &u32| (self.rows.events[*nth as usize].revision, start + u64::from(*nth));
+        let key = |nth: &u32| {
+            (self.rows.events[*nth as usize].revision, self.rows.position_of(*nth as usize))
+        };
         let bound = seek.bound(&(start..self.rows.end_position()));
         match direction {
             Direction::Forward => {
@@ -180,7 +182,7 @@ impl Tail {
     /// Adds the positions that may match a probe. `accepted` has the hashes of the names that its predicate accepts.
     pub(crate) fn find(&self, probe: Probe<'_>, accepted: &[u64], union: &mut Union) {
         let postings = &self.rows.postings;
-        let position = |nth: &u32| self.rows.start.next_position + u64::from(*nth);
+        let position = |nth: &u32| self.rows.position_of(*nth as usize);
         let run = |nth: &u32| position(nth)..position(nth) + 1;
         match probe {
             Probe::Stream(hash) if self.is_by_position => {

@@ -11,6 +11,7 @@ use anabranch_core::codec::{Put, Reader};
 use anabranch_core::retention::{Deleted, Growth};
 use bytes::Bytes;
 
+use super::recovery::IndexedLog;
 use super::{Store, StoreError};
 use crate::compressed::Compressor;
 use crate::record::{Record, RecordKind};
@@ -57,7 +58,7 @@ pub enum RewriteError {
 pub struct Compactor {
     store: Store,
     deleted: Deleted,
-    /// Segments that were looked at, by their first entry.
+    /// Segments that were looked at, by their first entry in the store.
     segments: BTreeMap<u64, Segment>,
     /// Sum of their waste.
     waste: u64,
@@ -77,6 +78,8 @@ struct Segment {
 
 /// One reading of a segment. It counts the waste, and writes a new file if it has a `rewrite`.
 struct Pass {
+    /// Key in `segments`. After an install, the first live segment may begin before it.
+    key: u64,
     entries: Range<u64>,
     /// Size without compression, as the waste is counted.
     bytes: u64,
@@ -88,9 +91,9 @@ struct Pass {
 }
 
 impl Store {
-    /// Returns a compressor of the store's log. A store must have only one.
+    /// Returns a compressor of both parts. A store must have only one.
     pub fn compressor(&self) -> Compressor {
-        Compressor::new(self.shared.log.clone())
+        Compressor::of_store(self.shared.live.log.clone(), self.clone())
     }
 }
 
@@ -118,26 +121,41 @@ impl Compactor {
     /// The index cannot be read or written. The round has no steps then.
     pub fn begin(&mut self, deleted: Deleted) -> Result<(), RewriteError> {
         self.passes.clear();
-        self.store.seal_applied()?;
-        let sealed_end = self.store.index().sealed_end();
-        let segments = self.store.shared.log.segments_from(0);
+        let store = self.store.clone();
+        let _no_switch = store.hold_switch();
+        let parts = store.parts();
+        parts.live().seal_applied()?;
+        self.segments.retain(|first, _| parts.with_entry(*first).is_some());
+        self.waste = self.segments.values().map(|segment| segment.waste).sum();
+        let planned = parts.all().rev().try_for_each(|part| self.plan(part, &deleted));
+        planned.inspect_err(|_| self.passes.clear())?;
+        self.deleted = deleted;
+        Ok(())
+    }
+
+    /// Adds the passes over one part of the store.
+    fn plan(&mut self, part: &IndexedLog, deleted: &Deleted) -> Result<(), StoreError> {
+        let start = part.index.first_entry();
+        let sealed_end = part.index.sealed_end();
+        let segments = part.log.segments_from(start);
         let segments: Vec<_> = segments.take_while(|info| info.end_index <= sealed_end).collect();
-        let holding =
-            |news: Vec<Growth<'_>>| self.store.look_up(|index| index.segments_holding(&news));
+        let holding = |news: Vec<Growth<'_>>| part.look_up(|index| index.segments_holding(&news));
         let with_new = holding(deleted.since(&self.deleted).collect())?;
         // Older deletions matter only to segments that were not looked at yet.
-        let unseen = segments.iter().find(|info| !self.segments.contains_key(&info.first_index));
-        let held =
-            unseen.map(|info| self.store.index().held_before(info.first_index).unwrap_or_default());
+        let mut keys = segments.iter().map(|info| info.first_index.max(start));
+        let unseen = keys.find(|key| !self.segments.contains_key(key));
+        let held = unseen.map(|key| part.index.held_before(key).unwrap_or_default());
         let with_any = holding(held.iter().flat_map(|held| deleted.beyond(held)).collect())?;
         for info in segments.iter().rev() {
             let first = info.first_index;
-            let stale = if self.segments.contains_key(&first) { &with_new } else { &with_any };
-            let segment = self.segments.entry(first).or_default();
-            segment.is_stale |= stale.contains(&first);
+            let key = first.max(start);
+            let stale = if self.segments.contains_key(&key) { &with_new } else { &with_any };
+            let segment = self.segments.entry(key).or_default();
+            segment.is_stale |= stale.contains(&key);
             segment.waited += u64::from(segment.waste > 0);
             if segment.is_stale || segment.is_due(info.plain_bytes) {
                 self.passes.push(Pass {
+                    key,
                     entries: first..info.end_index,
                     bytes: info.plain_bytes,
                     next: first,
@@ -147,7 +165,6 @@ impl Compactor {
                 });
             }
         }
-        self.deleted = deleted;
         Ok(())
     }
 
@@ -156,13 +173,16 @@ impl Compactor {
         self.passes.is_empty()
     }
 
-    /// Does a small part of the round. Calls `give_way` often, and never under a lock.
+    /// Does a small part of the round. Calls `give_way` often, and never under a lock that readers or appends need.
     ///
     /// # Errors
     /// [`RewriteError`]. The next step continues with the next segment.
     pub fn step(&mut self, give_way: &dyn Fn()) -> Result<(), RewriteError> {
         let Some(mut pass) = self.passes.pop() else { return Ok(()) };
-        let log = &self.store.shared.log;
+        let store = self.store.clone();
+        let _no_switch = store.hold_switch();
+        let parts = store.parts();
+        let Some(IndexedLog { log, .. }) = parts.with_entry(pass.key) else { return Ok(()) };
         if pass.replaces || pass.rewrite.is_some() {
             // Backups and new nodes would still get the deleted payloads from there.
             log.uncache(pass.entries.end);
@@ -179,7 +199,7 @@ impl Compactor {
             .sum::<u64>();
         let is_read = pass.next == pass.entries.end;
         let first = pass.entries.start;
-        let segment = self.segments.entry(first).or_default();
+        let segment = self.segments.entry(pass.key).or_default();
         self.waste += pass.waste.saturating_sub(segment.waste);
         segment.waste = segment.waste.max(pass.waste);
         match pass.rewrite.take() {
@@ -204,7 +224,7 @@ impl Compactor {
     /// Compacts the next object of a pass, unless another node has done so. If that node knew of more deletions, this may
     /// undo its work. This node then learns of them too, and does it again.
     fn replace_object(&mut self, pass: Pass, give_way: &dyn Fn()) -> Result<(), RewriteError> {
-        let log = &self.store.shared.log;
+        let log = &self.store.shared.live.log;
         let (archive, pointer) =
             log.archive().zip(log.pointer(pass.next)).expect("a segment stays archived");
         let object = pointer.object_of(pass.next);
@@ -218,8 +238,7 @@ impl Compactor {
         if object.entries.end < pass.entries.end {
             self.passes.push(Pass { next: object.entries.end, ..pass });
         } else {
-            self.waste -=
-                std::mem::take(self.segments.entry(pass.entries.start).or_default()).waste;
+            self.waste -= std::mem::take(self.segments.entry(pass.key).or_default()).waste;
         }
         Ok(())
     }

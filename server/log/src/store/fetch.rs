@@ -5,7 +5,8 @@ use std::sync::Arc;
 use anabranch_core::Command;
 use bytes::Bytes;
 
-use super::{Store, StoreError, command_bytes};
+use super::parts::Parts;
+use super::{StoreError, command_bytes};
 use crate::record::{Record, RecordKind};
 
 /// Bytes that are read from the log at a time.
@@ -16,7 +17,7 @@ const GAP: u64 = 16;
 /// bytes, it returns the wrong end.
 const BACKWARD_RUN: usize = 8;
 
-impl Store {
+impl Parts<'_> {
     /// Returns the commands of the first of `entries`, at least one. `entries` must rise or fall. An entry
     /// may appear several times in a row.
     pub(super) fn fetch(&self, entries: &[u64]) -> Result<Vec<Arc<Command>>, StoreError> {
@@ -47,10 +48,11 @@ impl Store {
         let first = run[0];
         let last = run[run.len() - 1];
         let range = first.min(last)..first.max(last) + 1;
-        let mut records = self.shared.log.read(range, max_bytes)?;
+        let log = &self.with_entry(first).ok_or(StoreError::NoCommand { entry: first })?.log;
+        let mut records = log.read(range, max_bytes)?;
         if last < first && records.last().is_none_or(|record| record.index < first) {
             // The result was cut short and lacks the entry that should come first.
-            records = self.shared.log.read(first..first + 1, max_bytes)?;
+            records = log.read(first..first + 1, max_bytes)?;
         }
         let mut commands = Vec::with_capacity(run.len());
         for entry in run {

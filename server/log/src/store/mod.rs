@@ -3,16 +3,26 @@
 //! The state machine feeds the store with accepted commands in log order; all others only read. The store
 //! holds no events of its own. It decodes commands from the log and keeps them for a while, because readers
 //! of the newest events all want the same ones.
+//!
+//! After a purge, a store has two parts. The *kept part* is a [`Snapshot`] with the old commands, in which gaps stand
+//! for purged events. The *live part* is the rest of the Raft log. Positions and sequence numbers stay dense over both;
+//! revisions have holes. Each read sees one generation of the snapshot.
 
 #[cfg(test)]
 mod archived;
+mod commands;
 mod compact;
 mod fetch;
+mod generation;
+mod kept;
 mod moving;
+mod parts;
 #[cfg(test)]
 mod recorded;
 mod recovery;
 mod slice;
+mod snapshot;
+mod stream;
 mod tend;
 #[cfg(test)]
 mod tests;
@@ -22,21 +32,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anabranch_core::{Command, DecodeError, EventView, Origin, Seq};
-use parking_lot::Mutex;
+use anabranch_core::{Command, DecodeError, Origin, Seq};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::cache::ClockCache;
 use crate::disk::{Disk, is_out_of_files};
 use crate::error::ReadError;
-use crate::index::{
-    Candidates, Direction, EventIndex, Frontier, IndexError, IndexOptions, StreamPlace, Wanted,
-};
+use crate::index::{Candidates, Direction, EventIndex, Frontier, IndexError, IndexOptions, Wanted};
 use crate::log::Log;
+use recovery::IndexedLog;
 
+pub use commands::{Boundary, Commands};
 pub use compact::{Compactor, RewriteError};
+pub use generation::{PreparedSnapshot, SnapshotWriter};
 pub use moving::{Moved, Mover};
+pub use parts::StoreIndex;
 pub use recovery::Recovery;
 pub use slice::{BundleRef, BundleSlice, PlacedEvent};
+pub use snapshot::{Snapshot, entry_rank};
 
 /// Reason why events could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +60,7 @@ pub enum StoreError {
     /// The index could not be read, nor rebuilt from the log.
     #[error("failed to look up events in the index")]
     Index(#[from] IndexError),
-    /// The entry holds no command: it belongs to Raft itself.
+    /// The entry holds no command: it belongs to Raft itself, or it was purged.
     #[error("log entry {entry} holds no command")]
     NoCommand {
         /// Index of the entry.
@@ -89,6 +102,27 @@ pub enum StoreError {
         /// Revision of the event.
         revision: u64,
     },
+    /// The snapshot is missing, or its bytes are not the ones that were written. The log cannot rebuild it.
+    #[error("the snapshot is damaged: {what}")]
+    SnapshotDamaged {
+        /// The finding.
+        what: String,
+    },
+    /// The disk failed, or is full.
+    #[error("failed to read or write a snapshot")]
+    SnapshotIo {
+        /// Error of the disk.
+        source: std::io::Error,
+    },
+    /// The store has switched to another generation since the work began. Begin again.
+    #[error("a newer snapshot has replaced the entries that were being read")]
+    Superseded,
+    /// The commands for a new snapshot do not continue each other, or end at the wrong place.
+    #[error("the commands of a new snapshot do not fit together at position {position}")]
+    Discontinuous {
+        /// One past the last position that fits.
+        position: u64,
+    },
 }
 
 impl StoreError {
@@ -101,6 +135,9 @@ impl StoreError {
                 | Self::Index(IndexError::Io { .. })
                 | Self::KeyMissing { .. }
                 | Self::Folder { .. }
+                | Self::SnapshotIo { .. }
+                | Self::Superseded
+                | Self::Discontinuous { .. }
         )
     }
 
@@ -113,9 +150,9 @@ impl StoreError {
     pub fn is_out_of_files(&self) -> bool {
         match self {
             Self::Log(error) => error.is_out_of_files(),
-            Self::Index(IndexError::Io { source, .. }) | Self::Folder { source } => {
-                is_out_of_files(source)
-            }
+            Self::Index(IndexError::Io { source, .. })
+            | Self::Folder { source }
+            | Self::SnapshotIo { source } => is_out_of_files(source),
             _ => false,
         }
     }
@@ -156,13 +193,22 @@ pub struct Store {
 }
 
 struct Shared {
-    log: Log,
-    index: EventIndex,
+    disk: Arc<dyn Disk>,
+    live: IndexedLog,
+    /// Shared during a read, and taken alone for the moment of a switch.
+    kept: RwLock<Option<kept::Kept>>,
+    /// Shared during a step that writes files, and taken alone by a switch before it takes `kept`. So readers never
+    /// wait behind such a step.
+    upkeep: RwLock<()>,
+    folder: snapshot::Folder,
+    newest_generation: AtomicU64,
+    /// Generations on the disk that have no writer.
+    finished: Mutex<Vec<u64>>,
+    /// Cloned by each [`Commands`], to count them.
+    scans: Arc<()>,
     commands: ClockCache<u64, Arc<Command>>,
     /// Bytes applied since the last check for a sealed segment.
     unchecked_bytes: AtomicU64,
-    /// Held while a damaged index file is rebuilt, so that two readers do not both do it.
-    repairing: Mutex<()>,
     upgrade: Mutex<tend::Upgrade>,
 }
 
@@ -173,14 +219,14 @@ const PAGE: usize = 512;
 
 impl Store {
     /// Opens the store over `log`. Its index files are in `dir`, a folder of their own. They may be deleted
-    /// at any time while the store is closed.
+    /// at any time while the store is closed. The folder `snapshot` beside `dir` must stay.
     ///
     /// `applied` is the last entry that the caller's checkpoint covers, if there is one. The index is
     /// completed from the log up to that entry. The caller then feeds everything applied after it; entries
     /// that the index already knows are skipped.
     ///
     /// # Errors
-    /// [`StoreError`] if the log cannot be read where the index must be rebuilt.
+    /// [`StoreError`] if the log cannot be read where the index must be rebuilt, or if the snapshot is damaged.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -188,45 +234,72 @@ impl Store {
         options: &StoreOptions,
         applied: Option<u64>,
     ) -> Result<(Self, Recovery), StoreError> {
-        disk.create_dir(dir).map_err(|source| StoreError::Folder { source })?;
-        let index_options =
-            IndexOptions { log_id: options.log_id, cache_bytes: options.index_cache_bytes };
-        let index = EventIndex::new(disk, dir, &index_options);
-        Self::over(index, log, options, applied)
-    }
-
-    fn over(
-        index: EventIndex,
-        log: Log,
-        options: &StoreOptions,
-        applied: Option<u64>,
-    ) -> Result<(Self, Recovery), StoreError> {
-        let shared = Shared {
-            log,
-            index,
-            commands: ClockCache::new(options.command_cache_bytes),
-            unchecked_bytes: AtomicU64::new(0),
-            repairing: Mutex::new(()),
-            upgrade: Mutex::default(),
-        };
-        let store = Self { shared: Arc::new(shared) };
-        let recovery = store.recover(applied)?;
+        let store = Self::open_empty(disk, dir, log, options)?;
+        store.open_snapshot()?;
+        let recovery = store.shared.live.recover(applied)?;
         Ok((store, recovery))
     }
 
-    /// Returns the index, for look-ups that read no events.
-    pub fn index(&self) -> &EventIndex {
-        &self.shared.index
+    /// Opens the store without its snapshot and its events, so that an install can replace a damaged snapshot.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a folder cannot be created or listed.
+    pub fn open_empty(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        log: Log,
+        options: &StoreOptions,
+    ) -> Result<Self, StoreError> {
+        disk.create_dir(dir).map_err(|source| StoreError::Folder { source })?;
+        let index_options =
+            IndexOptions { log_id: options.log_id, cache_bytes: options.index_cache_bytes };
+        let index = EventIndex::new(disk.clone(), dir, &index_options);
+        Self::over(disk, dir, IndexedLog::new(log, index), options)
     }
 
-    /// Returns the first damage that a reader found, see [`Log::damage`].
+    fn over(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        live: IndexedLog,
+        options: &StoreOptions,
+    ) -> Result<Self, StoreError> {
+        let folder =
+            snapshot::Folder { path: dir.with_file_name(snapshot::FOLDER), log_id: options.log_id };
+        let generations = folder.generations(&*disk).map_err(snapshot::failed)?;
+        let shared = Shared {
+            disk,
+            live,
+            kept: RwLock::default(),
+            upkeep: RwLock::default(),
+            folder,
+            newest_generation: generations.iter().copied().max().unwrap_or(0).into(),
+            finished: generations.into(),
+            scans: Arc::default(),
+            commands: ClockCache::new(options.command_cache_bytes),
+            unchecked_bytes: AtomicU64::new(0),
+            upgrade: Mutex::default(),
+        };
+        Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Makes a switch wait. A thread must not hold two of these guards.
+    pub(crate) fn hold_switch(&self) -> RwLockReadGuard<'_, ()> {
+        self.shared.upkeep.read()
+    }
+
+    /// Returns the index, for look-ups that read no events.
+    pub fn index(&self) -> StoreIndex<'_> {
+        StoreIndex(self)
+    }
+
+    /// Returns the first damage that a reader found in either part, see [`Log::damage`].
     pub fn damage(&self) -> Option<ReadError> {
-        self.shared.log.damage()
+        self.shared.live.log.damage().or_else(|| self.kept_damage())
     }
 
     /// Returns the state of the log's numbers after the last command fed. Compare it with the applied state.
     pub fn frontier(&self) -> Frontier {
-        self.shared.index.frontier()
+        self.shared.live.index.frontier()
     }
 
     // ---- writing ----
@@ -237,7 +310,7 @@ impl Store {
     /// If the command does not continue the log's numbers: it was not accepted, or one before it is missing.
     pub fn applied(&self, entry: u64, command: &Arc<Command>) -> Sealing {
         let shared = &self.shared;
-        shared.index.applied(entry, command);
+        shared.live.index.applied(entry, command);
         let bytes = command_bytes(command);
         if command.position().is_some() {
             shared.commands.keep(entry, command.clone(), bytes);
@@ -247,12 +320,12 @@ impl Store {
             return Sealing::NotDue;
         }
         shared.unchecked_bytes.store(0, Ordering::Relaxed);
-        if self.next_sealed().is_some() { Sealing::Due } else { Sealing::NotDue }
+        if shared.live.next_sealed().is_some() { Sealing::Due } else { Sealing::NotDue }
     }
 
     /// Notes an entry without any effect on history: an entry of Raft itself, or a refused command.
     pub fn passed(&self, entry: u64) {
-        self.shared.index.passed(entry + 1);
+        self.shared.live.index.passed(entry + 1);
     }
 
     /// Writes the index files of segments that are sealed and fully applied. Returns their number. This takes
@@ -261,29 +334,8 @@ impl Store {
     /// # Errors
     /// [`StoreError::Index`] if a file cannot be written: nothing has changed, try again later.
     pub fn seal_applied(&self) -> Result<usize, StoreError> {
-        let mut sealed = 0;
-        while let Some((first_entry, end_entry)) = self.next_sealed() {
-            if !self.shared.index.seal(first_entry, end_entry)? {
-                break;
-            }
-            sealed += 1;
-            // Small segments come faster than rounds of `tend_index`. That also repairs or reports a failure.
-            let _ = self.shared.index.summarize();
-        }
-        Ok(sealed)
-    }
-
-    /// Returns the next segment that is sealed, fully applied, and has no index file yet.
-    fn next_sealed(&self) -> Option<(u64, u64)> {
-        let index = &self.shared.index;
-        let next = self
-            .shared
-            .log
-            .segments_from(index.sealed_end())
-            .next()
-            .filter(|next| index.is_next(next.first_index))?;
-        let fed = next.sealed && next.end_index <= index.end_entry();
-        fed.then_some((next.first_index, next.end_index))
+        let _no_switch = self.hold_switch();
+        self.shared.live.seal_applied()
     }
 
     // ---- reading ----
@@ -291,9 +343,9 @@ impl Store {
     /// Returns the command of an entry.
     ///
     /// # Errors
-    /// [`StoreError`]; [`StoreError::NoCommand`] if the entry belongs to Raft itself.
+    /// [`StoreError`]; [`StoreError::NoCommand`] if the entry belongs to Raft itself, or was purged.
     pub fn read_entry(&self, entry: u64) -> Result<Arc<Command>, StoreError> {
-        let mut commands = self.fetch(&[entry])?;
+        let mut commands = self.parts().fetch(&[entry])?;
         commands.pop().ok_or(StoreError::NoCommand { entry })
     }
 
@@ -302,6 +354,7 @@ impl Store {
     /// Shape: slices of bundles in the requested direction, with the events of each slice oldest first. At
     /// most `max_events` events, in bundles of at most `max_bytes` together, but at least one event if there
     /// is any. A short result does not mean the end: read on until the result is empty.
+    /// A gap counts with all its positions, but is never cut short, so the last slice may exceed `max_events`.
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
     pub fn read_positions(
@@ -312,14 +365,23 @@ impl Store {
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
         let limit = max_events.clamp(1, PAGE);
-        let places = self.look_up(|index| index.entries(from, direction, limit))?;
+        let parts = self.parts();
+        let mut places = parts.entries(from, direction, limit)?;
+        // The first entry gives at least one event.
+        let mut found = 1;
+        let needed = places.iter().skip(1).take_while(|place| {
+            let is_needed = found < max_events as u64;
+            found += place.events;
+            is_needed
+        });
+        places.truncate(1 + needed.count());
         let mut slices = Vec::new();
         let mut events = 0;
         let mut bytes = 0;
         let mut rest = &places[..];
         while !rest.is_empty() {
             let entries: Vec<u64> = rest.iter().map(|place| place.entry).collect();
-            let commands = self.fetch(&entries)?;
+            let commands = parts.fetch(&entries)?;
             for (place, command) in rest.iter().zip(&commands) {
                 for bundle in direction.order(slice::bundles_of(command, place.entry)) {
                     let size = bundle.bundle().encoded().len();
@@ -338,88 +400,10 @@ impl Store {
         Ok(slices)
     }
 
-    /// Returns events of a stream, starting with `from_revision`, towards newer or older ones.
-    ///
-    /// Shape: events in the requested direction. At most `max_events`, and at most `max_bytes` of encoded
-    /// events, but at least one event if there is any. The result is empty only at the end.
-    /// # Errors
-    /// [`StoreError`] if the log or the index cannot be read; [`StoreError::Unindexed`] at a gap in the revisions.
-    pub fn read_stream(
-        &self,
-        stream: &str,
-        from_revision: u64,
-        direction: Direction,
-        max_events: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<PlacedEvent>, StoreError> {
-        let mut found = Vec::new();
-        let mut bytes = 0;
-        let mut from = from_revision;
-        let mut after = None;
-        let mut decoded = None;
-        let max_events = max_events.max(1);
-        loop {
-            let limit = (max_events - found.len()).min(PAGE);
-            let page = self.look_up(|index| {
-                index.stream_places_after(stream, from, after, direction, limit)
-            })?;
-            if page.is_empty() {
-                // A stream begins at revision 0, even if its first events are deleted.
-                let is_short = direction == Direction::Backward && !found.is_empty();
-                return if is_short { Err(unindexed(stream, from)) } else { Ok(found) };
-            }
-            let mut events = self.events_at(&page, &mut decoded)?;
-            after = page.get(events.len() - 1).copied();
-            // Streams whose names have the same hash are skipped.
-            events.retain(|event| &*event.event.stream == stream);
-            for event in events {
-                // Only a backward read may begin beyond the end.
-                if event.revision != from && (direction == Direction::Forward || !found.is_empty())
-                {
-                    return Err(unindexed(stream, from));
-                }
-                bytes += event.event.encoded.len();
-                if !found.is_empty() && bytes > max_bytes {
-                    return Ok(found);
-                }
-                let next = match direction {
-                    Direction::Forward => Some(event.revision + 1),
-                    Direction::Backward => event.revision.checked_sub(1),
-                };
-                found.push(event);
-                match next {
-                    Some(next) if found.len() < max_events => from = next,
-                    _ => return Ok(found),
-                }
-            }
-        }
-    }
-
-    /// Does the same as [`read_stream`](Self::read_stream), from a revision that is known to be applied. Only the
-    /// caller can tell a missing event from the end of the stream.
-    ///
-    /// Shape: never empty, and the first event has `revision`.
-    /// # Errors
-    /// Also [`StoreError::Unindexed`] if the index lacks that event.
-    pub fn read_applied(
-        &self,
-        stream: &str,
-        revision: u64,
-        direction: Direction,
-        max_events: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<PlacedEvent>, StoreError> {
-        let events = self.read_stream(stream, revision, direction, max_events, max_bytes)?;
-        if events.first().is_none_or(|first| first.revision != revision) {
-            return Err(unindexed(stream, revision));
-        }
-        Ok(events)
-    }
-
     /// Returns bundles of an origin in the form in which they are sent to other regions. The first one
-    /// contains `from`.
+    /// contains `from`. Those up to [`purged`](Self::purged) may be gaps or trimmed, and must not be sent.
     ///
-    /// Shape: whole bundles without gaps; at most `max_bytes` together, but at least one bundle if there is
+    /// Shape: consecutive bundles; at most `max_bytes` together, but at least one bundle if there is
     /// any. A short result does not mean the end: read on until the result is empty.
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
@@ -429,8 +413,10 @@ impl Store {
         from: Seq,
         max_bytes: usize,
     ) -> Result<Vec<BundleSlice>, StoreError> {
-        let places =
-            self.look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
+        let parts = self.parts();
+        let places = parts
+            .with_seq(origin, from)
+            .look_up(|index| index.bundles_of(origin, from, max_bytes.clamp(1, PAGE)))?;
         let mut bytes = 0;
         let fits = places.iter().take_while(|place| {
             let first = bytes == 0;
@@ -439,7 +425,7 @@ impl Store {
         });
         let places = &places[..fits.count()];
         let entries: Vec<u64> = places.iter().map(|place| place.entry).collect();
-        let commands = self.fetch(&entries)?;
+        let commands = parts.fetch(&entries)?;
         places
             .iter()
             .zip(&commands)
@@ -449,7 +435,8 @@ impl Store {
 
     /// Returns the bundle with this event, if it is in memory. Never waits for the disk.
     pub fn at_hand(&self, origin: &Origin, seq: Seq) -> Option<BundleSlice> {
-        let place = self.shared.index.bundle_at_hand(origin, seq)?;
+        let parts = self.try_parts()?;
+        let place = parts.with_seq(origin, seq).index.bundle_at_hand(origin, seq)?;
         slice::placed_at(&self.shared.commands.find(&place.entry)?, &place).ok()
     }
 
@@ -458,7 +445,7 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
     pub fn position_at_time(&self, unix_ms: u64) -> Result<u64, StoreError> {
-        self.look_up(|index| index.position_at_time(unix_ms))
+        self.parts().position_at_time(unix_ms)
     }
 
     /// Does the same as [`EventIndex::next_candidate`].
@@ -466,7 +453,7 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if the log or the index cannot be read.
     pub fn next_candidate(&self, from: u64, wanted: &[Wanted<'_>]) -> Result<u64, StoreError> {
-        self.look_up(|index| index.next_candidate(from, wanted))
+        self.parts().next_candidate(from, wanted)
     }
 
     /// Does the same as [`EventIndex::candidates`].
@@ -480,7 +467,7 @@ impl Store {
         direction: Direction,
         limit: usize,
     ) -> Result<Candidates, StoreError> {
-        self.look_up(|index| index.candidates(all_of, positions.clone(), direction, limit))
+        self.parts().candidates(all_of, positions, direction, limit)
     }
 
     /// Does the same as [`EventIndex::origin_candidates`].
@@ -494,37 +481,8 @@ impl Store {
         seqs: Range<Seq>,
         direction: Direction,
     ) -> Result<Range<Seq>, StoreError> {
-        self.look_up(|index| index.origin_candidates(all_of, origin, seqs.clone(), direction))
+        self.parts().origin_candidates(all_of, origin, seqs, direction)
     }
-
-    /// Returns the events at the first of `places`, at least one. Neighbours in a stream are often neighbours
-    /// in a bundle, so the last decoded bundle is kept in `decoded`.
-    fn events_at(
-        &self,
-        places: &[StreamPlace],
-        decoded: &mut Option<(BundleRef, Vec<EventView>)>,
-    ) -> Result<Vec<PlacedEvent>, StoreError> {
-        let entries: Vec<u64> = places.iter().map(|place| place.entry).collect();
-        let commands = self.fetch(&entries)?;
-        let events = places.iter().zip(&commands).map(|(place, command)| {
-            let position = place.position;
-            let holds =
-                |bundle: &BundleRef| (bundle.position..bundle.end_position()).contains(&position);
-            if !decoded.as_ref().is_some_and(|(bundle, _)| holds(bundle)) {
-                let bundle = slice::bundles_of(command, place.entry).find(holds);
-                *decoded = bundle.map(|bundle| (bundle.clone(), bundle.bundle().events()));
-            }
-            let misplaced = StoreError::Misplaced { entry: place.entry, position };
-            let (bundle, events) = decoded.as_ref().ok_or(misplaced)?;
-            let nth = (position - bundle.position) as usize;
-            Ok(bundle.place(nth, events[nth].clone()))
-        });
-        events.collect()
-    }
-}
-
-fn unindexed(stream: &str, revision: u64) -> StoreError {
-    StoreError::Unindexed { stream: stream.to_owned(), revision }
 }
 
 /// Returns the number of bytes that a decoded command counts as in memory.

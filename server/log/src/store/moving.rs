@@ -48,7 +48,7 @@ pub struct Mover {
 impl Store {
     /// Returns true if this log has used its archive before.
     pub fn has_archive(&self) -> bool {
-        let log = &self.shared.log;
+        let log = &self.shared.live.log;
         log.archive().is_some_and(|archive| archive.marker.is_written() || log.is_archived(1))
     }
 }
@@ -64,7 +64,7 @@ impl Mover {
     /// # Errors
     /// [`RewriteError::Unreachable`].
     pub fn would_begin(&self, life: &Origin) -> Result<bool, RewriteError> {
-        let unused = self.store.shared.log.archive().filter(|_| !self.store.has_archive());
+        let unused = self.store.shared.live.log.archive().filter(|_| !self.store.has_archive());
         let Some(archive) = unused else { return Ok(false) };
         Ok(!archive.store.has(&Marker::name(&life.region)).map_err(RewriteError::Unreachable)?)
     }
@@ -80,7 +80,7 @@ impl Mover {
         life: &Origin,
         deleted: &Deleted,
     ) -> Result<Moved, RewriteError> {
-        let log = &self.store.shared.log;
+        let log = &self.store.shared.live.log;
         let Some(archive) = log.archive() else { return Ok(Moved::Nothing) };
         for info in log.segments_from(self.moved_end).take_while(|info| info.is_archived) {
             self.moved_end = info.end_index;
@@ -119,7 +119,7 @@ impl Mover {
 
     /// Returns the name of the newest object that this log relies on, or else that of its marker.
     fn known_object(&self, archive: &Cached, life: &Origin) -> io::Result<String> {
-        let log = &self.store.shared.log;
+        let log = &self.store.shared.live.log;
         match self.moved_end.checked_sub(1).and_then(|index| log.pointer(index)) {
             Some(pointer) => Ok(pointer.object_of(pointer.end - 1).name.clone()),
             None => archive.marker.write_once(&*archive.store, &life.region),
@@ -130,9 +130,10 @@ impl Mover {
     /// no cut of Raft can make a pointer the end of the log.
     fn next_segment(&self, before_ms: u64) -> Result<Option<Range<u64>>, StoreError> {
         self.store.seal_applied()?;
+        let parts = self.store.parts();
         let young =
-            self.store.look_up(|index| index.entry_of(index.position_at_time(before_ms)?))?;
-        let oldest = self.store.shared.log.segments_from(self.moved_end).next();
+            parts.live().look_up(|index| index.entry_of(index.position_at_time(before_ms)?))?;
+        let oldest = self.store.shared.live.log.segments_from(self.moved_end).next();
         let entries = oldest.map(|info| info.first_index..info.end_index);
         Ok(entries.filter(|entries| {
             entries.end < self.store.index().sealed_end()
@@ -159,6 +160,7 @@ impl Mover {
                 let records = self
                     .store
                     .shared
+                    .live
                     .log
                     .read(entries.clone(), bytes_max)
                     .map_err(StoreError::from)?;
@@ -198,7 +200,7 @@ impl Mover {
     fn read(&self, mut entries: Range<u64>) -> Result<Vec<Record>, StoreError> {
         let mut records = Vec::new();
         while !entries.is_empty() {
-            let more = self.store.shared.log.read(entries.clone(), usize::MAX)?;
+            let more = self.store.shared.live.log.read(entries.clone(), usize::MAX)?;
             entries.start =
                 more.last().ok_or(StoreError::NoCommand { entry: entries.start })?.index + 1;
             records.extend(more);

@@ -1,12 +1,15 @@
-//! Completes the index from the log: when the store is opened, and when a file turns out to be damaged.
+//! Keeps the index of one log complete: when the store is opened, when a segment is sealed, and when a file is damaged.
 
 use std::ops::Range;
 
 use anabranch_core::Command;
+use parking_lot::Mutex;
 
+use super::StoreError;
 use super::fetch::READ_BYTES;
-use super::{Store, StoreError};
+use super::snapshot::KEPT;
 use crate::index::{EventIndex, IndexError, Scan};
+use crate::log::Log;
 use crate::record::RecordKind;
 
 /// Summary of the work that opening a store needed.
@@ -23,15 +26,52 @@ pub struct Recovery {
 /// Largest number of damaged files that one look-up repairs before it gives up.
 const REPAIRS: usize = 8;
 
-impl Store {
+/// One part of a store. The index may begin later than the log, also in the middle of a segment.
+pub(super) struct IndexedLog {
+    pub(super) log: Log,
+    pub(super) index: EventIndex,
+    /// Held while a damaged index file is rebuilt, so that two readers do not both do it.
+    pub(super) repairing: Mutex<()>,
+}
+
+impl IndexedLog {
+    pub(super) fn new(log: Log, index: EventIndex) -> Self {
+        Self { log, index, repairing: Mutex::new(()) }
+    }
+
+    pub(super) fn seal_applied(&self) -> Result<usize, StoreError> {
+        let mut sealed = 0;
+        while let Some((first_entry, end_entry)) = self.next_sealed() {
+            if !self.index.seal(first_entry, end_entry)? {
+                break;
+            }
+            sealed += 1;
+            // Small segments come faster than rounds of `tend_index`. That also repairs or reports a failure.
+            let _ = self.index.summarize();
+        }
+        Ok(sealed)
+    }
+
+    /// Returns the next segment that is sealed, fully applied, and has no index file yet.
+    pub(super) fn next_sealed(&self) -> Option<(u64, u64)> {
+        let index = &self.index;
+        let start = index.sealed_end();
+        let next = self.log.segments_from(start).next()?;
+        let first = next.first_index.max(start);
+        let fed = next.sealed && next.end_index <= index.end_entry();
+        (fed && index.is_next(first)).then_some((first, next.end_index))
+    }
+
     pub(super) fn recover(&self, applied: Option<u64>) -> Result<Recovery, StoreError> {
         let mut recovery = Recovery::default();
-        let index = &self.shared.index;
-        let log = &self.shared.log;
+        let index = &self.index;
+        let log = &self.log;
         let applied_end = applied.map_or(0, |entry| entry + 1);
         let names = index.file_names();
-        let sealed = log.segments_from(0).take_while(|segment| segment.sealed);
-        let sealed: Vec<_> = sealed.map(|segment| segment.first_index..segment.end_index).collect();
+        let start = index.first_entry();
+        let sealed = log.segments_from(start).take_while(|segment| segment.sealed);
+        let sealed: Vec<_> =
+            sealed.map(|segment| segment.first_index.max(start)..segment.end_index).collect();
         while let rest @ &[Range { start: first, end }, ..] =
             &sealed[recovery.loaded + recovery.rebuilt..]
             && index.is_next(first)
@@ -65,13 +105,13 @@ impl Store {
         &self,
         look: impl Fn(&EventIndex) -> Result<T, IndexError>,
     ) -> Result<T, StoreError> {
-        let index = &self.shared.index;
+        let index = &self.index;
         for _ in 0..REPAIRS {
             match look(index) {
                 Err(IndexError::Damaged { .. }) => {}
                 done => return Ok(done?),
             }
-            let _repairing = self.shared.repairing.lock();
+            let _repairing = self.repairing.lock();
             // Another reader may have repaired it while this one waited.
             match look(index) {
                 Err(IndexError::Damaged { segment, what }) => {
@@ -90,7 +130,7 @@ impl Store {
     }
 
     fn rebuild(&self, first_entry: u64, end_entry: u64) -> Result<(), StoreError> {
-        let index = &self.shared.index;
+        let index = &self.index;
         let mut scan = index.scan(first_entry).expect("segments are rebuilt in order");
         self.scan(first_entry..end_entry, &mut scan)?;
         index.install(scan, end_entry);
@@ -112,13 +152,14 @@ impl Store {
         entries: Range<u64>,
         scan: &mut Scan,
     ) -> Result<u64, StoreError> {
-        let records = self.shared.log.read(entries.clone(), READ_BYTES)?;
+        let records = self.log.read(entries.clone(), READ_BYTES)?;
         let Some(last) = records.last() else {
             return Err(StoreError::NoCommand { entry: entries.start });
         };
         for record in records.iter().filter(|record| record.kind == RecordKind::Command) {
             // Earlier releases have refused commands that they could not decode.
             match Command::decode(record.payload.clone()) {
+                Ok(command) if record.index >= KEPT && scan.offer_kept(record.index, &command) => {}
                 Ok(command) if scan.offer(record.index, &command) => {}
                 Ok(_) => tracing::debug!(entry = record.index, "skipped a refused command"),
                 Err(_) => tracing::warn!(

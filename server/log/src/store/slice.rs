@@ -21,7 +21,7 @@ pub struct BundleRef {
     pub position: u64,
 }
 
-/// Some consecutive events of one bundle.
+/// Some consecutive events of one bundle. The slice of a gap has positions and sequence numbers, but no events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BundleSlice {
     /// The bundle.
@@ -88,6 +88,10 @@ impl BundleSlice {
     pub fn bundle(&self) -> &Bundle {
         self.source.bundle()
     }
+    /// Returns true if the events are purged.
+    pub fn is_gap(&self) -> bool {
+        self.bundle().is_gap()
+    }
     /// Returns the sequence numbers of the events in their origin: the first one, and one past the last.
     pub fn seqs(&self) -> Range<Seq> {
         let at = |nth: usize| self.bundle().first().plus(nth as u64);
@@ -95,7 +99,8 @@ impl BundleSlice {
     }
     /// Returns the revisions of the events in their streams, in this region.
     pub fn revisions(&self) -> &[u64] {
-        &self.source.command.bundles()[self.source.ordinal].revisions[self.range.clone()]
+        let revisions = &self.source.command.bundles()[self.source.ordinal].revisions;
+        if self.is_gap() { &[] } else { &revisions[self.range.clone()] }
     }
     /// Returns the regional positions of the events.
     pub fn positions(&self) -> Range<u64> {
@@ -116,7 +121,10 @@ impl BundleSlice {
         let events = requests.iter().flat_map(|request| &request.events);
         let events = events.skip(self.range.start).take(self.range.len());
         let events: Vec<_> = events.map(|event| self.bundle().view(event)).collect();
-        events.into_iter().zip(self.range.clone()).map(|(event, nth)| self.source.place(nth, event))
+        events
+            .into_iter()
+            .enumerate()
+            .map(|(nth, event)| self.source.place(self.range.start + nth, event))
     }
     /// Returns the events at these positions, up to the first position that is not in the slice's bundle.
     pub fn pick(&self, positions: &[u64]) -> Vec<PlacedEvent> {
@@ -173,7 +181,7 @@ pub(super) fn bundles_of(
     let mut position = command.position().unwrap_or_default();
     let bundles = command.bundles().iter().enumerate().map(move |(ordinal, placed)| {
         let at = position;
-        position += placed.revisions.len() as u64;
+        position += u64::from(placed.bundle.header().events);
         (ordinal, at)
     });
     let places: Vec<(usize, u64)> = bundles.collect();
@@ -198,7 +206,7 @@ pub(super) fn placed_at(
 }
 
 /// Returns the part of a bundle that begins at `from` and goes in `direction`, with at most `limit` events.
-/// Returns `None` if it is empty.
+/// A gap has no limit. Returns `None` if the part is empty.
 pub(super) fn cut(
     source: BundleRef,
     from: u64,
@@ -206,6 +214,7 @@ pub(super) fn cut(
     limit: usize,
 ) -> Option<BundleSlice> {
     let len = source.bundle().header().events as usize;
+    let limit = if source.bundle().is_gap() { len } else { limit };
     let within = |position: u64| (position.saturating_sub(source.position) as usize).min(len);
     let range = match direction {
         Direction::Forward => {

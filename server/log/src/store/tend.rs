@@ -22,22 +22,26 @@ impl Store {
     /// # Errors
     /// [`StoreError`] if a file cannot be read or written. The index is as usable as before: try again later.
     pub fn tend_index(&self) -> Result<bool, StoreError> {
-        Ok(self.seal_applied()? > 0
-            || self.look_up(EventIndex::summarize)?
-            || self.upgrade(&mut self.shared.upgrade.lock())?
-            || self.shared.index.discard_outdated())
+        let _no_switch = self.hold_switch();
+        for part in self.parts().all().rev() {
+            if part.seal_applied()? > 0 || part.look_up(EventIndex::summarize)? {
+                return Ok(true);
+            }
+        }
+        Ok(self.upgrade(&mut self.shared.upgrade.lock())?
+            || self.shared.live.index.discard_outdated())
     }
 
     fn upgrade(&self, upgrade: &mut Upgrade) -> Result<bool, StoreError> {
-        let index = &self.shared.index;
+        let index = &self.shared.live.index;
         let Some((entries, mut scan)) = upgrade.running.take() else {
             while let Some(entries) = index.next_without_terms(upgrade.next) {
                 let first = entries.start;
                 upgrade.next = entries.end;
-                if self.shared.log.is_archived(first) {
+                if self.shared.live.log.is_archived(first) {
                     continue;
                 }
-                if !self.look_up(|index| index.has_terms(first))? {
+                if !self.shared.live.look_up(|index| index.has_terms(first))? {
                     *upgrade =
                         Upgrade { next: first, running: Some(entries).zip(index.scan(first)) };
                 }
@@ -45,15 +49,15 @@ impl Store {
             }
             return Ok(false);
         };
-        let stepped = if self.shared.log.is_archived(entries.start) {
+        let stepped = if self.shared.live.log.is_archived(entries.start) {
             Ok(entries.end)
         } else if upgrade.next < entries.end {
-            let next = self.scan_some(upgrade.next..entries.end, &mut scan);
+            let next = self.shared.live.scan_some(upgrade.next..entries.end, &mut scan);
             upgrade.running = next.is_ok().then(|| (entries.clone(), scan));
             next
         } else {
             // A reader that meets the new file with the old directory waits here, and then tries again.
-            let _repairing = self.shared.repairing.lock();
+            let _repairing = self.shared.live.repairing.lock();
             index.upgrade(scan, entries.end).map(|()| entries.end).map_err(StoreError::from)
         };
         upgrade.next = match &stepped {

@@ -208,7 +208,7 @@ fn a_bundle_is_at_hand_once_it_was_read_and_not_before() {
     let Node { store, .. } =
         open(&before.disk, &history.entries, Some(history.entries.len() as u64));
     let Known { origin, seq, .. } = &history.known[0];
-    assert!(store.index().bundle_at_hand(origin, *seq).is_none());
+    assert!(store.shared.live.index.bundle_at_hand(origin, *seq).is_none());
     store.index().bundles_of(origin, *seq, 1).unwrap();
     assert_eq!(store.at_hand(origin, *seq), None, "only its place is in memory");
     for Known { origin, seq, .. } in &history.known {
@@ -358,9 +358,11 @@ fn names_with_the_same_hash_are_told_apart_when_read() {
     disk.create_dir(Path::new("index")).unwrap();
     let index_options = IndexOptions { log_id: LOG_ID, cache_bytes: 32 * 1024 };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let index =
-        EventIndex::with_hash(shared, Path::new("index"), &index_options, |name| name.len() as u64);
-    let (store, _) = Store::over(index, log, &options(100_000), None).unwrap();
+    let index = EventIndex::with_hash(shared.clone(), Path::new("index"), &index_options, |name| {
+        name.len() as u64
+    });
+    let live = IndexedLog::new(log, index);
+    let store = Store::over(shared, Path::new("index"), live, &options(100_000)).unwrap();
     apply(&store, &history, 1);
     check(&store, &history);
 }

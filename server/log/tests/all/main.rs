@@ -7,4 +7,5 @@ mod crash;
 mod damage;
 mod disks;
 mod full;
+mod purge;
 mod support;

@@ -41,6 +41,9 @@ impl Disk for EncryptedDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.0.plain.remove(path)
     }
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.0.plain.remove_dir(dir)
+    }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.0.plain.sync_dir(dir)
     }

@@ -297,11 +297,11 @@ fn old_files_are_read_and_upgraded_despite_crashes_and_full_disks() {
         disk.fail_sync(step + 1);
         let end =
             std::iter::repeat_with(|| store.tend_index()).find(|more| !matches!(more, Ok(true)));
-        check_searches(store.index(), &history, step..step + 1);
+        check_searches(&store.shared.live.index, &history, step..step + 1);
         disk.set_capacity(None);
         disk.crash();
         let store = reopen(&disk, &history).store;
-        check_searches(store.index(), &history, step + 1..step + 2);
+        check_searches(&store.shared.live.index, &history, step + 1..step + 2);
         tend(&store);
         assert!(contents(&disk) == upgraded, "step {step}");
         if matches!(end, Some(Ok(_))) {
@@ -333,5 +333,5 @@ fn old_files_of_archived_segments_need_no_archive() {
     let (store, _) = Store::open(disk, Path::new("index"), log, &options(0), Some(300)).unwrap();
     tend(&store);
     assert!(store.index().summaries() > 0);
-    check_searches(store.index(), &history, 0..30);
+    check_searches(&store.shared.live.index, &history, 0..30);
 }

@@ -1,5 +1,7 @@
 //! Helpers that the log's tests share.
 
+#[path = "../../../src/testing.rs"]
+pub mod histories;
 pub mod refusing;
 
 use std::path::Path;

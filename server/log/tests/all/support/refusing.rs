@@ -69,6 +69,9 @@ impl Disk for RefusingDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         (self.ask)(Step::Remove).and_then(|()| self.disk.remove(path))
     }
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        (self.ask)(Step::Remove).and_then(|()| self.disk.remove_dir(dir))
+    }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         (self.ask)(Step::SyncDir).and_then(|()| self.disk.sync_dir(dir))
     }

@@ -1,0 +1,245 @@
+//! Look-ups over the kept part and the live part, as if they had one index.
+
+use std::ops::Range;
+
+use anabranch_core::{Origin, Seq};
+use parking_lot::RwLockReadGuard;
+
+use super::kept::Kept;
+use super::recovery::IndexedLog;
+use super::snapshot::{KEPT, Snapshot};
+use super::{Shared, Store, StoreError};
+use crate::index::{
+    BundlePlace, Candidates, Direction, EntryPlace, IndexError, StreamPlace, Wanted,
+};
+
+/// Both parts of a store. A switch waits until this is dropped, so a thread must never hold two.
+pub(super) struct Parts<'a> {
+    pub(super) shared: &'a Shared,
+    kept: RwLockReadGuard<'a, Option<Kept>>,
+}
+
+impl Store {
+    pub(super) fn parts(&self) -> Parts<'_> {
+        Parts { shared: &self.shared, kept: self.shared.kept.read() }
+    }
+
+    /// Returns the parts, unless that would wait for a switch.
+    pub(super) fn try_parts(&self) -> Option<Parts<'_>> {
+        Some(Parts { shared: &self.shared, kept: self.shared.kept.try_read()? })
+    }
+}
+
+impl Parts<'_> {
+    pub(super) fn live(&self) -> &IndexedLog {
+        &self.shared.live
+    }
+
+    pub(super) fn snapshot(&self) -> Option<&Snapshot> {
+        self.kept.as_ref().map(|kept| &kept.snapshot)
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.snapshot().map_or(0, |snapshot| snapshot.generation)
+    }
+
+    pub(super) fn kept_end(&self) -> u64 {
+        self.snapshot().map_or(0, Snapshot::position)
+    }
+
+    fn first_live_seq(&self, origin: &Origin) -> Seq {
+        self.snapshot().map_or(Seq(0), |snapshot| snapshot.frontier.head(origin).next)
+    }
+
+    /// Yields the parts, oldest first.
+    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = &IndexedLog> {
+        self.kept.iter().map(|kept| &kept.part).chain([self.live()])
+    }
+
+    fn kept_if(&self, is_kept: bool) -> &IndexedLog {
+        self.kept.as_ref().filter(|_| is_kept).map_or(self.live(), |kept| &kept.part)
+    }
+
+    pub(super) fn with_seq(&self, origin: &Origin, seq: Seq) -> &IndexedLog {
+        self.kept_if(seq.max(Seq(1)) < self.first_live_seq(origin))
+    }
+
+    /// Returns the part with this entry, unless the entry is purged or belongs to another generation.
+    pub(super) fn with_entry(&self, entry: u64) -> Option<&IndexedLog> {
+        let is_held = self.snapshot().is_none_or(|snapshot| {
+            snapshot.entries().contains(&entry) || (snapshot.first_live()..KEPT).contains(&entry)
+        });
+        is_held.then(|| self.kept_if(entry >= KEPT))
+    }
+
+    /// Collects up to `limit` results from the parts. `look` takes the number that is still wanted.
+    fn gather<T, E>(
+        &self,
+        direction: Direction,
+        limit: usize,
+        look: impl Fn(&IndexedLog, usize) -> Result<Vec<T>, E>,
+    ) -> Result<Vec<T>, E> {
+        let mut found = Vec::new();
+        for part in direction.order(self.all()) {
+            if found.is_empty() {
+                found = look(part, limit)?;
+            } else if found.len() < limit {
+                found.extend(look(part, limit - found.len())?);
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn entries(
+        &self,
+        from: u64,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<EntryPlace>, StoreError> {
+        self.gather(direction, limit, |part, left| {
+            part.look_up(|index| index.entries(from, direction, left))
+        })
+    }
+
+    pub(super) fn stream_places_after(
+        &self,
+        stream: &str,
+        from: u64,
+        after: Option<StreamPlace>,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<StreamPlace>, StoreError> {
+        self.gather(direction, limit, |part, left| {
+            part.look_up(|index| index.stream_places_after(stream, from, after, direction, left))
+        })
+    }
+
+    pub(super) fn position_at_time(&self, unix_ms: u64) -> Result<u64, StoreError> {
+        if let Some(kept) = &*self.kept {
+            let position = kept.part.look_up(|index| index.position_at_time(unix_ms))?;
+            if position < self.kept_end() {
+                return Ok(position);
+            }
+        }
+        self.live().look_up(|index| index.position_at_time(unix_ms))
+    }
+
+    pub(super) fn next_candidate(
+        &self,
+        from: u64,
+        wanted: &[Wanted<'_>],
+    ) -> Result<u64, StoreError> {
+        let end = self.kept_end();
+        let next = self.kept_if(from < end).look_up(|index| index.next_candidate(from, wanted))?;
+        if from < end && next == end { self.next_candidate(end, wanted) } else { Ok(next) }
+    }
+
+    pub(super) fn candidates(
+        &self,
+        all_of: &[&[Wanted<'_>]],
+        positions: Range<u64>,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Candidates, StoreError> {
+        let border = self.kept_end();
+        let Some((first, second)) = split(&positions, border, direction) else {
+            let part = self.kept_if(positions.start < border);
+            return part
+                .look_up(|index| index.candidates(all_of, positions.clone(), direction, limit));
+        };
+        let mut found = self.candidates(all_of, first, direction, limit)?;
+        if found.runs.is_empty() && found.rest.is_empty() {
+            return self.candidates(all_of, second, direction, limit);
+        }
+        match direction {
+            Direction::Forward => found.rest.end = second.end.min(self.live().index.end_position()),
+            Direction::Backward => found.rest.start = second.start,
+        }
+        Ok(found)
+    }
+
+    pub(super) fn origin_candidates(
+        &self,
+        all_of: &[&[Wanted<'_>]],
+        origin: &Origin,
+        seqs: Range<Seq>,
+        direction: Direction,
+    ) -> Result<Range<Seq>, StoreError> {
+        let border = self.first_live_seq(origin);
+        let Some((first, second)) = split(&seqs, border, direction) else {
+            let part = self.kept_if(seqs.start < border);
+            return part
+                .look_up(|index| index.origin_candidates(all_of, origin, seqs.clone(), direction));
+        };
+        let left = self.origin_candidates(all_of, origin, first, direction)?;
+        if left.is_empty() {
+            return self.origin_candidates(all_of, origin, second, direction);
+        }
+        Ok(left.start.min(second.start)..left.end.max(second.end))
+    }
+}
+
+/// Returns the two sides of `border` in `direction`, if the range has both.
+fn split<T: Ord + Copy>(
+    range: &Range<T>,
+    border: T,
+    direction: Direction,
+) -> Option<(Range<T>, Range<T>)> {
+    (range.start < border && border < range.end).then_some(match direction {
+        Direction::Forward => (range.start..border, border..range.end),
+        Direction::Backward => (border..range.end, range.start..border),
+    })
+}
+
+/// The index of a whole store. It reads no events, and so repairs no index file.
+///
+/// The methods are those of [`EventIndex`](crate::index::EventIndex).
+#[derive(Clone, Copy)]
+pub struct StoreIndex<'a>(pub(super) &'a Store);
+
+impl StoreIndex<'_> {
+    /// Returns consecutive bundles of `origin`, at most `limit`. The first one contains `from`.
+    pub fn bundles_of(
+        self,
+        origin: &Origin,
+        from: Seq,
+        limit: usize,
+    ) -> Result<Vec<BundlePlace>, IndexError> {
+        let look = |part: &IndexedLog, left| part.index.bundles_of(origin, from, left);
+        self.0.parts().gather(Direction::Forward, limit, look)
+    }
+
+    /// Returns the entry that holds `position`, if there is one.
+    pub fn entry_of(self, position: u64) -> Result<Option<EntryPlace>, IndexError> {
+        let parts = self.0.parts();
+        parts.kept_if(position < parts.kept_end()).index.entry_of(position)
+    }
+
+    /// Returns the places of `stream`, and of any other stream whose name has the same hash.
+    pub fn stream_places(
+        self,
+        stream: &str,
+        from_revision: u64,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<StreamPlace>, IndexError> {
+        self.0.parts().gather(direction, limit, |part, left| {
+            part.index.stream_places(stream, from_revision, direction, left)
+        })
+    }
+
+    /// Returns one past the last Raft entry that the index covers.
+    pub fn end_entry(self) -> u64 {
+        self.0.shared.live.index.end_entry()
+    }
+
+    /// Returns the first Raft entry that is neither in an index file nor in the snapshot.
+    pub fn sealed_end(self) -> u64 {
+        self.0.shared.live.index.sealed_end()
+    }
+
+    /// Returns the number of summaries in use.
+    pub fn summaries(self) -> usize {
+        self.0.parts().all().map(|part| part.index.summaries()).sum()
+    }
+}
