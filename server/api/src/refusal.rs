@@ -61,7 +61,7 @@ pub fn of_read(error: ReadError) -> Status {
         ReadError::NotCaughtUp { missing, waited } => not_caught_up(message, &missing, waited),
         ReadError::Store(error) => of_store(message, &error),
         ReadError::Full(full) => full.into(),
-        ReadError::Closed => Status::unavailable(message),
+        ReadError::Replaced | ReadError::Closed => Status::unavailable(message),
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source
             let dot = Dot { origin: bundle.origin().clone(), seq: placed.event.seq };
             let begun = requests.partition_point(|request| request.events[0].seq <= dot.seq);
             let request = &requests[begun - 1];
-            let nth = dot.seq.0 - request.events[0].seq.0;
+            let nth = request.purged + dot.seq.0 - request.events[0].seq.0;
             let identity = identity(placed.event.id, request.producer.as_ref(), nth, &dot);
             sources.push(v1::Source {
                 context: Some((&bundle.header().context).into()),

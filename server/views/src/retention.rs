@@ -18,9 +18,12 @@ use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Head, Region};
 use anabranch_core::retention::{Record, Rule, Scope};
 use anabranch_core::{Context, Dot, Seq, Stamp};
+use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 
-use super::read::{Snapshot, Target, View, cut_at, cut_before, first_kept_in, oldest, visit};
+use super::read::{
+    Snapshot, Target, View, cut_at, cut_before, first_kept, first_kept_in, oldest, visit,
+};
 pub use parked::ParkedEvents;
 use winners::Winners;
 
@@ -293,6 +296,7 @@ fn deletable(
 ///
 /// The log has the events nearly in the order of their stamps. So only those around the oldest one that stays are read
 /// and sorted. That window grows until all events before it are older, and all after it are newer.
+/// Purged events in the window have no stamp. They count as older, which never deletes too much.
 fn before_newest(view: &impl View, stream: &str, most: u64) -> Result<Option<Context>, StoreError> {
     let store = view.store();
     let (snapshot, events, deleted) = view.region(|region| {
@@ -312,21 +316,53 @@ fn before_newest(view: &impl View, stream: &str, most: u64) -> Result<Option<Con
     {
         let revisions = excess.saturating_sub(reach)..events.min(excess + reach);
         let mut window = keys(view, stream, revisions.clone())?;
+        let Some(older) = window.len().checked_sub((revisions.end - excess) as usize) else {
+            if revisions == (0..events) || first_kept(view, stream, events) >= excess {
+                break;
+            }
+            continue;
+        };
         let (Some(&(.., first)), Some(&(.., last))) = (window.first(), window.last()) else {
             break;
         };
         window.sort_unstable();
-        let (stamp, dot, _) = &window[(excess - revisions.start) as usize];
+        let (stamp, dot, _) = &window[older];
         let mut cut =
             cut_before(store, &snapshot, |at, origin| (at, origin) < (*stamp, &dot.origin))?;
         cut.advance(&dot.origin, Seq(dot.seq.0 - 1));
         if (revisions.start == 0 || cut.covers(&cut_at(store, &snapshot, first)?))
-            && (revisions.end == events || cut_at(store, &snapshot, last)?.covers(&cut))
+            && (revisions.end == events
+                || cut_at(store, &snapshot, last)?.covers(&maybe_older(view, &cut, dot, *stamp)?))
         {
             return Ok((!deleted.covers(&cut)).then_some(cut));
         }
     }
     Ok(None)
+}
+
+/// Adds to the cut of the events that are older than `dot` the gaps that may begin with such events. A gap has the stamp
+/// of its end. That tells its side of an event, unless one of the two came late.
+fn maybe_older(
+    view: &impl View,
+    older: &Context,
+    dot: &Dot,
+    stamp: Stamp,
+) -> Result<Context, StoreError> {
+    let finality = view.finality();
+    let is_late = |origin: &_, seq, stamp| finality.place_of(origin, seq, stamp) != stamp;
+    let mut cut = older.clone();
+    for (origin, _) in view.store().purged().beyond(older).iter() {
+        for next in view.store().read_origin(origin, older.seq(origin).next(), 1)? {
+            let next = next.bundle();
+            if next.is_gap()
+                && (is_late(&dot.origin, dot.seq, stamp)
+                    || is_late(origin, next.last(), next.stamp()))
+            {
+                cut.advance(origin, next.last());
+            }
+        }
+    }
+    Ok(cut)
 }
 
 /// Returns stamp, dot and position of some events of a stream.
@@ -342,12 +378,13 @@ fn keys(
     Ok(keys)
 }
 
-/// Returns a cut that holds the events of a stream before `revision`, and no others of it.
+/// Returns a cut that holds the events of a stream before `revision`, and no others of it. It may lack purged ones.
 pub fn before_revision(
     view: &impl View,
     stream: &str,
     revision: u64,
 ) -> Result<Context, StoreError> {
-    let last = keys(view, stream, revision.saturating_sub(1)..revision)?.pop();
-    cut_at(view.store(), &Snapshot::of(view), last.map_or(0, |(.., position)| position + 1))
+    let Some(last) = revision.checked_sub(1) else { return Ok(Context::new()) };
+    let last = view.store().read_applied(stream, last, Direction::Backward, 1, 1)?.pop();
+    cut_at(view.store(), &Snapshot::of(view), last.map_or(0, |last| last.position + 1))
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
-use anabranch_core::ShardId;
+use anabranch_core::Origin;
 use anabranch_core::event::category;
 use anabranch_log::index::{Direction, Wanted};
 use anabranch_log::store::StoreError;
@@ -26,10 +26,10 @@ pub struct Current {
     pub schema: Option<Arc<Schema>>,
 }
 
-/// Schemas that were needed so far, by their shards and streams.
+/// Schemas that were needed so far, by their logs and streams.
 #[derive(Default)]
 pub struct Schemas {
-    kept: Mutex<BTreeMap<(Option<ShardId>, String), Current>>,
+    kept: Mutex<BTreeMap<(Option<Origin>, String), Current>>,
     /// Held while a schema is read, so that the appends that wait for it do not each compile it.
     loading: tokio::sync::Mutex<()>,
 }
@@ -42,7 +42,7 @@ impl Schemas {
             return Ok(Current::default());
         };
         let events = head.next_revision;
-        let key = (view.region(|region| region.origin().map(|own| own.shard)), stream);
+        let key = (view.region(|region| region.origin().cloned()), stream);
         let known = || self.kept.lock().get(&key).filter(|known| known.events >= events).cloned();
         if let Some(known) = known() {
             return Ok(known);

@@ -9,8 +9,9 @@ use std::ops::Range;
 
 use anabranch_core::command::Command;
 use anabranch_core::{Context, Origin, Seq};
-use anabranch_log::store::StoreError;
+use anabranch_log::store::{StoreError, entry_rank};
 
+use super::place::in_one_generation;
 use super::view::View;
 
 /// Largest number of entries that one search reads.
@@ -48,20 +49,31 @@ impl Bounds {
 }
 
 /// Returns events that are among the first `events` in the order of `origin`'s log. `entries` are the applied ones.
-///
-/// Many entries tell nothing about that log. So the search always reads the middle of the longest range that is open.
 pub fn cut_abroad(
     view: &impl View,
     origin: &Origin,
     events: u64,
     entries: Range<u64>,
 ) -> Result<Context, StoreError> {
+    let store = view.store();
+    in_one_generation(store, || {
+        let live = entries.start.max(store.first_live())..entries.end;
+        search(view, origin, events, vec![store.kept_entries(), live])
+    })
+}
+
+/// Searches ranges of entries. Many entries tell nothing about that log, so it always reads the middle of the longest range.
+fn search(
+    view: &impl View,
+    origin: &Origin,
+    events: u64,
+    mut open: Vec<Range<u64>>,
+) -> Result<Context, StoreError> {
     let mut bounds = Bounds { events, below: Context::new(), above: None };
     let newest = view.region(|region| region.peers().find(|word| word.origin == *origin).cloned());
     if newest.is_some_and(|newest| bounds.narrow(newest.frontier)) {
         return Ok(bounds.below);
     }
-    let mut open = vec![entries];
     for _ in 0..PROBES {
         open.retain(|range| !range.is_empty() && bounds.below.events() < events);
         open.sort_by_key(|range| range.end - range.start);
@@ -74,7 +86,7 @@ pub fn cut_abroad(
         };
         for prefix in prefixes(&command, origin) {
             let is_below = bounds.narrow(prefix);
-            open.retain(|range| (range.start > middle) == is_below);
+            open.retain(|range| (entry_rank(range.start) > entry_rank(middle)) == is_below);
         }
     }
     Ok(bounds.certain())
@@ -88,7 +100,9 @@ fn prefixes(command: &Command, origin: &Origin) -> Vec<Context> {
         .map(|placed| &placed.bundle)
         .filter(|bundle| bundle.origin() == origin)
     {
-        for seq in [Seq(bundle.first().0 - 1), bundle.last()] {
+        // A gap has the context of its end only.
+        let start = (!bundle.is_gap()).then(|| Seq(bundle.first().0 - 1));
+        for seq in start.into_iter().chain([bundle.last()]) {
             let mut prefix = bundle.header().context.clone();
             prefix.advance(origin, seq);
             found.push(prefix);

@@ -41,6 +41,10 @@ impl Bells {
         }
     }
 
+    pub(crate) fn ring_all(&self) {
+        self.by_name.values().for_each(|(bell, _)| bell.send_replace(()));
+    }
+
     fn sweep(&mut self) {
         if self.until_sweep == 0 {
             self.by_name.retain(|_, (bell, _)| !bell.is_closed());

@@ -1,6 +1,8 @@
 //! Cuts of the global order. They are searched in the indexes of the origins, along which places and stamps only
 //! rise. No event is read.
 
+use std::sync::Arc;
+
 use anabranch_core::order::Finality;
 use anabranch_core::{Context, Cursor, Origin, ReadOrder, Seq, Stamp};
 use anabranch_log::index::Direction;
@@ -123,6 +125,20 @@ impl<V: View> Cuts<'_, V> {
         }
         Ok(cut)
     }
+}
+
+/// Returns the last cut of a shard's global order that lies between the cuts `low` and `high`, and within `held`.
+///
+/// # Errors
+/// [`StoreError`] if the index cannot be read.
+pub fn cut_within<V: View>(
+    view: &Arc<V>,
+    low: &Context,
+    high: &Context,
+    held: &Context,
+) -> Result<Context, StoreError> {
+    let cuts = Cuts { span: &Arc::clone(view).into(), finality: &view.finality() };
+    cuts.as_long_as(low, high, &|origin, bundle| bundle.last <= held.seq(origin))
 }
 
 /// Returns a position in the order of a cursor, before which the cursor covers all events of one shard.

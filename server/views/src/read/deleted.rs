@@ -1,13 +1,14 @@
-//! Deleted events, which every read passes over. The store still has their places, and often their bytes.
+//! Deleted events, which every read passes over. Until a purge, the store has their places, and often their bytes.
 
 use anabranch_core::event::category;
 use anabranch_core::prepared::{self, STAGED_PREFIX, is_copy};
 use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
 use anabranch_log::index::Direction;
-use anabranch_log::store::PlacedEvent;
+use anabranch_log::store::{PlacedEvent, entry_rank};
 use bytes::Bytes;
 use memchr::memmem;
 
+use super::place::in_one_generation;
 use super::view::View;
 
 /// Returns true if the event is deleted. A node that catches up can get a stub before the deletion.
@@ -85,48 +86,55 @@ pub fn first_kept(view: &impl View, stream: &str, end: u64) -> u64 {
     revisions_in(view, stream, &cut, end)
 }
 
-/// Returns a revision before which all events of a stream are in `cut`. It is at most `end`.
+/// Returns a revision before which all events of a stream are in `cut`, or purged. It is at most `end`.
 pub fn revisions_in(view: &impl View, stream: &str, cut: &Context, end: u64) -> u64 {
-    // Backwards, another stream with the same hash can only make the entry later.
-    let entry = |revision| {
-        view.store()
-            .index()
-            .stream_places(stream, revision, Direction::Backward, 1)
-            .ok()?
-            .pop()
-            .map(|place| place.entry)
+    let store = view.store();
+    let is_before = |revision, rank| {
+        // Backwards, another stream with the same hash can only make the entry later, unless revisions are purged.
+        let place =
+            store.index().stream_places(stream, revision, Direction::Backward, 1).ok()?.pop();
+        if place.map_or(0, |place| place.position) >= store.kept_end() {
+            return Some(entry_rank(place?.entry) < rank);
+        }
+        let found = store.read_applied(stream, revision, Direction::Backward, 1, 1).ok()?;
+        Some(found.iter().all(|one| entry_rank(one.entry()) < rank))
     };
-    count_in(view, cut, end, entry)
+    in_one_generation(store, || count_in(view, cut, end, is_before))
 }
 
 /// Returns a position before which all events of a category are deleted.
 pub fn first_kept_in(view: &impl View, category: &str) -> u64 {
     let (cut, end) = view
         .region(|region| (region.retention().deleted().of_category(category), region.position()));
-    count_in(view, &cut, end, |position| Some(view.store().index().entry_of(position).ok()??.entry))
+    let store = view.store();
+    let is_before =
+        |position, rank| Some(entry_rank(store.index().entry_of(position).ok()??.entry) < rank);
+    in_one_generation(store, || count_in(view, &cut, end, is_before))
 }
 
-/// Returns how many of `events` events come before the first entry that `cut` does not hold whole. `entry` finds each one.
+/// Returns how many of `events` events come before the first entry that `cut` does not hold whole. `is_before` compares
+/// one of them with the rank of an entry.
 ///
-/// This only saves work. So it asks the index alone, never the archive, and returns less if the index fails.
+/// This only saves work. So it never asks the archive, and returns less if the index fails.
 fn count_in(
     view: &impl View,
     cut: &Context,
     events: u64,
-    entry: impl Fn(u64) -> Option<u64>,
+    is_before: impl Fn(u64, u64) -> Option<bool>,
 ) -> u64 {
     if cut.is_empty() {
         return 0;
     }
     let beyond = view.region(|region| region.frontier().beyond(cut));
     let next = |(origin, _)| {
-        Some(view.store().index().bundles_of(origin, cut.seq(origin).next(), 1).ok()?.pop()?.entry)
+        let mut next = view.store().index().bundles_of(origin, cut.seq(origin).next(), 1).ok()?;
+        Some(entry_rank(next.pop()?.entry))
     };
-    let end = beyond.iter().map(next).min().unwrap_or(Some(u64::MAX));
+    let Some(end) = beyond.iter().map(next).min().unwrap_or(Some(u64::MAX)) else { return 0 };
     let mut open = 0..events;
     while !open.is_empty() {
         let middle = open.start.midpoint(open.end);
-        open = if entry(middle).is_some_and(|entry| Some(entry) < end) {
+        open = if is_before(middle, end) == Some(true) {
             middle + 1..open.end
         } else {
             open.start..middle

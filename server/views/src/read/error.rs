@@ -31,6 +31,9 @@ pub enum ReadError {
     /// The caller holds too many bytes in unread frames, and has not taken enough of them for a while.
     #[error(transparent)]
     Full(#[from] Full),
+    /// The region has begun again from a snapshot, in which positions and revisions may differ.
+    #[error("the region has begun a new incarnation from a snapshot; read again")]
+    Replaced,
     /// The node is shutting down.
     #[error("the node is shutting down")]
     Closed,

@@ -20,12 +20,14 @@ const READ_BYTES: usize = 256 * 1024;
 /// The global order of a store's events. Reads bundles when the merge needs them.
 pub struct Order {
     merge: Merge<BundleSlice>,
+    /// Generation of the store that the bundles in the merge are from.
+    generation: u64,
 }
 
 impl Order {
     /// Begins after `cut`, which is a cut of the global order.
     pub fn after(cut: Context) -> Self {
-        Self { merge: Merge::after(cut) }
+        Self { merge: Merge::after(cut), generation: 0 }
     }
     /// Returns everything before the next bundle.
     pub fn cut(&self) -> &Context {
@@ -53,6 +55,12 @@ impl Order {
     ) -> Result<Option<Next<BundleSlice>>, StoreError> {
         for (origin, from) in self.merge.needs(finality) {
             let slices = store(&origin).read_origin(&origin, from, READ_BYTES)?;
+            let generation = store(&origin).generation();
+            if generation > self.generation {
+                // Events that were read ahead may be purged now. They have no place among the gaps.
+                *self = Self { merge: Merge::after(self.cut().clone()), generation };
+                return self.next_of(store, finality);
+            }
             self.merge.push(&origin, slices.into_iter().map(mergeable));
         }
         Ok(self.merge.next(finality))
@@ -128,11 +136,11 @@ impl Ordered {
         Self { order, pending, begin, bound, blocked: false, has_ended: false, coverage }
     }
 
-    fn begun(&mut self, event: &PlacedEvent, position: u64) -> bool {
+    fn begun(&mut self, stamp: Stamp, position: u64) -> bool {
         let begun = match self.begin {
             Begin::Here => true,
             Begin::Position(first) => first <= position,
-            Begin::Stamp(first) => first <= event.stamp(),
+            Begin::Stamp(first) => first <= stamp,
         };
         if begun {
             self.begin = Begin::Here;
@@ -153,7 +161,7 @@ impl<V: View> Walk<Span<V>> for Ordered {
         let mut looked_at = 0;
         loop {
             while let Some((event, position)) = self.pending.pop_front() {
-                let wanted = self.begun(&event, position);
+                let wanted = self.begun(event.stamp(), position);
                 let view = span.of(event.origin());
                 if let Some(event) = self.coverage.pass(view, event, Some(position), wanted, batch)
                 {
@@ -166,6 +174,11 @@ impl<V: View> Walk<Span<V>> for Ordered {
                 return Ok(Step::More);
             }
             match self.order.next_of(|origin| span.store(origin), &finality)? {
+                Some(next) if next.bundle.item.bundle().is_gap() => {
+                    self.begun(next.bundle.stamp, next.position);
+                    self.coverage.covered.advance(&next.origin, next.bundle.last);
+                    looked_at += 1;
+                }
                 Some(next) => self.pending = placed(&next),
                 None => break,
             }

@@ -4,7 +4,7 @@ mod search;
 
 pub use search::{Scanned, Search};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::groups::{Group, Settings};
 use anabranch_core::{Bundle, Context, Dot, EventRef, RegionName, Stamp};
@@ -47,6 +47,21 @@ pub fn by_dots<T>(
     Ok(found)
 }
 
+/// Returns those of these events that are purged.
+pub fn purged(
+    store: &Store,
+    dots: impl IntoIterator<Item = Dot>,
+) -> Result<BTreeSet<Dot>, StoreError> {
+    let mut purged = BTreeSet::new();
+    for dot in dots {
+        let slices = store.read_origin(&dot.origin, dot.seq, 1)?;
+        if slices.iter().any(|slice| slice.bundle().is_gap() && slice.seqs().contains(&dot.seq)) {
+            purged.insert(dot);
+        }
+    }
+    Ok(purged)
+}
+
 /// Shows `visitor` each of these events that the store holds, with its place in `dots`. Reads each bundle once.
 pub fn visit<E: From<StoreError>>(
     store: &Store,
@@ -62,6 +77,7 @@ pub fn visit<E: From<StoreError>>(
             Some(slice) => Some(slice.clone()),
             None => store.read_origin(&first.origin, first.seq, 1)?.pop(),
         };
+        let slice = slice.filter(|slice| !slice.bundle().is_gap());
         let Some(slice) = slice.filter(|slice| slice.seqs().contains(&first.seq)) else {
             dots.next();
             continue;

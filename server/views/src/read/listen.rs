@@ -88,6 +88,18 @@ impl Listeners {
         board.rung = finality;
     }
 
+    /// Wakes everyone. Call it once the [`View`] shows a snapshot, whose events were in no batch.
+    pub fn wake_all(&self, finality: Arc<Finality>) {
+        let mut board = self.0.lock();
+        board.streams.ring_all();
+        for names in [&board.categories, &board.kinds] {
+            names.bells.ring_all();
+            names.new.send_replace(());
+        }
+        board.places.clear();
+        board.rung = finality;
+    }
+
     /// Returns a watch that changes with each batch that has an event of the stream.
     pub fn of_stream(&self, stream: &str) -> watch::Receiver<()> {
         self.0.lock().streams.listen(stream)

@@ -11,6 +11,10 @@
 //!
 //! A read of some streams, categories or types skips other events by the index ([`sieve`], [`stretch`]), and sleeps
 //! while only those are written ([`listen`]).
+//!
+//! Purged events leave gaps, which a walk covers without delivering anything. Gaps between the same two events may
+//! stand in another order than their events did. So a cut among them can differ between nodes, and change in a purge,
+//! but it always has the same remaining events on each side.
 
 mod abroad;
 mod bells;
@@ -22,6 +26,7 @@ mod global;
 mod global_back;
 pub mod groups;
 mod interleave;
+mod life;
 mod listen;
 pub mod names;
 mod place;
@@ -50,7 +55,7 @@ pub use stream::revisions;
 
 pub use abroad::cut_abroad;
 pub(crate) use bells::Bells;
-pub use cuts::position_covered;
+pub use cuts::{cut_within, position_covered};
 pub use deleted::{is_cut, is_deleted, is_deleted_in};
 pub use error::ReadError;
 pub use filter::{Filter, NameTest};

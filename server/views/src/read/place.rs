@@ -9,7 +9,7 @@ use anabranch_core::order::Finality;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::{Context, Origin, Seq, Stamp};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{BundleSlice, Store, StoreError};
+use anabranch_log::store::{BundleSlice, Store, StoreError, entry_rank};
 
 use super::span::Span;
 use super::view::View;
@@ -29,6 +29,17 @@ impl Snapshot {
             position: region.position(),
             frontier: region.frontier().clone(),
         })
+    }
+}
+
+/// Runs a search that compares entries. A purge numbers them anew, so the search is repeated if one comes between.
+pub(super) fn in_one_generation<T>(store: &Store, search: impl Fn() -> T) -> T {
+    loop {
+        let generation = store.generation();
+        let found = search();
+        if store.generation() == generation {
+            return found;
+        }
     }
 }
 
@@ -155,13 +166,17 @@ pub fn cut_at(store: &Store, snapshot: &Snapshot, position: u64) -> Result<Conte
     if position >= snapshot.position {
         return Ok(snapshot.frontier.clone());
     }
+    in_one_generation(store, || search_cut(store, snapshot, position))
+}
+
+fn search_cut(store: &Store, snapshot: &Snapshot, position: u64) -> Result<Context, StoreError> {
     let slices = store.read_positions(position, Direction::Forward, 1, 1)?;
     let Some(slice) = slices.first() else { return Ok(snapshot.frontier.clone()) };
-    let entry = slice.source.entry;
+    let is_before = |bundle: &BundleAt| entry_rank(bundle.entry) < entry_rank(slice.source.entry);
     let command = &slice.source.command;
     let mut cut = Context::new();
     for (origin, held) in snapshot.frontier.iter() {
-        cut.advance(origin, last_before(store, origin, held, |bundle| bundle.entry < entry)?);
+        cut.advance(origin, last_before(store, origin, held, is_before)?);
     }
     let mut at = command.position().unwrap_or(position);
     for placed in command.bundles() {
@@ -276,6 +291,8 @@ pub(super) fn order_prefix(
 }
 
 /// Returns the first revision of `stream` at or after `position`. The stream has `revisions` events.
+///
+/// Purged revisions count with the next event.
 pub(super) fn first_revision_from(
     store: &Store,
     stream: &str,

@@ -18,6 +18,7 @@ use super::filter::Selection;
 use super::global::{Begin, Ordered};
 use super::global_back::OrderedBack;
 use super::interleave::{Alone, Interleaved};
+use super::life::Life;
 use super::listen::Listening;
 use super::place::{
     Snapshot, cut_at, first_at_time, first_revision_from, first_uncovered, order_prefix,
@@ -28,7 +29,7 @@ use super::sifted::Sifted;
 use super::sleep::{Passed, passed, sleep};
 use super::span::Span;
 use super::spec::{Direction, From, Spec, Target, Tuning};
-use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions, visit};
+use super::stream::{First, StreamBack, StreamEnd, StreamWalk, revisions};
 use super::stretch::Stretch;
 use super::view::{NotCovered, View, await_covered};
 use super::walk::{Batch, Coverage, Delivered, Run, Step, Walk};
@@ -78,6 +79,7 @@ impl Content {
 /// A read in progress.
 pub struct Reader<V: View> {
     span: Arc<Span<V>>,
+    life: Life,
     spec: Spec,
     tuning: Tuning,
     applied: Moved<V::Applied>,
@@ -145,13 +147,15 @@ impl<V: View> Reader<V> {
                 }
             }
         }
+        let mut life = Life::of(&span);
         let opened = (Arc::clone(&span), spec.clone());
-        let walk = blocking(move || open(&opened.0, &opened.1)).await?;
+        let walk = blocking(move || open(&opened.0, &opened.1)).await;
+        life.check(&span)?;
         let token = spec.session.clone();
         let told = Context::new();
         let left = spec.max_events;
         let phase = Phase::CatchingUp;
-        let walk = Some(walk);
+        let walk = Some(walk?);
         let spoke = Instant::now();
         let account = None;
         let held = None;
@@ -159,6 +163,7 @@ impl<V: View> Reader<V> {
             if spec.follow { Listening::to(&selection(&spec)) } else { Listening::default() };
         Ok(Self {
             span,
+            life,
             spec,
             tuning,
             applied,
@@ -199,7 +204,8 @@ impl<V: View> Reader<V> {
     /// Do not call it again after an error.
     ///
     /// # Errors
-    /// [`ReadError::Store`] if events cannot be read, [`ReadError::Closed`] if the node is shutting down.
+    /// [`ReadError::Store`] if events cannot be read, [`ReadError::Closed`] if the node is shutting down,
+    /// [`ReadError::Replaced`] if the region has taken over another order.
     ///
     /// # Panics
     /// If an earlier call was cancelled, because its future was dropped before its end.
@@ -263,6 +269,7 @@ impl<V: View> Reader<V> {
             Some(account) => Some(account.step().await?),
             None => None,
         };
+        self.life.check(&self.span)?;
         let mut walk = self.walk.take().expect("the last step came to its end");
         let room = self.left.and_then(|left| usize::try_from(left).ok());
         // A run is sent with its whole bundle, so only the reader's own limit cuts it short.
@@ -279,6 +286,7 @@ impl<V: View> Reader<V> {
         })
         .await;
         (self.walk, self.listening, self.held) = (Some(walk), listening, held);
+        self.life.check(&self.span)?;
         Ok(result?)
     }
 
@@ -471,7 +479,10 @@ fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selectio
         From::Revision(revision) => {
             let next = revision.min(end.revision);
             let mut position = snapshot.position;
-            visit(store, stream, next..end.revision.min(next + 1), |one| position = one.position)?;
+            if next < end.revision {
+                let found = store.read_applied(stream, next, index::Direction::Forward, 1, 1)?;
+                position = found.first().map_or(position, |one| one.position);
+            }
             let first = First { revision, position: 0 };
             (next, first, cut_at(store, &snapshot, position)?)
         }

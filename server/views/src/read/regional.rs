@@ -13,7 +13,7 @@ use super::sieve::Sieve;
 use super::spec::Target;
 use super::stretch::LOOK_UP_EVENTS;
 use super::view::View;
-use super::walk::{Batch, Coverage, Step, Walk, pass_back};
+use super::walk::{Batch, Coverage, Step, Walk, pass_back, work_of};
 
 /// Events that are looked at in one step.
 const SCAN_EVENTS: usize = 2048;
@@ -64,7 +64,7 @@ impl Scan {
                     passed += 1;
                 }
                 self.sieve.open.start = slice.positions().end;
-                looked_at += slice.len();
+                looked_at += work_of(slice);
             }
         }
         Ok(passed)
@@ -134,7 +134,7 @@ impl<V: View> Walk<V> for ScanBack {
                     }
                 }
                 self.sieve.open.end = slice.positions().start;
-                looked_at += slice.len();
+                looked_at += work_of(slice);
             }
         }
         Ok(if self.sieve.open.is_empty() { Step::End } else { Step::More })

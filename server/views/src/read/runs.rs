@@ -15,10 +15,10 @@ use super::global::{Begin, Order};
 use super::regional::End;
 use super::span::Span;
 use super::view::View;
-use super::walk::{Batch, Run, Step, Walk};
+use super::walk::{Batch, Run, Step, Walk, work_of};
 
 /// Events that are passed over in one step. The frame limits the events that are delivered.
-const STEP_EVENTS: u64 = 65_536;
+const STEP_EVENTS: usize = 65_536;
 
 /// Bytes of the largest bundle that is sent as it is stored. Many clients accept messages of up to 4 MiB,
 /// which must also hold the revisions and the cursor. A larger bundle is sent as single events.
@@ -68,11 +68,12 @@ fn pass(
     let unwanted = first_wanted.saturating_sub(part.position);
     let left = match part.skip(known.max(unwanted)) {
         None => None,
+        Some(wanted) if wanted.slice.bundle().is_gap() => None,
         Some(wanted) => {
             let bytes = wanted.slice.bundle().encoded().len();
             // A run would show the bytes of deleted events.
-            batch.has_gaps = batch.has_gaps || has_deleted(view, wanted.slice.bundle());
-            let taken = if bytes > RUN_BYTES_MAX || batch.has_gaps {
+            batch.has_deleted = batch.has_deleted || has_deleted(view, wanted.slice.bundle());
+            let taken = if bytes > RUN_BYTES_MAX || batch.has_deleted {
                 batch.push_events(view, &wanted.slice, wanted.position, order)
             } else {
                 let taken = batch.room_for_run(bytes).min(wanted.slice.len());
@@ -151,7 +152,7 @@ impl<V: View> Walk<Span<V>> for RunScan {
             let part = ahead[nth].1.pop_front().expect("the lane has a front");
             let lane = &mut self.lanes[nth];
             lane.next = part.end();
-            looked_at += part.slice.len() as u64;
+            looked_at += work_of(&part.slice);
             if let Some(left) =
                 pass(span, part, lane.first_wanted, ReadOrder::Regional, &mut self.covered, batch)
             {
@@ -216,11 +217,12 @@ impl<V: View> Walk<Span<V>> for RunOrder {
     fn step(&mut self, span: &Span<V>, batch: &mut Batch) -> Result<Step, StoreError> {
         let finality = self.bound.clone().unwrap_or_else(|| span.finality());
         self.has_ended = false;
-        let until = self.position().saturating_add(STEP_EVENTS);
+        let mut looked_at = 0;
         loop {
             if let Some(part) = self.pending.take() {
                 let wanted = self.first_wanted(&part);
                 let end = part.end();
+                looked_at += work_of(&part.slice);
                 let order = ReadOrder::Global;
                 self.pending = pass(span, part, wanted, order, &mut self.covered, batch);
                 if self.pending.is_some() {
@@ -230,7 +232,7 @@ impl<V: View> Walk<Span<V>> for RunOrder {
                     self.begin = Begin::Here;
                 }
             }
-            if self.order.position() >= until {
+            if looked_at >= STEP_EVENTS {
                 return Ok(Step::More);
             }
             match self.order.next_of(|origin| span.store(origin), &finality)? {

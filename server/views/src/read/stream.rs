@@ -110,10 +110,11 @@ impl<V: View> Walk<V> for StreamWalk {
                 events,
                 bytes,
             )?;
-            for event in events {
-                if event.revision >= end.revision {
-                    break;
-                }
+            if events.first().is_none_or(|first| first.revision >= end.revision) {
+                // The rest is purged.
+                self.next = end.revision;
+            }
+            for event in events.into_iter().take_while(|event| event.revision < end.revision) {
                 let revision = event.revision;
                 let wanted = self.first.admits(&event);
                 if self.coverage.pass(view, event, None, wanted, batch).is_some() {
@@ -165,6 +166,9 @@ impl<V: View> Walk<V> for StreamBack {
         let store = view.store();
         let events =
             store.read_applied(&self.stream, newest, Direction::Backward, events, bytes)?;
+        if events.is_empty() {
+            self.end = 0;
+        }
         for event in events {
             let revision = event.revision;
             if pass_back(view, &self.selection, event, None, batch).is_some() {
@@ -183,7 +187,8 @@ impl<V: View> Walk<V> for StreamBack {
     }
 }
 
-/// Shows `visitor` the events with these revisions, also deleted ones. They must be applied: see [`revisions`].
+/// Shows `visitor` the events with these revisions, also deleted ones, unless they are purged. They must be applied:
+/// see [`revisions`].
 ///
 /// # Errors
 /// [`StoreError::Unindexed`] if one of them is missing; others if the log cannot be read.
@@ -197,8 +202,8 @@ pub fn visit(
         let events = (revisions.end - revisions.start).min(PAGE_EVENTS) as usize;
         let page =
             store.read_applied(stream, revisions.start, Direction::Forward, events, PAGE_BYTES)?;
-        revisions.start += page.len() as u64;
-        page.iter().for_each(&mut visitor);
+        revisions.start = page.last().map_or(revisions.end, |last| last.revision + 1);
+        page.iter().take_while(|one| one.revision < revisions.end).for_each(&mut visitor);
     }
     Ok(())
 }

@@ -16,9 +16,11 @@ use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::cuts::{Rank, rank};
 use super::filter::Selection;
+use super::groups::purged;
 use super::place::{BundleAt, held_bundle, last_near, unindexed};
 use super::span::Span;
 use super::view::View;
+use super::walk::work_of;
 
 /// Bytes of bundles that are read ahead for each origin, at most.
 const READ_BYTES: usize = 256 * 1024;
@@ -49,6 +51,8 @@ struct Lane {
     next: Option<Rank>,
     /// Bytes that were read since the last long skip. The next read takes as many.
     streak: usize,
+    /// Generation of the store before the ready bundles were read.
+    generation: u64,
 }
 
 impl Stretch {
@@ -72,6 +76,7 @@ impl Stretch {
                 kept: None,
                 next: None,
                 streak: 0,
+                generation: 0,
             };
             lane.look_ahead(span.store(origin), &finality, direction)?;
             lanes.push(lane);
@@ -109,8 +114,13 @@ impl Stretch {
                 let position = others + before(event.seq()).0;
                 (event, position)
             }));
+            if store.generation() != self.lanes[nth].generation {
+                // Events that were read ahead may be purged now. They have no place among the gaps.
+                let purged = purged(store, self.found.iter().map(|(event, _)| event.dot()))?;
+                self.found.retain(|(event, _)| !purged.contains(&event.dot()));
+            }
         }
-        Ok(Some(slice.len()))
+        Ok(Some(work_of(&slice)))
     }
 
     /// Adds all events before the first one that is found. Only for a forward walk.
@@ -174,6 +184,7 @@ impl Lane {
         direction: Direction,
     ) -> Result<(), StoreError> {
         let store = view.store();
+        self.generation = store.generation();
         let Range { start, end } = self.open;
         let kept =
             self.kept.get_or_insert_with(|| selection.deleted(view).seq(&self.origin).next());

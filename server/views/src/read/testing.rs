@@ -2,6 +2,10 @@
 //!
 //! Every event that a region got is also written down in a plain list. Tests compare reads with this list.
 
+mod purge;
+
+pub use purge::deleting_world;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -86,6 +90,7 @@ pub struct Site {
     inner: Mutex<Inner>,
     marks: Mutex<Vec<Mark>>,
     final_cut: Mutex<Context>,
+    horizon: Mutex<Context>,
     listeners: Listeners,
     mark_every: u64,
 }
@@ -144,6 +149,7 @@ impl Site {
             inner: Mutex::new(inner),
             marks: Mutex::default(),
             final_cut: Mutex::default(),
+            horizon: Mutex::default(),
             listeners: Listeners::default(),
             mark_every,
         };
@@ -214,11 +220,12 @@ impl Site {
     }
 
     pub fn append(&self, ms: u64, requests: Vec<Vec<Event>>) {
-        let submission = |events| Submission {
-            request: Request { producer: None, events },
-            expectations: Vec::new(),
-            first_sent: None,
-        };
+        let requests = requests.into_iter().map(|events| Request { producer: None, events });
+        self.append_requests(ms, requests.collect());
+    }
+    pub fn append_requests(&self, ms: u64, requests: Vec<Request>) {
+        let submission =
+            |request| Submission { request, expectations: Vec::new(), first_sent: None };
         let submissions = requests.into_iter().map(submission).collect();
         self.ticketed(|sequencer, region| {
             sequencer.sequence(EPOCH_UNIX_MS + ms, region, submissions).unwrap().0
@@ -335,6 +342,9 @@ impl View for Site {
     fn final_cut(&self) -> Context {
         self.final_cut.lock().clone()
     }
+    fn horizon(&self) -> Context {
+        self.horizon.lock().clone()
+    }
     fn listeners(&self) -> &Listeners {
         &self.listeners
     }
@@ -356,7 +366,12 @@ pub fn world_of(shard: ShardId, seed: u64, steps: u64) -> Vec<Arc<Site>> {
         .iter()
         .map(|region| Site::of(Origin { shard, ..origin(region) }, &REGIONS, 1 + rng.below(20)))
         .collect();
-    let mut ms = 1_000;
+    play(&sites, &mut rng, 1_000, steps);
+    sites
+}
+
+/// Adds a random history from `ms` on to three regions, and settles it. Returns a time after its end.
+pub fn play(sites: &[Arc<Site>], rng: &mut Rng, mut ms: u64, steps: u64) -> u64 {
     for _ in 0..steps {
         ms += rng.below(3);
         let at = rng.below(3) as usize;
@@ -368,13 +383,13 @@ pub fn world_of(shard: ShardId, seed: u64, steps: u64) -> Vec<Arc<Site>> {
             }
             _ => {
                 let requests = 1 + rng.below(3);
-                let requests = (0..requests).map(|_| events(&mut rng)).collect();
+                let requests = (0..requests).map(|_| events(rng)).collect();
                 sites[at].append(ms, requests);
             }
         }
     }
-    settle(&sites, ms + 10);
-    sites
+    settle(sites, ms + 10);
+    ms + 20
 }
 
 fn events(rng: &mut Rng) -> Vec<Event> {

@@ -1,4 +1,5 @@
 mod indexed;
+mod purged;
 mod quiet;
 
 use std::collections::BTreeMap;

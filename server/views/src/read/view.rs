@@ -39,6 +39,8 @@ pub trait View: Send + Sync + 'static {
     fn seek_global(&self, position: u64) -> Option<Mark>;
     /// Returns the events that [`final_position`](Self::final_position) counts.
     fn final_cut(&self) -> Context;
+    /// Returns a cut of the global order that holds all purged events.
+    fn horizon(&self) -> Context;
     /// Returns the subscribers that wait for some names only.
     fn listeners(&self) -> &Listeners;
 }

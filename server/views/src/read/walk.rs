@@ -35,7 +35,7 @@ pub(super) struct Batch {
     /// Number of events in the runs.
     run_events: usize,
     /// True once a bundle had deleted events. The rest of the frame then has no runs, or frames would be tiny.
-    pub(super) has_gaps: bool,
+    pub(super) has_deleted: bool,
     bytes: usize,
     events_max: usize,
     bytes_max: usize,
@@ -45,7 +45,7 @@ impl Batch {
     pub(super) fn new(events_max: usize, bytes_max: usize) -> Self {
         let events = Vec::new();
         let runs = Vec::new();
-        Self { events, runs, run_events: 0, has_gaps: false, bytes: 0, events_max, bytes_max }
+        Self { events, runs, run_events: 0, has_deleted: false, bytes: 0, events_max, bytes_max }
     }
     /// Returns the number of bytes in the frame.
     pub(super) fn bytes(&self) -> usize {
@@ -107,6 +107,11 @@ impl Batch {
         self.events.push(Delivered { event, global_position });
         None
     }
+}
+
+/// Returns the work of passing a slice, as a number of events.
+pub(super) fn work_of(slice: &BundleSlice) -> usize {
+    if slice.bundle().is_gap() { 1 } else { slice.len() }
 }
 
 /// Result of a step.

@@ -8,7 +8,7 @@ use anabranch_core::{Dot, Event, rights};
 use anabranch_log::store::StoreError;
 
 use crate::read::View;
-use crate::read::groups::by_dots;
+use crate::read::groups::{by_dots, purged};
 
 /// Parked events of one group, so that each is read only once.
 #[derive(Default)]
@@ -35,17 +35,20 @@ impl ParkedEvents {
         });
         let Some((start, mut parked)) = found else { return Ok(None) };
         self.0.retain(|dot, _| parked.remove(dot));
-        self.0.extend(by_dots(view.store(), Vec::from_iter(parked), |one| Parked {
+        self.0.extend(by_dots(view.store(), parked.iter().cloned().collect(), |one| Parked {
             stream: one.event.stream.to_string(),
             is_of_counter: *one.event.kind == *rights::EVENT_TYPE,
         })?);
+        parked.retain(|dot| !self.0.contains_key(dot));
+        let purged = purged(view.store(), parked)?;
         let deleted = self.0.iter().filter(|(dot, Parked { stream, is_of_counter })| {
             view.region(|region| {
                 region.retention().deleted().has(stream, &dot.origin, dot.seq)
                     && !(*is_of_counter && region.has_aggregates(category(stream)))
             })
         });
-        let dots: BTreeSet<_> = deleted.map(|(dot, _)| dot.clone()).take(PARKED_MAX).collect();
+        let dots: BTreeSet<_> =
+            deleted.map(|(dot, _)| dot.clone()).chain(purged).take(PARKED_MAX).collect();
         Ok((!dots.is_empty())
             .then(|| Record::Changed { start, change: Change::Drop(dots) }.event(name)))
     }

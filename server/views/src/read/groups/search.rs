@@ -95,8 +95,10 @@ impl Search {
                 break;
             }
             for mut slice in sieve.read(store, &self.selection, left, STEP_BYTES - bytes)? {
-                slice.range.end = slice.range.start + slice.len().min(left);
-                left -= slice.len();
+                if !slice.bundle().is_gap() {
+                    slice.range.end = slice.range.start + slice.len().min(left);
+                    left -= slice.len();
+                }
                 let bundle = slice.bundle();
                 let seqs = slice.seqs();
                 let new = seqs.start.max(read.seq(bundle.origin()).next())..seqs.end;

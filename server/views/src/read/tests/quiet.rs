@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use super::super::NameTest;
 use super::super::testing::settle;
+use super::super::{NameTest, View};
 use super::*;
 
 /// Returns each kind of read that selects the events of type `Rare` in `rare-1`.
@@ -37,6 +37,20 @@ async fn beside_others(site: &Site, reader: &mut Reader<Site>, ms: u64) -> (Fram
         tokio::task::yield_now().await;
     }
     (frame.await, site.store_uses.load(Ordering::Relaxed) - before)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_wakes_every_subscriber() {
+    for spec in [ReadOrder::Regional, ReadOrder::Global].into_iter().flat_map(of_rare) {
+        let site = Site::new("eu", &["eu"], 4);
+        let spec = Spec { follow: true, ..spec };
+        let mut reader = Reader::open(site.clone(), spec.clone(), Tuning::DEFAULT).await.unwrap();
+        assert_eq!(next(&mut reader).await.content, Content::CaughtUp);
+        let before = site.store_uses.load(Ordering::Relaxed);
+        site.listeners().wake_all(site.finality());
+        next(&mut reader).await;
+        assert!(site.store_uses.load(Ordering::Relaxed) > before, "{spec:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
