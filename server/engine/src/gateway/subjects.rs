@@ -90,7 +90,7 @@ pub(super) async fn encrypt(
 }
 
 /// Refuses a request that the sequencer took for a retry, if its payloads differ from the first ones. The sequencer
-/// cannot compare encrypted payloads. Those that are forgotten or compacted by now count as equal.
+/// cannot compare encrypted payloads. Those that are forgotten, compacted or purged by now count as equal.
 pub(super) async fn check_retry(
     shard: &Shard,
     account: &Account,
@@ -106,11 +106,12 @@ pub(super) async fn check_retry(
     let receipt = &first.receipt;
     let dot =
         |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
-    let dots = (0..receipt.events).map(dot).collect();
+    let dots: Vec<_> = (0..receipt.events).map(dot).collect();
     let state = Arc::clone(shard.state());
     let differs = account.append_work(move |_| -> Result<bool, StoreError> {
-        let stored = by_dots(state.store(), dots, |one| one.event)?;
-        for (stored, sent) in stored.values().zip(&request.events) {
+        let stored = by_dots(state.store(), dots.clone(), |one| one.event)?;
+        for (dot, sent) in dots.iter().zip(&request.events) {
+            let Some(stored) = stored.get(dot) else { continue };
             if matches!(plain(state.keys(), stored)?, Plain::Decrypted(payload) if payload != sent.payload) {
                 return Ok(true);
             }

@@ -46,9 +46,13 @@ impl Reservation {
                 Some((id, _)) => first_open_batch(state, id)?,
                 None => end - u64::from(prepared::is_in_doubt(end)),
             };
-            for revision in open.max(self.next)..end {
-                let named = named_by(state, &read(state, &self.records, revision)?)?;
-                self.streams.extend(named.into_iter().map(|stream| (stream, revision)));
+            let mut next = open.max(self.next);
+            while next < end
+                && let Some(one) = nearest(state, &self.records, next, Direction::Forward)?
+            {
+                let named = named_by(state, &one)?;
+                self.streams.extend(named.into_iter().map(|stream| (stream, one.revision)));
+                next = one.revision + 1;
             }
             self.next = end;
             state.region(|region| {
@@ -76,7 +80,8 @@ pub(super) fn first_staged(state: &ShardState, stream: &str) -> Result<Option<St
     if !stream.starts_with(STAGED_PREFIX) {
         return Ok(None);
     }
-    Ok(named_by(state, &read(state, stream, 0)?)?.pop())
+    let Some(first) = nearest(state, stream, 0, Direction::Forward)? else { return Ok(None) };
+    Ok(named_by(state, &first)?.pop())
 }
 
 /// Returns the same as [`promised_by`], for a stored event.
@@ -110,9 +115,12 @@ fn first_open_batch(state: &ShardState, id: &str) -> Result<u64, StoreError> {
     });
     let mut first = 0;
     for ledger in ledgers {
-        for revision in (0..state.region(|region| revisions(region, &ledger))).rev() {
-            let payload = read(state, &ledger, revision)?.event.payload;
-            let change: Value = serde_json::from_slice(&payload).unwrap_or_default();
+        let mut end = state.region(|region| revisions(region, &ledger));
+        while end > 0
+            && let Some(one) = nearest(state, &ledger, end - 1, Direction::Backward)?
+        {
+            end = one.revision;
+            let change: Value = serde_json::from_slice(&one.event.payload).unwrap_or_default();
             if let Some(start) = change["staged"]["start"].as_u64() {
                 first = start.max(first);
                 break;
@@ -122,6 +130,12 @@ fn first_open_batch(state: &ShardState, id: &str) -> Result<u64, StoreError> {
     Ok(first)
 }
 
-fn read(state: &ShardState, stream: &str, revision: u64) -> Result<PlacedEvent, StoreError> {
-    Ok(state.store().read_applied(stream, revision, Direction::Forward, 1, 1)?.remove(0))
+/// Returns the first event from a revision on that is not purged.
+fn nearest(
+    state: &ShardState,
+    stream: &str,
+    revision: u64,
+    direction: Direction,
+) -> Result<Option<PlacedEvent>, StoreError> {
+    Ok(state.store().read_applied(stream, revision, direction, 1, 1)?.pop())
 }

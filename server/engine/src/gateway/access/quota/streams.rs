@@ -10,8 +10,7 @@ use anabranch_core::atlas::access::{Holder, Permissions, Verb};
 use anabranch_core::groups::{self, Record};
 use anabranch_core::region::Region;
 use anabranch_core::system::SystemStream;
-use anabranch_core::{Event, ShardId, kafka, prepared, retention};
-use anabranch_log::index::Direction;
+use anabranch_core::{Event, Origin, ShardId, kafka, prepared, retention};
 use anabranch_log::store::{Store, StoreError};
 
 use super::reserved::{self, Reservation};
@@ -46,6 +45,8 @@ impl Pass {
 pub(super) struct StreamCount {
     permissions: Permissions,
     seen: Vec<u64>,
+    /// Logs in which these positions count. A new incarnation may have another order.
+    origins: Vec<Option<Origin>>,
     own: u64,
     /// Transactions of the holder, each with the number of its shard.
     transactions: Vec<(usize, Reservation)>,
@@ -61,8 +62,10 @@ impl StreamCount {
         shards: &[Arc<ShardState>],
         wanted: &BTreeSet<String>,
     ) -> Result<(u64, u64), StoreError> {
-        if self.permissions != permissions {
-            *self = Self { permissions, ..Self::default() };
+        let origins = shards.iter().map(|shard| shard.region(|region| region.origin().cloned()));
+        let origins = Vec::from_iter(origins);
+        if self.permissions != permissions || self.origins != origins {
+            *self = Self { permissions, origins, ..Self::default() };
         }
         self.seen.resize(shards.len(), 0);
         let mut reserved = BTreeSet::new();
@@ -165,7 +168,7 @@ fn has_begun(holder: &Holder, store: &Store, stream: &str) -> Result<bool, Store
         Holder::User(name) => (Pass::AUTHOR, name),
         Holder::Role(name) => (Pass::ROLES, name),
     };
-    let first = store.read_applied(stream, 0, Direction::Forward, 1, 1)?;
+    let first = store.read_revision(stream, 0)?;
     let mut metadata = first.iter().flat_map(|one| one.event.metadata());
     Ok(metadata.any(|(key, names)| *key == *wanted && names.split(' ').any(|one| one == name)))
 }
