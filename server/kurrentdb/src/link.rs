@@ -52,11 +52,9 @@ pub(super) fn pin_all(
             continue;
         };
         let end = view.region(|region| revisions(region, stream));
-        let id = if revision < end {
-            view.store()
-                .read_applied(stream, revision, Direction::Forward, 1, 1)?
-                .first()
-                .map(id_of)
+        let pin = if revision < end {
+            let found = view.store().read_revision(stream, revision)?;
+            Some(found.map_or_else(|| GONE.to_owned(), |one| pin_of(id_of(&one))))
         } else {
             let last = end.checked_sub(1).map(Expected::Revision);
             let follows_end = checks.iter().any(|on| {
@@ -64,9 +62,9 @@ pub(super) fn pin_all(
                     && (on.expected == Expected::NoStream || Some(on.expected) == last)
             });
             let mut own = events.iter().filter(|event| follows_end && event.stream == stream);
-            own.nth((revision - end) as usize).and_then(|event| event.id)
+            own.nth((revision - end) as usize).and_then(|event| event.id).map(pin_of)
         };
-        events[nth].metadata.extend(id.map(|id| (PIN.to_owned(), pin_of(id))));
+        events[nth].metadata.extend(pin.map(|pin| (PIN.to_owned(), pin)));
     }
     Ok(events)
 }

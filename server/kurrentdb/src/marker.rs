@@ -75,5 +75,6 @@ pub(super) fn only_markers_follow(
         count as usize,
         1024 * 1024,
     )?;
-    Ok(page.iter().filter(|one| *one.event.kind == *DELETED).count() as u64 == count)
+    let after = page.iter().filter(|one| one.revision > revision);
+    Ok(after.filter(|one| *one.event.kind == *DELETED).count() as u64 == count)
 }

@@ -16,8 +16,7 @@ use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
 use anabranch_engine::gateway::{Append, AppendError, Appended, Call, Pass};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
-use anabranch_views::read::groups::by_dots;
+use anabranch_log::store::{PlacedEvent, Store, StoreError};
 use anabranch_views::read::{View, is_deleted, revisions};
 use tokio::time::Instant;
 use tonic::Status;
@@ -267,6 +266,7 @@ impl KurrentDb {
             if let Some(written) = self.find_written(&events, &checks).await? {
                 return Ok(written);
             }
+            self.check_not_purged(&events, &checks).await?;
             expectations = self.judge(&checks).await?;
             if is_reused {
                 return Err(plain(failed.into()).into());
@@ -387,8 +387,9 @@ impl KurrentDb {
             .await?;
         // The sequencer knows a retry by its events alone. With another expected revision, it is a different append.
         if repeated
-            && let [Expectation { stream, expected: Expected::Revision(_) }] = checks
+            && let [Expectation { stream, expected: Expected::Revision(after) }] = checks
             && only_to(stream, events)
+            && !self.is_purged_after(*after, count, &revisions).await?
         {
             if let Some(written) = self.find_written(events, checks).await? {
                 return Ok(written);
@@ -404,11 +405,7 @@ impl KurrentDb {
                 Some(position + u64::from(count) - 1)
             } else {
                 let store = self.state().store().clone();
-                blocking(move || by_dots(&store, vec![last], |one| one.position))
-                    .await
-                    .map_err(unreadable)?
-                    .into_values()
-                    .next()
+                blocking(move || position_of(&store, &last)).await.map_err(unreadable)?
             };
         let mark = self.mark()?;
         Ok(Written {
@@ -416,6 +413,45 @@ impl KurrentDb {
             position: before.map(|before| mark.position(before)),
             is_new: !repeated,
         })
+    }
+
+    /// Returns true if a remembered append to one stream stood right after a revision, and a purge has taken some of it.
+    async fn is_purged_after(
+        &self,
+        after: u64,
+        events: u32,
+        last_revisions: &[(String, u64)],
+    ) -> Result<bool, Status> {
+        let [(stream, last)] = last_revisions else { return Ok(false) };
+        let end = self.state().region(|region| revisions(region, stream));
+        if after.checked_add(events.into()) != Some(*last) || *last >= end {
+            return Ok(false);
+        }
+        let store = self.state().store().clone();
+        let stream = stream.clone();
+        let first = blocking(move || store.read_revision(&stream, after + 1)).await;
+        Ok(first.map_err(unreadable)?.is_none())
+    }
+
+    /// Refuses the retry of an append that began a stream, once a purge has left only its first id. A deleted stream
+    /// would take it as a new beginning.
+    async fn check_not_purged(
+        &self,
+        events: &[Event],
+        checks: &[Expectation],
+    ) -> Result<(), Fault> {
+        let [Expectation { stream, expected: Expected::NoStream }] = checks else { return Ok(()) };
+        let Some(id) = events.first().and_then(|first| first.id) else { return Ok(()) };
+        let actual @ State::Deleted(_) = self.state_of(stream).await? else { return Ok(()) };
+        let store = self.state().store().clone();
+        let name = stream.clone();
+        let first = blocking(move || store.read_revision(&name, 0)).await.map_err(unreadable)?;
+        let kept_end = self.state().store().kept_end();
+        if first.is_some_and(|first| first.event.id == Some(id) && first.position < kept_end) {
+            let wrong = Violation { stream: stream.clone(), expected: Expected::NoStream, actual };
+            return Err(Fault::Wrong(vec![wrong]));
+        }
+        Ok(())
     }
 
     /// Returns the result of earlier appends that have written these very events, in whichever grouping.
@@ -450,12 +486,18 @@ impl KurrentDb {
     }
 }
 
+/// Returns the position of an event. For a purged one, that is a position between the same remaining events.
+fn position_of(store: &Store, dot: &Dot) -> Result<Option<u64>, StoreError> {
+    let slice = store.read_origin(&dot.origin, dot.seq, 1)?.pop();
+    Ok(slice.map(|slice| slice.source.position + dot.seq.0 - slice.bundle().first().0))
+}
+
 fn only_to(stream: &str, events: &[Event]) -> bool {
     events.iter().all(|event| event.stream == stream)
 }
 
 /// Returns the last of the events with these ids, if all of them are within `open`, in this order. Deleted
-/// events and markers in the middle of the stream do not count as revisions.
+/// or purged events and markers in the middle of the stream do not count as revisions.
 fn find(
     view: &impl View,
     stream: &str,
@@ -469,8 +511,16 @@ fn find(
         let events = (open.end - open.start).min(256) as usize;
         let page =
             store.read_applied(stream, open.start, Direction::Forward, events, 1024 * 1024)?;
-        open.start += page.len() as u64;
+        if page.is_empty() {
+            break;
+        }
         for one in page {
+            if is_in_the_middle {
+                open.end += one.revision - open.start;
+            } else if one.revision >= open.end {
+                return Ok(None);
+            }
+            open.start = one.revision + 1;
             match ids {
                 [only] if one.event.id == Some(*only) => return Ok(Some(one)),
                 [next, rest @ ..] if one.event.id == Some(*next) => ids = rest,
