@@ -221,7 +221,12 @@ impl ReadFailure {
             }
             Some(Reason::NotMember(_)) => Self::Misfit(status),
             // Another node of the region says the same, and the region will for a while.
-            Some(Reason::HomeUnreachable(_) | Reason::NotLoggedIn(_) | Reason::Denied(_)) => {
+            Some(
+                Reason::HomeUnreachable(_)
+                | Reason::NotLoggedIn(_)
+                | Reason::Denied(_)
+                | Reason::Forgotten(_),
+            ) => {
                 let code = status.code();
                 let message = status.message().to_owned();
                 Self::Final(ReadError::Refused { code, message })

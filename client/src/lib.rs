@@ -107,6 +107,7 @@ pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use login::{Channel, Login};
 pub use producer::Producer;
 pub use read::{Events, Filter, From, Read};
+pub use retention::Purged;
 pub use session::{BadToken, Session};
 pub use streams::{ListedStream, StreamPage, Streams};
 pub use subscribe::{Message, Subscribe, Subscription};

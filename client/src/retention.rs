@@ -1,5 +1,6 @@
 //! Deleting events: docs/deleting.md.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_core::refusal::Invalid;
@@ -30,6 +31,15 @@ impl Event {
     pub fn is_forgotten(&self) -> bool {
         self.metadata.contains_key(subject::FORGOTTEN)
     }
+}
+
+/// Deleted events of a stream of which a node has nothing left.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Purged {
+    /// Their number.
+    pub events: u64,
+    /// Time after which none of them was appended.
+    pub until_unix_ms: u64,
 }
 
 impl Client {
@@ -88,11 +98,14 @@ impl Client {
 
     /// Calls `found` with the stream and the id of each deleted event in these streams.
     /// Leaves out streams that the user may not read.
+    ///
+    /// Returns the streams that also had deleted events whose ids are purged.
     pub async fn deleted_ids(
         &self,
         mut streams: &[String],
         found: &mut (dyn FnMut(&str, EventId) + Send),
-    ) -> Result<(), ReadError> {
+    ) -> Result<BTreeMap<String, Purged>, ReadError> {
+        let mut purged = BTreeMap::<_, Purged>::new();
         let mut revision = 0;
         while let Some(part) = streams.chunks(STREAMS_AT_ONCE).next() {
             // Revisions differ between regions.
@@ -100,11 +113,16 @@ impl Client {
             for stream in &page.streams {
                 let ids = stream.ids.iter().filter_map(|id| id[..].try_into().ok());
                 ids.for_each(|id| found(&stream.name, EventId(id)));
+                if stream.purged > 0 {
+                    let all = purged.entry(stream.name.clone()).or_default();
+                    all.events += stream.purged;
+                    all.until_unix_ms = all.until_unix_ms.max(stream.purged_until_unix_ms);
+                }
             }
             streams = &streams[part.len().min(page.streams_done as usize)..];
             revision = page.revision;
         }
-        Ok(())
+        Ok(purged)
     }
 
     /// Returns the number of deleted events of a stream from a revision on.
@@ -117,7 +135,11 @@ impl Client {
         let mut count = 0;
         loop {
             let page = self.deleted_page(&[stream.to_owned()], revision, portable).await?;
-            count += page.streams.iter().map(|stream| stream.ids.len() as u64).sum::<u64>();
+            count += page
+                .streams
+                .iter()
+                .map(|stream| stream.ids.len() as u64 + stream.purged)
+                .sum::<u64>();
             if page.streams_done > 0 {
                 return Ok(count);
             }

@@ -41,7 +41,8 @@ impl Client {
     /// Appends the prepared events, once. Repeat it until it succeeds, at any later time and in any region.
     ///
     /// # Errors
-    /// [`ReadError::Invalid`] if the transaction was aborted.
+    /// [`ReadError::Invalid`] if the transaction was aborted. [`ReadError::Refused`] with `FailedPrecondition` if it was
+    /// decided long ago and is purged; that says nothing about its outcome. The last 8 of a name are never purged.
     pub async fn commit(&self, ticket: &[u8]) -> Result<(), ReadError> {
         self.decide(ticket, true).await
     }
@@ -49,7 +50,7 @@ impl Client {
     /// Gives the prepared events up. It may be repeated like [`commit`](Self::commit).
     ///
     /// # Errors
-    /// [`ReadError::Invalid`] if the transaction was committed.
+    /// [`ReadError::Invalid`] if the transaction was committed. A purged one is refused as in a commit.
     pub async fn abort(&self, ticket: &[u8]) -> Result<(), ReadError> {
         self.decide(ticket, false).await
     }

@@ -44,7 +44,7 @@ async function countDeleted(calls: Calls, stream: string, revision: number, poli
   let count = 0;
   for (;;) {
     const { answer } = await calls.ask(Retention.DeletedIds, { streams: [stream], revision }, calls.attempts(policy));
-    for (const each of answer.streams) count += each.ids.length;
+    for (const each of answer.streams) count += each.ids.length + Number(each.purged);
     if (answer.streamsDone) return count;
     revision = Number(answer.revision);
   }

@@ -65,7 +65,7 @@ class Update:
         count = 0
         while True:
             page, _ = calls.ask(lambda node: node.retention.DeletedIds, request, calls.attempts(only=only))
-            count += sum(len(each.ids) for each in page.streams)
+            count += sum(len(each.ids) + each.purged for each in page.streams)
             if page.streams_done:
                 return count
             request.revision = page.revision

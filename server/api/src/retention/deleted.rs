@@ -1,4 +1,4 @@
-//! Ids of deleted events. They outlast compaction.
+//! Ids of deleted events. They outlast compaction. A purge leaves only their number.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass, Shards};
 use anabranch_log::index::Direction;
-use anabranch_log::store::StoreError;
+use anabranch_log::store::{Store, StoreError};
 use anabranch_proto::v1::deleted_ids_response::Stream;
 use anabranch_proto::v1::{DeletedIdsRequest, DeletedIdsResponse};
 use anabranch_views::read::{is_deleted, revisions};
@@ -36,6 +36,17 @@ impl Api {
     }
 }
 
+/// Returns a time after which no purged event was appended.
+fn purged_until(store: &Store) -> Result<u64, StoreError> {
+    let mut until = 0;
+    for (origin, last) in store.purged().iter() {
+        for slice in store.read_origin(origin, last, 1)? {
+            until = until.max(slice.bundle().stamp().unix_ms());
+        }
+    }
+    Ok(until)
+}
+
 fn page(
     shards: &Shards,
     pass: &Pass,
@@ -50,14 +61,18 @@ fn page(
         });
         if !is_whole && page.revision < end && pass.may_on(Verb::Read, &name) {
             let store = state.store();
-            let events =
+            let mut events =
                 store.read_applied(&name, page.revision, Direction::Forward, room, PAGE_BYTES)?;
+            let next = events.last().map_or(end, |last| end.min(last.revision + 1));
+            events.retain(|one| one.revision < next);
+            let purged = next - page.revision - events.len() as u64;
+            let purged_until_unix_ms = if purged > 0 { purged_until(store)? } else { 0 };
             let deleted = events.iter().filter(|one| is_deleted(&**state, one));
             let ids =
                 deleted.map(|one| one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())));
             let ids = ids.map(|id| id.0.to_vec().into()).collect();
-            page.streams.push(Stream { name, ids });
-            page.revision += events.len() as u64;
+            page.streams.push(Stream { name, ids, purged, purged_until_unix_ms });
+            page.revision = next;
             room = room.saturating_sub(events.len());
             if page.revision < end || room == 0 {
                 break;
