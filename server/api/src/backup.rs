@@ -7,8 +7,10 @@ use anabranch_log::{Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
-    BeginRequest, BeginResponse, EntriesRequest, EntriesResponse, Entry,
+    BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest,
+    EntriesResponse, Entry,
 };
+use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use super::operator::Operator;
@@ -20,6 +22,8 @@ const ANSWER_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl Backup for Operator {
+    type CopySnapshotStream = BoxStream<'static, Result<CopySnapshotResponse, Status>>;
+
     async fn begin(
         &self,
         request: Request<BeginRequest>,
@@ -36,12 +40,16 @@ impl Backup for Operator {
         let identity = shard.raft().identity();
         let last = applied.borrow().index;
         let held = if shard.raft().is_in_touch() { last } else { shard.last_index() };
+        let life =
+            shard.state().region(|region| region.origin().map_or(0, |own| own.incarnation.0));
         Ok(Response::new(BeginResponse {
             cluster: identity.cluster().to_owned(),
             region: identity.region().to_string(),
             end: last + 1,
             unconfirmed: held.saturating_sub(last),
             has_archive: shard.state().store().has_archive(),
+            purged: shard.first_index() - 1,
+            incarnation: life.to_be_bytes().to_vec().into(),
         }))
     }
 
@@ -55,6 +63,22 @@ impl Backup for Operator {
         let records = blocking(move || shard.read_applied(first, max_bytes)).await;
         let entries = records.map_err(unavailable)?.into_iter().map(entry).collect();
         Ok(Response::new(EntriesResponse { entries }))
+    }
+
+    async fn copy_snapshot(
+        &self,
+        request: Request<CopySnapshotRequest>,
+    ) -> Result<Response<Self::CopySnapshotStream>, Status> {
+        let shard = self.api()?.shard_at(request.into_inner().shard)?.clone();
+        let source = blocking(move || shard.snapshot()).await.map_err(unavailable)?;
+        let chunks = stream::try_unfold(source, |mut source| {
+            blocking(move || {
+                let (entry, newest) = (source.index(), source.newest_stamp().0);
+                let chunk = source.next().transpose().map_err(unavailable)?;
+                Ok(chunk.map(|chunk| (CopySnapshotResponse { entry, newest, chunk }, source)))
+            })
+        });
+        Ok(Response::new(chunks.boxed()))
     }
 }
 

@@ -44,7 +44,12 @@ impl Chunk {
             out.put_slice_with_len(&record.payload);
         }
         let entries = first..first + records.len() as u64;
-        (Self { entries, bytes: out.len() as u64, hash: blake3::hash(&out) }, out.into())
+        (Self::of(entries, &out), out.into())
+    }
+
+    /// Describes a file.
+    pub(crate) fn of(entries: Range<u64>, file: &[u8]) -> Self {
+        Self { entries, bytes: file.len() as u64, hash: blake3::hash(file) }
     }
 
     /// Decodes the file of this chunk. The records share its bytes.

@@ -1,10 +1,12 @@
 //! Copies the entries that a backup lacks.
 
-use anabranch_log::Record;
+use anabranch_core::Incarnation;
+use anabranch_log::{Record, RecordKind};
+use bytes::Bytes;
 use futures_util::future::try_join;
 
 use crate::manifest::Anchor;
-use crate::{Chunk, Error, Manifest, Owner, Place};
+use crate::{Chunk, Error, Manifest, Offered, Owner, Place};
 
 /// Size of a full chunk. A single entry may be larger.
 const CHUNK_BYTES: usize = 8 * 1024 * 1024;
@@ -17,6 +19,15 @@ const LISTED_FOR_ONE: usize = 4096;
 pub trait Source {
     /// Returns the owner of the log.
     fn owner(&self) -> &Owner;
+    /// Returns the present incarnation of the region.
+    fn life(&self) -> Incarnation;
+    /// Returns the first entry that is not purged.
+    fn first(&self) -> u64;
+    /// Begins to read a snapshot, which covers at least the purged entries.
+    ///
+    /// # Errors
+    /// [`Error::Source`].
+    fn snapshot(&self) -> impl Future<Output = Result<Offered, Error>>;
     /// Returns the index after the last entry that a backup has to hold.
     fn end(&self) -> u64;
     /// Reads entries from `first` on.
@@ -38,11 +49,12 @@ pub struct Copied {
     pub manifest: Manifest,
     /// Size of the new chunks.
     pub bytes: u64,
-    /// Number of chunks that the backup had before.
+    /// Number of chunks that the manifest had before.
     pub chunks_before: usize,
 }
 
 /// Brings the backup at `place` up to date, or begins one. Does not read the chunks that are there.
+/// Begins with a snapshot if the log has purged entries that the backup lacks.
 ///
 /// # Errors
 /// Those of [`check_continues`], before anything is written. After other errors the backup may have grown.
@@ -52,10 +64,16 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
         Some(file) => place.with_pages(Manifest::decode(file)?).await?,
         None => Manifest::new(source.owner().clone()),
     };
-    check_continues(source, &manifest).await?;
-    let bytes_before = manifest.bytes();
-    let chunks_before = manifest.chunks.len();
-    let mut chunks_saved = chunks_before;
+    let mut chunks_before = manifest.chunks.len();
+    match check_continues(source, &manifest).await {
+        Err(Error::Outdated) => {
+            chunks_before = 0;
+            manifest = place.put_snapshot(source, saved.clone()).await?;
+            save(place, &mut saved, &mut manifest, 0).await?;
+        }
+        checked => checked?,
+    }
+    let mut chunks_saved = manifest.chunks.len();
     let mut next = fetch(source, manifest.end()).await?;
     while let Some(records) = next {
         let (chunk, bytes) = Chunk::encode(&records);
@@ -64,29 +82,55 @@ pub async fn copy(source: &impl Source, place: &Place) -> Result<Copied, Error> 
         manifest.push(chunk, &records);
         let due = chunks_saved + SAVE_EVERY + manifest.unpaged().len() / LISTED_FOR_ONE;
         if next.is_none() || manifest.chunks.len() >= due {
-            // Two copies can still pass this check at the same moment. Either manifest is a whole backup then.
-            if place.manifest_file().await? != saved {
-                return Err(Error::Overtaken);
-            }
-            saved = Some(place.put_manifest(&mut manifest, chunks_saved).await?);
+            save(place, &mut saved, &mut manifest, chunks_saved).await?;
             chunks_saved = manifest.chunks.len();
         }
     }
-    Ok(Copied { bytes: manifest.bytes() - bytes_before, chunks_before, manifest })
+    let bytes = manifest.chunks[chunks_before..].iter().map(|chunk| chunk.bytes).sum();
+    Ok(Copied { bytes, chunks_before, manifest })
 }
 
-/// Checks that the log begins with the entries of the backup.
+/// Replaces the file of the manifest, which must still be `saved`.
+async fn save(
+    place: &Place,
+    saved: &mut Option<Bytes>,
+    manifest: &mut Manifest,
+    first_new: usize,
+) -> Result<(), Error> {
+    // Two copies can still pass this check at the same moment. Either manifest is a whole backup then.
+    if place.manifest_file().await? != *saved {
+        return Err(Error::Overtaken);
+    }
+    *saved = Some(place.put_manifest(manifest, first_new).await?);
+    Ok(())
+}
+
+/// Checks that the log continues the entries of the backup.
 ///
 /// # Errors
-/// [`Error::Foreign`], [`Error::Diverged`] or [`Error::Source`].
+/// [`Error::Foreign`], [`Error::Diverged`], [`Error::Outdated`] or [`Error::Source`].
 pub async fn check_continues(source: &impl Source, manifest: &Manifest) -> Result<(), Error> {
     manifest.check_owner(source.owner())?;
-    for anchor in manifest.anchors.into_iter().filter(|anchor| *anchor != Anchor::default()) {
-        if source.read(anchor.index, 0).await?.first().map(Anchor::of) != Some(anchor) {
-            return Err(Error::Diverged { index: anchor.index });
+    let mut is_same_log = match &manifest.snapshot {
+        Some(snapshot) => snapshot.life == source.life(),
+        None => source.first() == 1,
+    };
+    for anchor in manifest.anchors.into_iter().filter(|anchor| anchor.index >= source.first()) {
+        match source.read(anchor.index, 0).await?.first() {
+            // Another log may have the same entries of Raft itself.
+            Some(record) if Anchor::of(record) == anchor => {
+                is_same_log |= record.kind == RecordKind::Command
+            }
+            _ => return Err(Error::Diverged { index: anchor.index }),
         }
     }
-    Ok(())
+    if is_same_log && source.first() <= manifest.end() {
+        Ok(())
+    } else if source.first() == 1 || source.end() < manifest.end() {
+        Err(Error::Diverged { index: manifest.end() - 1 })
+    } else {
+        Err(Error::Outdated)
+    }
 }
 
 /// Reads the entries for the chunk that begins at `index`. Returns `None` if the backup needs no more.

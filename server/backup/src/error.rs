@@ -1,6 +1,6 @@
 //! Reasons why a backup cannot be written or read.
 
-use anabranch_core::DecodeError;
+use anabranch_core::{DecodeError, Stamp};
 
 use crate::Owner;
 
@@ -60,6 +60,17 @@ pub enum Error {
     Diverged {
         /// Entry that shows it.
         index: u64,
+    },
+    /// The region has purged the entries that would continue the backup.
+    #[error("the region has purged the entries that follow the backup; back it up again")]
+    Outdated,
+    /// The region had purged the entries of a time before they were copied.
+    #[error("the backup does not cover that time")]
+    Purged {
+        /// Nearest earlier time that the backup covers.
+        previous: Option<Stamp>,
+        /// Nearest later one.
+        next: Stamp,
     },
     /// Another process has replaced the manifest during the copy.
     #[error("another backup has written to the same place meanwhile")]

@@ -3,7 +3,8 @@
 //! ```text
 //! manifest                             owner, anchors, and the list of chunks; replaced as a whole
 //! pages/<hash>.page                    older parts of that list, if it is very long; never changed
-//! chunks/<first entry>-<hash>.chunk    committed Raft entries; never changed
+//! chunks/<first entry>-<hash>.chunk    committed Raft entries, or a part of a snapshot; never changed
+//! earlier/<hash>.manifest              a manifest from before a snapshot; never changed
 //! ```
 //!
 //! Every prefix of a log is a state that the region has had. The manifest is written after the chunks that it
@@ -19,6 +20,7 @@ mod error;
 mod manifest;
 mod pages;
 mod place;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -28,3 +30,4 @@ pub use copy::{Copied, Source, check_continues, copy};
 pub use error::Error;
 pub use manifest::{Anchor, Manifest, Owner};
 pub use place::Place;
+pub use snapshot::Offered;

@@ -10,11 +10,14 @@ use bytes::Bytes;
 use crate::Error;
 use crate::chunk::{Chunk, command_in, expect};
 use crate::pages::PAGE_CHUNKS;
+use crate::snapshot::Snapshot;
 
 pub(crate) const FILE: &str = "manifest";
 const VERSION: u8 = 1;
 /// Version of a manifest that has pages.
 const PAGED: u8 = 2;
+/// Version of a manifest that begins with a snapshot. It may have pages too.
+const FROM_SNAPSHOT: u8 = 3;
 
 /// Owner of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +78,7 @@ pub struct Manifest {
     pub(crate) anchors: [Anchor; 3],
     /// Hashes of the pages that list the first chunks.
     pub(crate) pages: Vec<blake3::Hash>,
+    pub(crate) snapshot: Option<Snapshot>,
 }
 
 impl Manifest {
@@ -85,12 +89,24 @@ impl Manifest {
             chunks: Vec::new(),
             anchors: Default::default(),
             pages: Vec::new(),
+            snapshot: None,
         }
     }
 
     /// Returns the index after the last entry.
     pub fn end(&self) -> u64 {
         self.chunks.last().map_or(1, |chunk| chunk.entries.end)
+    }
+
+    /// Returns the chunks from the one at `first` on: those of the snapshot, and those with entries.
+    pub fn parts(&self, first: usize) -> (&[Chunk], &[Chunk]) {
+        let of_snapshot = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.chunks);
+        self.chunks[first..].split_at(of_snapshot.clamp(first, self.chunks.len()) - first)
+    }
+
+    /// Returns the stamp of the snapshot's newest event, if the backup begins with one.
+    pub fn begins_at(&self) -> Option<Stamp> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.newest)
     }
 
     /// Returns the size of all chunks.
@@ -137,7 +153,12 @@ impl Manifest {
 
     /// Encodes the manifest, followed by the hash of these bytes.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = vec![if self.pages.is_empty() { VERSION } else { PAGED }];
+        let version = match self.snapshot {
+            Some(_) => FROM_SNAPSHOT,
+            None if self.pages.is_empty() => VERSION,
+            None => PAGED,
+        };
+        let mut out = vec![version];
         out.put_slice_with_len(self.owner.cluster.as_bytes());
         self.owner.region.encode(&mut out);
         out.put_u64(self.newest.0);
@@ -145,7 +166,8 @@ impl Manifest {
             out.put_varint(anchor.index);
             out.put(&anchor.hash);
         }
-        if !self.pages.is_empty() {
+        self.snapshot.iter().for_each(|snapshot| snapshot.encode(&mut out));
+        if version >= PAGED {
             out.put_varint(self.pages.len() as u64);
             self.pages.iter().for_each(|hash| out.put(hash.as_bytes()));
         }
@@ -161,7 +183,7 @@ impl Manifest {
         if blake3::hash(&file) != *hash {
             return Err(Error::Damaged { file: FILE.to_owned() });
         }
-        let version = if file.starts_with(&[PAGED]) { PAGED } else { VERSION };
+        let version = file.first().map_or(VERSION, |byte| (*byte).clamp(VERSION, FROM_SNAPSHOT));
         let mut reader = Reader::new(file);
         expect(&mut reader, "version of the manifest", version.into())?;
         let cluster = reader.text("cluster")?.to_string();
@@ -170,7 +192,10 @@ impl Manifest {
         for anchor in &mut manifest.anchors {
             *anchor = Anchor::decode(&mut reader)?;
         }
-        if version == PAGED {
+        if version == FROM_SNAPSHOT {
+            manifest.snapshot = Some(Snapshot::decode(&mut reader)?);
+        }
+        if version >= PAGED {
             for _ in 0..reader.count("pages", blake3::OUT_LEN)? {
                 manifest.pages.push(reader.array("hash of a page")?.into());
             }

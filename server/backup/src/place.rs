@@ -19,7 +19,7 @@ use crate::{Chunk, Error, Manifest, manifest, pages};
 const READ_AHEAD: usize = 4;
 /// Largest manifest that is written or read. It has room for six million chunks, and gets pages only beyond that:
 /// release 0.2.0 reads no pages, and no larger file.
-const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
+pub(crate) const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
 /// Place of the backup of one region.
 #[derive(Debug)]
@@ -120,16 +120,22 @@ impl Place {
     /// # Errors
     /// As [`manifest`](Self::manifest), for each chunk. The stream continues after an error.
     pub fn read<'a>(&'a self, chunks: &'a [Chunk]) -> BoxStream<'a, Result<Vec<Record>, Error>> {
+        let files = stream::iter(chunks).zip(self.read_files(chunks));
+        files.map(|(chunk, file)| Ok(chunk.decode(file?)?)).boxed()
+    }
+
+    /// Does as [`read`](Self::read), but yields the bytes of each chunk.
+    pub fn read_files<'a>(&'a self, chunks: &'a [Chunk]) -> BoxStream<'a, Result<Bytes, Error>> {
         stream::iter(chunks).map(|chunk| self.read_chunk(chunk)).buffered(READ_AHEAD).boxed()
     }
 
-    async fn read_chunk(&self, chunk: &Chunk) -> Result<Vec<Record>, Error> {
+    async fn read_chunk(&self, chunk: &Chunk) -> Result<Bytes, Error> {
         let file = chunk.file();
         let bytes = self.get(&file, chunk.bytes).await?;
         if blake3::hash(&bytes) != chunk.hash {
             return Err(Error::Damaged { file });
         }
-        Ok(chunk.decode(bytes)?)
+        Ok(bytes)
     }
 
     pub(crate) async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {

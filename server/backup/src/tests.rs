@@ -9,7 +9,7 @@ use anabranch_core::{
 };
 use anabranch_log::{Record, RecordKind};
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tempfile::TempDir;
 
 use super::*;
@@ -19,6 +19,8 @@ struct Log {
     owner: Owner,
     records: Vec<Record>,
     unreadable_from: u64,
+    life: u64,
+    first: u64,
 }
 
 impl Log {
@@ -45,7 +47,8 @@ impl Log {
             payload: payload.into(),
         };
         let request = Request { producer: None, events: vec![event] };
-        let mut log = Self { owner, records: Vec::new(), unreadable_from: u64::MAX };
+        let mut log =
+            Self { owner, records: Vec::new(), unreadable_from: u64::MAX, life, first: 1 };
         log.push(RecordKind::Membership, "members".into());
         log.push(
             RecordKind::Command,
@@ -69,11 +72,23 @@ impl Source for Log {
     fn owner(&self) -> &Owner {
         &self.owner
     }
+    fn life(&self) -> Incarnation {
+        Incarnation::of_guest(self.life)
+    }
+    fn first(&self) -> u64 {
+        self.first
+    }
+    /// Covers all entries but the last. Its time rises with the first entry.
+    async fn snapshot(&self) -> Result<Offered, Error> {
+        let chunks = [Ok("state".into()), self.read(self.first, 0).await.map(|_| "events".into())];
+        let newest = Stamp(self.first << 40);
+        Ok(Offered { entry: self.end() - 2, newest, chunks: stream::iter(chunks).boxed() })
+    }
     fn end(&self) -> u64 {
         self.records.len() as u64 + 1
     }
     async fn read(&self, first: u64, _: usize) -> Result<Vec<Record>, Error> {
-        if first >= self.unreadable_from {
+        if first < self.first || first >= self.unreadable_from {
             return Err(Error::Source("the node has stopped".into()));
         }
         Ok(self.records.iter().skip(first as usize - 1).take(2).cloned().collect())
@@ -89,7 +104,7 @@ async fn backed_up() -> (TempDir, Place, Log) {
 }
 
 async fn read(place: &Place) -> Result<Vec<Record>, Error> {
-    place.read(&place.manifest().await?.chunks).try_concat().await
+    place.read(place.manifest().await?.parts(0).1).try_concat().await
 }
 
 #[tokio::test]
@@ -103,6 +118,41 @@ async fn an_interrupted_copy_leaves_a_whole_backup_and_the_next_one_adds_the_res
     log.unreadable_from = u64::MAX;
     copy(&log, &place).await.unwrap();
     assert_eq!(read(&place).await.unwrap(), log.records);
+}
+
+#[tokio::test]
+async fn a_backup_needs_a_snapshot_only_if_it_has_missed_purged_entries() {
+    let (_folder, place, log) = backed_up().await;
+    let log = Log { first: 3, ..log.grow(2) };
+    let before = copy(&log, &place).await.unwrap().manifest;
+    assert_eq!(read(&place).await.unwrap(), log.records);
+
+    let mut log = Log { first: 8, unreadable_from: 0, ..log.grow(4) };
+    assert!(matches!(check_continues(&log, &before).await, Err(Error::Outdated)));
+    assert!(matches!(copy(&log, &place).await, Err(Error::Source(_))));
+    assert_eq!(place.manifest().await.unwrap(), before);
+    log.unreadable_from = u64::MAX;
+    copy(&log, &place).await.unwrap();
+
+    let log = Log { first: 11, ..log.grow(3) };
+    let after = copy(&log, &place).await.unwrap().manifest;
+    let snapshot: Vec<_> = place.read_files(after.parts(0).0).try_collect().await.unwrap();
+    assert_eq!(snapshot, ["state", "events"]);
+    assert_eq!(read(&place).await.unwrap(), log.records[9..]);
+
+    assert_eq!(place.manifest_at(before.newest.unix_ms()).await.unwrap(), before);
+    assert_eq!(place.manifest_at(after.newest.unix_ms()).await.unwrap(), after);
+    let between = place.manifest_at(after.newest.unix_ms() - 1).await;
+    assert!(matches!(between, Err(Error::Purged { previous: Some(_), .. })));
+}
+
+#[tokio::test]
+async fn another_log_does_not_continue_a_backup_whose_anchors_it_has_purged() {
+    let (_folder, place, _) = backed_up().await;
+    let other = Log { first: 4, ..Log::new(2, "two").grow(3) };
+    assert!(copy(&other, &place).await.unwrap().manifest.begins_at().is_some());
+    let first = Log::new(1, "one").grow(9);
+    assert!(matches!(copy(&first, &place).await, Err(Error::Diverged { .. })));
 }
 
 #[tokio::test]

@@ -20,6 +20,8 @@ use crate::env::{RealStorage, Seeds, Storage};
 use crate::identity::{DataFolder, FolderError, Owner};
 use crate::keys::at_rest::{self, AtRest, AtRestError};
 use crate::raft::restore::{TakeOver, commit_all, nodes_in};
+use crate::shard::ShardConfig;
+use crate::shard::snapshot::{Filling, SnapshotError};
 
 /// Folder of the shards' folders until all their logs are whole.
 const UNFINISHED: &str = "restoring";
@@ -89,6 +91,9 @@ pub enum RestoreError {
     /// An entry cannot be read.
     #[error("failed to read an entry of the backup")]
     Entry(#[from] DecodeError),
+    /// The snapshot cannot be read or written.
+    #[error("failed to restore the snapshot of the backup")]
+    Snapshot(#[from] SnapshotError),
     /// The identity cannot be written.
     #[error(transparent)]
     Folder(#[from] FolderError),
@@ -164,13 +169,27 @@ impl Restore {
         Ok(())
     }
 
+    /// Returns the receiver for the snapshot with which a backup begins.
+    pub fn begin_snapshot(&self) -> Result<Filling, RestoreError> {
+        let config = unfinished(&self.config, self.shard);
+        Ok(Filling::begin(self.disk.clone(), &config, self.log.clone())?)
+    }
+
+    /// Checks and installs the snapshot. The entries after it may follow.
+    pub async fn end_snapshot(&mut self, filling: Filling) -> Result<(), RestoreError> {
+        let filled = filling.finish().await?;
+        self.check_unused(filled.nodes)?;
+        self.claim.folder.record(self.shard, filled.born)?;
+        // Every format with snapshots has compressed segments.
+        self.compressor = Some(Compressor::new(self.log.clone()));
+        Ok(())
+    }
+
     /// Adds the next entries of the backup.
     pub async fn append(&mut self, records: Vec<Record>) -> Result<(), RestoreError> {
         let of_kind = |kind| records.iter().filter(move |record| record.kind == kind);
         for record in of_kind(RecordKind::Membership) {
-            if let Some(node) = nodes_in(record)?.into_iter().find(|id| self.is_new_node(*id)) {
-                return Err(RestoreError::UsedId { node });
-            }
+            self.check_unused(nodes_in(record)?)?;
         }
         if let Some(first) = of_kind(RecordKind::Command).next()
             && self.claim.folder.incarnation(self.shard)?.is_none()
@@ -217,11 +236,12 @@ impl Restore {
         Ok(())
     }
 
-    fn is_new_node(&self, id: u64) -> bool {
-        match self.scope {
-            Scope::Node => id == self.config.node.0,
-            Scope::Region | Scope::Installation => self.config.voters.contains_key(&id),
-        }
+    fn check_unused(&self, used: Vec<u64>) -> Result<(), RestoreError> {
+        let is_new = |id: &u64| match self.scope {
+            Scope::Node => *id == self.config.node.0,
+            Scope::Region | Scope::Installation => self.config.voters.contains_key(id),
+        };
+        used.into_iter().find(is_new).map_or(Ok(()), |node| Err(RestoreError::UsedId { node }))
     }
 
     async fn await_written(&mut self) -> Result<(), LogError> {
@@ -251,13 +271,19 @@ impl Drop for Claim {
     }
 }
 
+/// Returns the configuration of a shard that is being restored.
+fn unfinished(config: &ValidConfig, shard: ShardId) -> ShardConfig {
+    let shard = shard_config(config, shard);
+    ShardConfig { dir: Path::new(UNFINISHED).join(&shard.dir), ..shard }
+}
+
 fn open_log(
     config: &ValidConfig,
     disk: &Arc<dyn Disk>,
     shard: ShardId,
 ) -> Result<Log, RestoreError> {
-    let shard = shard_config(config, shard);
-    let dir = Path::new(UNFINISHED).join(shard.dir).join("log");
+    let shard = unfinished(config, shard);
+    let dir = shard.dir.join("log");
     let (log, writer, _) = Log::open(Arc::clone(disk), &dir, shard.log)?;
     RealStorage.drive(writer)?;
     log.refuse_when_full();

@@ -1,32 +1,26 @@
 //! `anabranch backup`.
 
+mod remote;
+
 use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy};
 use anabranch_core::{Command as LogCommand, Stamp};
-use anabranch_log::{Record, RecordKind};
-use anabranch_proto::internal::backup_client::BackupClient;
-use anabranch_proto::internal::entry::Kind;
-use anabranch_proto::internal::{BeginRequest, BeginResponse, EntriesRequest, Entry};
+use anabranch_log::RecordKind;
 use anabranch_server::config::Config;
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
-use tonic::transport::Channel;
 
+pub(super) use self::remote::RemoteLog;
 use super::Exit;
-use super::connect::answered;
 use super::keys::{Needed, SavedKeys};
 use super::members::Region;
 use super::print::clean;
 
-/// Time that a node has for one answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(120);
-/// Largest answer of a node. It has room for the largest entry.
-const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Number of further tries to save the keys, a second apart. The node on this machine may be behind its leader.
 const SAVE_RETRIES: usize = 10;
 
@@ -127,7 +121,7 @@ async fn create(args: &Create) -> Result<()> {
     )
     .await?;
     for log in logs {
-        ensure!(log.end > 1, "the node has applied no entry of the log yet");
+        ensure!(log.end() > 1, "the node has applied no entry of the log yet");
         let place = Place::create(&of_shard(&args.place, log.shard))?;
         if log.shard == 0 && matches!(place.manifest_file().await, Ok(None)) {
             eprintln!(
@@ -137,11 +131,17 @@ async fn create(args: &Create) -> Result<()> {
         }
         let Copied { manifest, bytes, chunks_before } = copy(&log, &place).await?;
         println!("copied {}; the backup holds {}", DecimalBytes(bytes), describe(&manifest));
+        if chunks_before == 0
+            && let Some(earlier) = place.earlier(&manifest).await?
+        {
+            eprintln!(
+                "warning: the region has purged entries since the last backup, so this one began with a snapshot. \
+                 Times between {} and now cannot be restored; back up more often than log.purge-after",
+                utc(earlier.newest.unix_ms())
+            );
+        }
         if keys.is_some() {
-            let mut chunks = place.read(&manifest.chunks[chunks_before..]);
-            while let Some(records) = chunks.try_next().await? {
-                needed.note(&records);
-            }
+            read_chunks(&place, &manifest, chunks_before, &needed).try_collect::<()>().await?;
         }
     }
     let Some(keys) = keys else { return Ok(()) };
@@ -175,7 +175,8 @@ pub(super) fn of_shard(place: &str, shard: u16) -> String {
 
 /// Returns the number of shards that the region of a backup was born with.
 async fn shards_in(place: &Place, manifest: &Manifest) -> Result<u16> {
-    let records = place.read(&manifest.chunks[..manifest.chunks.len().min(1)]).try_concat().await?;
+    let (_, entries) = manifest.parts(0);
+    let records = place.read(&entries[..entries.len().min(1)]).try_concat().await?;
     let first = records.into_iter().find(|record| record.kind == RecordKind::Command);
     match first.map(|record| LogCommand::decode(record.payload)).transpose()? {
         Some(LogCommand::Genesis { shards, .. }) => Ok(shards),
@@ -183,23 +184,38 @@ async fn shards_in(place: &Place, manifest: &Manifest) -> Result<u16> {
     }
 }
 
+/// Checks the chunks from the one at `first` on, and notes the keys that they need. Yields the outcome of each.
+fn read_chunks<'a>(
+    place: &'a Place,
+    manifest: &'a Manifest,
+    first: usize,
+    needed: &'a Needed,
+) -> impl Stream<Item = Result<()>> + Unpin + 'a {
+    let (snapshot, entries) = manifest.parts(first);
+    let snapshot = place.read_files(snapshot).map(|chunk| needed.note_snapshot(chunk?));
+    snapshot.chain(place.read(entries).map_ok(|records| needed.note(&records)).err_into())
+}
+
 /// Names every chunk that is missing or damaged, and every subject without its keys.
 async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
     let manifest = place.manifest().await?;
-    let mut chunks = place.read(&manifest.chunks);
-    let mut bad = 0;
+    let (mut bad, mut all) = (0, 0);
     let needed = Needed::default();
-    while let Some(read) = chunks.next().await {
-        match read {
-            Ok(records) => needed.note(&records),
-            Err(error @ (Error::Missing { .. } | Error::Damaged { .. })) => {
-                eprintln!("error: {error}");
-                bad += 1;
-            }
-            Err(error) => return Err(error.into()),
+    let mut next = Some(manifest.clone());
+    while let Some(manifest) = next {
+        let mut chunks = read_chunks(place, &manifest, 0, &needed);
+        while let Some(read) = chunks.next().await {
+            all += 1;
+            let Err(error) = read else { continue };
+            let Some(Error::Missing { .. } | Error::Damaged { .. }) = error.downcast_ref() else {
+                return Err(error);
+            };
+            eprintln!("error: {error}");
+            bad += 1;
         }
+        next = place.earlier(&manifest).await?;
     }
-    ensure!(bad == 0, "{bad} of {} chunks cannot be restored", manifest.chunks.len());
+    ensure!(bad == 0, "{bad} of {all} chunks cannot be restored");
     if let Some(keys) = keys {
         keys.check(&needed)?;
     }
@@ -210,7 +226,6 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
         println!("intact, but without keys: the backup holds {}", describe(&manifest));
         println!("check with --keys that the keys of these subjects are saved: {subjects}");
     }
-    drop(chunks);
     Ok(manifest)
 }
 
@@ -226,67 +241,4 @@ pub(super) fn content(owner: &Owner, newest: Stamp) -> String {
     } else {
         format!("{owner}, with events up to {}", utc(newest.unix_ms()))
     }
-}
-
-/// Log of a running node.
-pub(super) struct RemoteLog {
-    at: String,
-    shard: u16,
-    client: BackupClient<Channel>,
-    owner: Owner,
-    end: u64,
-}
-
-impl RemoteLog {
-    /// Connects to the leader of the shard, unless a node is named.
-    pub(super) async fn open(region: &Region, shard: u16, node: Option<u64>) -> Result<Self> {
-        let at = match node {
-            Some(id) => region.address_of(id)?,
-            None => region.leader(shard).await?.0,
-        };
-        let channel = region.channel(&at, ANSWER_WITHIN).await?;
-        let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let begun =
-            client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
-        let BeginResponse { cluster, region, end, unconfirmed, .. } =
-            begun.map_err(|status| answered(&at, status))?.into_inner();
-        if node.is_some() && unconfirmed > 0 {
-            eprintln!(
-                "warning: the backup leaves out {unconfirmed} entries of shard {shard} that the node does not know to \
-                 be committed. They may hold acknowledged events; `anabranch recover` keeps them \
-                 (docs/runbooks/lost-majority.md)"
-            );
-        }
-        Ok(Self { at, shard, client, owner: Owner { cluster, region: region.parse()? }, end })
-    }
-
-    async fn ask(&self, request: EntriesRequest) -> Result<Vec<Record>> {
-        // The time limit of the channel ends when an answer begins. A node can also hang after that.
-        let read = tokio::time::timeout(ANSWER_WITHIN, self.client.clone().read(request)).await?;
-        let entries = read.map_err(|status| answered(&self.at, status))?.into_inner().entries;
-        entries.into_iter().map(record).collect()
-    }
-}
-
-impl Source for RemoteLog {
-    fn owner(&self) -> &Owner {
-        &self.owner
-    }
-    fn end(&self) -> u64 {
-        self.end
-    }
-    async fn read(&self, first: u64, max_bytes: usize) -> Result<Vec<Record>, Error> {
-        let request =
-            EntriesRequest { shard: self.shard.into(), first, max_bytes: max_bytes as u64 };
-        self.ask(request).await.map_err(|error| Error::Source(error.into()))
-    }
-}
-
-fn record(Entry { index, term, leader, kind, payload }: Entry) -> Result<Record> {
-    let kind = match Kind::try_from(kind)? {
-        Kind::Blank => RecordKind::Blank,
-        Kind::Command => RecordKind::Command,
-        Kind::Membership => RecordKind::Membership,
-    };
-    Ok(Record { index, term, leader, kind, payload })
 }

@@ -10,7 +10,9 @@ use anabranch_server::config::Config;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::identity::LOCK_FILE;
 use anabranch_server::keys::{FILE, KeyError, Keys, Lacking, Master};
+use anabranch_server::shard::snapshot::commands_in;
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 
 use super::Exit;
 use super::print::clean;
@@ -128,6 +130,11 @@ pub(super) struct Needed(Lacking);
 impl Needed {
     pub(super) fn note(&self, records: &[Record]) {
         records.iter().filter_map(command_in).for_each(|command| self.0.note(&command, None));
+    }
+
+    pub(super) fn note_snapshot(&self, chunk: Bytes) -> Result<()> {
+        commands_in(chunk)?.iter().for_each(|command| self.0.note(command, None));
+        Ok(())
     }
 
     /// Lists their subjects, with commas between them.

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_backup::{Manifest, Owner, Place, check_continues, newest_stamp};
+use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, newest_stamp};
 use anabranch_core::{NodeId, RegionName, Stamp};
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::env::OsSeeds;
 use anabranch_server::node::{Restore, RestoreError, Scope};
 use anabranch_server::utc::utc;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::TryStreamExt;
 
 use super::backup::{RemoteLog, content, of_shard, saved_keys};
@@ -56,10 +56,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     let node = config.node();
     let region = config.region().clone();
     let owner = Owner { cluster: config.cluster().to_owned(), region: region.clone() };
+    let until_ms = args.until_ms.unwrap_or(u64::MAX);
     let mut backups = Vec::new();
     for shard in 0..config.shards() {
         let place = Place::open(&of_shard(&args.place, shard))?;
-        let manifest = place.manifest().await?;
+        let manifest = place.manifest_at(until_ms).await.map_err(with_times)?;
         manifest.check_owner(&owner)?;
         if args.scope == Scope::Node {
             check_may_join(&args.config, node, shard, &manifest).await?;
@@ -68,7 +69,6 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
 
     let mut restore = Restore::begin(config, args.scope, Arc::new(OsSeeds)).await?;
-    let until_ms = args.until_ms.unwrap_or(u64::MAX);
     let mut newest = Stamp::ZERO;
     let mut left_out = None;
     let needed = Needed::default();
@@ -105,6 +105,13 @@ pub async fn run(args: Args) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+/// Adds the nearest times that can be restored to the refusal of another one.
+fn with_times(error: Error) -> anyhow::Error {
+    let Error::Purged { previous, next } = error else { return error.into() };
+    let times: Vec<_> = previous.iter().chain([&next]).map(|it| utc(it.unix_ms())).collect();
+    anyhow!("{error}, because the region had purged its log; try {}", times.join(" or "))
+}
+
 /// Tells the operator how to go on with a finished data folder.
 pub(super) fn next_step(scope: Scope, node: NodeId, region: &RegionName) -> String {
     match scope {
@@ -132,7 +139,7 @@ async fn check_may_join(
     Ok(check_continues(&RemoteLog::open(&region, shard, None).await?, manifest).await?)
 }
 
-/// Writes all entries before the first one with an event after `until_ms`. Raises `newest` to the stamp of the newest
+/// Writes the snapshot, and all entries before the first one with an event after `until_ms`. Raises `newest` to the stamp of the newest
 /// event. Returns the stamp of the first entry that is left out.
 async fn fill(
     restore: &mut Restore,
@@ -142,7 +149,18 @@ async fn fill(
     newest: &mut Stamp,
     needed: &Needed,
 ) -> Result<Option<Stamp>> {
-    let mut chunks = place.read(&manifest.chunks);
+    let (snapshot, entries) = manifest.parts(0);
+    if let Some(stamp) = manifest.begins_at() {
+        let mut filling = restore.begin_snapshot()?;
+        let mut chunks = place.read_files(snapshot);
+        while let Some(chunk) = chunks.try_next().await? {
+            needed.note_snapshot(chunk.clone())?;
+            filling.push(chunk)?;
+        }
+        restore.end_snapshot(filling).await?;
+        *newest = stamp.max(*newest);
+    }
+    let mut chunks = place.read(entries);
     while let Some(mut records) = chunks.try_next().await? {
         for (nth, record) in records.iter().enumerate() {
             let Some(stamp) = newest_stamp(record) else { continue };

@@ -1,6 +1,7 @@
 //! Drills of docs/backup.md: back up, destroy, restore, and compare.
 
 mod keys;
+mod purged;
 
 use std::fs;
 use std::path::Path;

@@ -1,0 +1,119 @@
+//! Reads the log of a running node, at its Raft port.
+
+use std::time::Duration;
+
+use anabranch_backup::{Error, Offered, Owner, Source};
+use anabranch_core::{Incarnation, Stamp};
+use anabranch_log::{Record, RecordKind};
+use anabranch_proto::internal::backup_client::BackupClient;
+use anabranch_proto::internal::entry::Kind;
+use anabranch_proto::internal::{
+    BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest, Entry,
+};
+use anyhow::{Context, Result};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::timeout;
+use tonic::transport::Channel;
+
+use crate::commands::connect::answered;
+use crate::commands::members::Region;
+
+/// Time that a node has for one answer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(120);
+/// Largest answer of a node. It has room for the largest entry.
+const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Log of a running node.
+pub struct RemoteLog {
+    at: String,
+    pub shard: u16,
+    client: BackupClient<Channel>,
+    owner: Owner,
+    life: Incarnation,
+    first: u64,
+    end: u64,
+}
+
+impl RemoteLog {
+    /// Connects to the leader of the shard, unless a node is named.
+    pub async fn open(region: &Region, shard: u16, node: Option<u64>) -> Result<Self> {
+        let at = match node {
+            Some(id) => region.address_of(id)?,
+            None => region.leader(shard).await?.0,
+        };
+        let channel = region.channel(&at, ANSWER_WITHIN).await?;
+        let mut client = BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let begun =
+            client.begin(BeginRequest { shard: shard.into(), confirmed: node.is_none() }).await;
+        let BeginResponse { cluster, region, end, unconfirmed, purged, incarnation, .. } =
+            begun.map_err(|status| answered(&at, status))?.into_inner();
+        if node.is_some() && unconfirmed > 0 {
+            eprintln!(
+                "warning: the backup leaves out {unconfirmed} entries of shard {shard} that the node does not know to \
+                 be committed. They may hold acknowledged events; `anabranch recover` keeps them \
+                 (docs/runbooks/lost-majority.md)"
+            );
+        }
+        let owner = Owner { cluster, region: region.parse()? };
+        // A node of release 0.2.0 does not tell it, and never purges.
+        let life = Incarnation(incarnation[..].try_into().map_or(0, u128::from_be_bytes));
+        Ok(Self { at, shard, client, owner, life, first: purged + 1, end })
+    }
+
+    async fn ask(&self, request: EntriesRequest) -> Result<Vec<Record>> {
+        // The time limit of the channel ends when an answer begins. A node can also hang after that.
+        let read = timeout(ANSWER_WITHIN, self.client.clone().read(request)).await?;
+        let entries = read.map_err(|status| answered(&self.at, status))?.into_inner().entries;
+        entries.into_iter().map(record).collect()
+    }
+
+    async fn ask_for_snapshot(&self) -> Result<Offered> {
+        let request = CopySnapshotRequest { shard: self.shard.into() };
+        let begun = self.client.clone().copy_snapshot(request).await;
+        let answers = begun.map_err(|status| answered(&self.at, status))?.into_inner();
+        let mut answers =
+            stream::try_unfold((answers, self.at.clone()), |(mut answers, at)| async {
+                let next = timeout(ANSWER_WITHIN, answers.message()).await?;
+                let next = next.map_err(|status| answered(&at, status))?;
+                anyhow::Ok(next.map(|answer| (answer, (answers, at))))
+            })
+            .boxed();
+        let CopySnapshotResponse { entry, newest, chunk } =
+            answers.try_next().await?.context("the node sent an empty snapshot")?;
+        let chunks = stream::iter([Ok(chunk)]).chain(answers.map_ok(|answer| answer.chunk));
+        let chunks = chunks.map_err(|error| Error::Source(error.into())).boxed();
+        Ok(Offered { entry, newest: Stamp(newest), chunks })
+    }
+}
+
+impl Source for RemoteLog {
+    fn owner(&self) -> &Owner {
+        &self.owner
+    }
+    fn life(&self) -> Incarnation {
+        self.life
+    }
+    fn first(&self) -> u64 {
+        self.first
+    }
+    async fn snapshot(&self) -> Result<Offered, Error> {
+        self.ask_for_snapshot().await.map_err(|error| Error::Source(error.into()))
+    }
+    fn end(&self) -> u64 {
+        self.end
+    }
+    async fn read(&self, first: u64, max_bytes: usize) -> Result<Vec<Record>, Error> {
+        let request =
+            EntriesRequest { shard: self.shard.into(), first, max_bytes: max_bytes as u64 };
+        self.ask(request).await.map_err(|error| Error::Source(error.into()))
+    }
+}
+
+fn record(Entry { index, term, leader, kind, payload }: Entry) -> Result<Record> {
+    let kind = match Kind::try_from(kind)? {
+        Kind::Blank => RecordKind::Blank,
+        Kind::Command => RecordKind::Command,
+        Kind::Membership => RecordKind::Membership,
+    };
+    Ok(Record { index, term, leader, kind, payload })
+}
