@@ -38,6 +38,7 @@ pub async fn expired(
 ) -> anyhow::Result<Figures> {
     launch.common.log.segment_size = Size(1 << 20);
     launch.common.log.compact_every = Span::millis(500);
+    launch.common.log.purge_after = Span::millis(1_000);
     let mut store = Store::start(args, launch).await?;
     let rule = Rule::new(None, Some(1_000))?;
     store.client.set_retention(Scope::Category("order".into()), rule).await?;
@@ -73,6 +74,7 @@ async fn expire(
         ("disk, B an event", bytes("")?),
         ("of it in sealed segments", store.sealed()?.iter().sum::<u64>() as f64),
         ("of it in the index", bytes("shard-0/index")?),
+        ("of it in stream heads", bytes("shard-0/heads")?),
         ("memory after a start, B an event", store.memory()?),
     ]))
 }

@@ -32,6 +32,7 @@ pub async fn measure(
 ) -> anyhow::Result<Figures> {
     launch.common.log.segment_size = Size(1 << 20);
     launch.common.log.compact_every = Span::millis(1_000);
+    launch.common.log.purge_after = args.max_age;
     let mut store = Store::start(args, launch).await?;
     let rule = Rule::new(None, Some(args.max_age.0.as_millis() as u64))?;
     store.client.set_retention(Scope::Category("brief".into()), rule).await?;
