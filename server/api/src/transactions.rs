@@ -6,7 +6,6 @@ use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Dot, SessionToken, prepared};
 use anabranch_engine::gateway::{Decision, Failed, Pass, Prepare, wire};
 use anabranch_engine::shard::Shard;
-use anabranch_log::index::Direction;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
 use anabranch_proto::{Message, v1};
@@ -119,9 +118,8 @@ fn in_doubt(
         let last = shard
             .state()
             .store()
-            .read_applied(&stream.name, stream.events - 1, Direction::Forward, 1, 1)
-            .map_err(|error| of_read(error.into()))?
-            .pop();
+            .read_revision(&stream.name, stream.events - 1)
+            .map_err(|error| of_read(error.into()))?;
         if let Some(prepare) = last
             && pass.sees_transaction(shard, name, &prepare).map_err(refusal_status)?
         {

@@ -11,7 +11,7 @@ use anabranch_engine::shard::ShardState;
 use anabranch_proto::convert::{Place, recorded_event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::delivery::Stored;
-use anabranch_views::read::groups::{AtHand, visit};
+use anabranch_views::read::groups::{AtHand, purged, visit};
 use bytes::BytesMut;
 use tonic::Status;
 
@@ -61,7 +61,9 @@ impl Filling {
             copies.extend_from_slice(bytes);
             copies.split().freeze()
         };
+        let mut missing = Vec::from_iter(receipts.iter().map(Some));
         let visited = visit(state.store(), at_hand, dots(receipts), |nth, source, event| {
+            missing[nth] = None;
             let bundle = source.bundle();
             let payload =
                 if settings.has(event.stream) { leased(state, pass, bundle, event)? } else { None };
@@ -83,6 +85,11 @@ impl Filling {
             Ok(())
         });
         visited.map_err(not_read)?;
+        let missing = missing.into_iter().flatten();
+        let gone = purged(state.store(), missing.clone().map(|receipt| receipt.dot.clone()));
+        let gone = gone.map_err(|error| not_read(error.into()))?;
+        let gone = missing.filter(|receipt| gone.contains(&receipt.dot));
+        deleted.extend(gone.map(|receipt| (receipt.clone(), Outcome::Done)));
         Ok((deliveries, deleted))
     }
 }

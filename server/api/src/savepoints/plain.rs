@@ -1,6 +1,6 @@
 //! Savepoints that do not say which events they were taken for. Everything here may wait for the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::groups::{self, Record, Retrace};
 use anabranch_core::region::Region;
@@ -14,6 +14,13 @@ use super::saved::Selection;
 
 const PAGE_EVENTS: usize = 256;
 const PAGE_BYTES: usize = 1024 * 1024;
+
+/// Group that has been at a place.
+struct Visitor {
+    selection: Selection,
+    /// False if it only may have been there: the settlements that would tell are purged.
+    is_certain: bool,
+}
 
 /// Returns true if a start at `cut` would drop events that the group wants, and that may never have been handled.
 ///
@@ -29,12 +36,15 @@ pub(super) fn may_pass_over(
         return Ok(false);
     }
     let visitors = visitors(state, cut, saved, &wanted.group)?;
-    for visitor in &visitors {
-        if !visitor.passes_over(state, cut, wanted)? {
+    let mut passes_over = false;
+    for Visitor { selection, is_certain } in &visitors {
+        if selection.passes_over(state, cut, wanted)? {
+            passes_over = true;
+        } else if *is_certain {
             return Ok(false);
         }
     }
-    Ok(!visitors.is_empty() || state.region(|region| region.groups().named(&wanted.group).is_ok()))
+    Ok(passes_over || state.region(|region| region.groups().named(&wanted.group).is_ok()))
 }
 
 /// Returns the groups that had been at `cut` by the time `saved`, also deleted ones. The group `own` may have come later.
@@ -43,20 +53,24 @@ fn visitors(
     cut: &Context,
     saved: Stamp,
     own: &str,
-) -> Result<Vec<Selection>, StoreError> {
+) -> Result<Vec<Visitor>, StoreError> {
     let listing = state.region(Region::listing);
     let streams = Vec::from_iter(listing.within(&groups::stream_of("")));
     let mut all = BTreeMap::<_, (Selection, Retrace<'_>)>::new();
+    let mut uncertain = BTreeSet::new();
     // The stream with the starts of a group is listed before those with its settlements.
     for (stream, _) in &streams {
         let Some(name) = groups::name_in(stream) else { continue };
         let mut next = 0;
+        let mut has_holes = false;
         let end = state.region(|region| revisions(region, stream));
         while next < end && !all.get(name).is_some_and(|(_, place)| place.is_found()) {
             let store = state.store();
             let page =
                 store.read_applied(stream, next, Direction::Forward, PAGE_EVENTS, PAGE_BYTES)?;
-            next += page.len() as u64;
+            let after = page.last().map_or(end, |last| last.revision + 1);
+            has_holes |= after - next > page.len() as u64;
+            next = after;
             for one in page.iter().filter(|one| name == own || one.stamp() <= saved) {
                 let Ok(record) = Record::read(&one.event.kind, &one.event.payload) else {
                     continue;
@@ -75,6 +89,17 @@ fn visitors(
                 }
             }
         }
+        if let Some((_, place)) = all.get_mut(name)
+            && has_holes
+            && !place.is_found()
+        {
+            let horizon = state.horizon();
+            place.take_purged(&horizon);
+            uncertain.extend(horizon.covers(cut).then_some(name));
+        }
     }
-    Ok(all.into_values().filter(|(_, place)| place.is_found()).map(|(group, _)| group).collect())
+    let found = all.into_iter().filter(|(_, (_, place))| place.is_found());
+    let visitor =
+        |(name, (selection, _))| Visitor { selection, is_certain: !uncertain.contains(name) };
+    Ok(found.map(visitor).collect())
 }

@@ -12,10 +12,8 @@ use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
-use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request};
-use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
-use anabranch_views::read::groups::by_dots;
+use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
+use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 
@@ -98,6 +96,7 @@ impl Gateway {
     ///
     /// # Errors
     /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
+    /// [`AppendError::Forgotten`] if the transaction is purged.
     pub async fn decide(
         &self,
         shard: &Shard,
@@ -107,10 +106,8 @@ impl Gateway {
         mut seen: Context,
     ) -> Result<Context, Failed> {
         let state = Arc::clone(shard.state());
-        let found = call.pass.account.append_work(move |_| find(&state, ticket)).await;
-        let found = found.map_err(unreadable)?;
         let (prepare, before) =
-            found.ok_or_else(|| Invalid::new("ticket", "names no transaction", 0, 0))?;
+            call.pass.account.append_work(move |_| find(&state, ticket)).await?;
         // Operators clear up after writers that are gone.
         let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
             || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
@@ -241,19 +238,29 @@ pub(super) fn is_commit(events: &[Event]) -> bool {
 fn find(
     state: &ShardState,
     ticket: Dot,
-) -> Result<Option<(PlacedEvent, Option<PlacedEvent>)>, StoreError> {
-    let found = by_dots(state.store(), vec![ticket], |one| one)?.into_values().next();
-    let Some(prepare) = found.filter(|one| {
-        *one.event.kind == *PREPARED && one.event.stream.starts_with(prepared::PREFIX)
-    }) else {
-        return Ok(None);
-    };
+) -> Result<(PlacedEvent, Option<PlacedEvent>), AppendError> {
+    let store = state.store();
+    // Callers take a refused ticket for the opposite decision, so a purged one gets another error.
+    let forgotten = |stamp: Stamp| AppendError::Forgotten { until_unix_ms: stamp.unix_ms() };
+    let slice = store.read_origin(&ticket.origin, ticket.seq, 1).map_err(unreadable)?.pop();
+    let slice = slice.filter(|slice| slice.seqs().contains(&ticket.seq));
+    if let Some(gap) = slice.as_ref().map(BundleSlice::bundle).filter(|one| one.is_gap()) {
+        return Err(forgotten(gap.stamp()));
+    }
+    let prepare = slice.and_then(|slice| {
+        let mut events = slice.bundle().look().into_iter().flat_map(|request| request.events);
+        let event = events.find(|event| event.seq == ticket.seq)?;
+        let is_prepare = event.kind == PREPARED && event.stream.starts_with(prepared::PREFIX);
+        is_prepare.then(|| slice.source.keep(&event))
+    });
+    let unknown = || Refusal::from(Invalid::new("ticket", "names no transaction", 0, 0));
+    let prepare = prepare.ok_or_else(unknown)?;
     let stream = &prepare.event.stream;
     let next = prepare.revision + 1;
-    let decision = if next < state.region(|region| revisions(region, stream)) {
-        state.store().read_applied(stream, next, Direction::Forward, 1, 1)?.pop()
-    } else {
-        None
-    };
-    Ok(Some((prepare, decision)))
+    if next >= state.region(|region| revisions(region, stream)) {
+        return Ok((prepare, None));
+    }
+    let decision = store.read_revision(stream, next).map_err(unreadable)?;
+    let decision = decision.ok_or_else(|| forgotten(prepare.stamp()))?;
+    Ok((prepare, Some(decision)))
 }

@@ -4,7 +4,6 @@
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::{Refusal, RegionName, groups, prepared};
-use anabranch_log::index::Direction;
 use anabranch_log::store::PlacedEvent;
 
 use super::{events_of, unreadable};
@@ -59,10 +58,8 @@ pub(super) async fn stream_for(
     }
     let store = shard.state().store().clone();
     let stream = shared.clone();
-    let last = pass
-        .account
-        .append_work(move |_| store.read_applied(&stream, events - 1, Direction::Forward, 1, 1));
-    match last.await.map_err(unreadable)?.pop() {
+    let last = pass.account.append_work(move |_| store.read_revision(&stream, events - 1));
+    match last.await.map_err(unreadable)? {
         Some(prepare) if may_commit(pass, shard, &prepare)? => Ok(shared),
         _ => Ok(own),
     }
