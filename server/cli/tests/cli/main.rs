@@ -26,6 +26,7 @@ mod newcomer;
 mod page;
 mod parked;
 mod pressure;
+mod purging;
 mod region;
 mod routing;
 mod rules;

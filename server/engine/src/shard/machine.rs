@@ -26,7 +26,7 @@ use super::adopt::Adoption;
 use super::order::{decode_marks, encode_marks};
 use super::state::ShardState;
 use super::{ShardConfig, ShardParts};
-pub(super) use bases::{forget_derived, renew_states};
+pub(super) use bases::{Pinned, forget_derived, renew_states};
 use heads::Heads;
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
@@ -187,7 +187,8 @@ impl Checkpointer {
             heads: Arc::new(Heads::new(Arc::clone(&state), head_files)),
             state,
             config: config.clone(),
-            parts: parts.clone(),
+            // Gossip keeps Raft, which keeps this. With gossip in here, a stopped node would never free its socket.
+            parts: ShardParts { gossip: tokio::sync::watch::channel(None).1, ..parts.clone() },
             log: log.clone(),
             upkeep: Mutex::default(),
             begins_at: AtomicU64::new(resume.as_ref().map_or(0, |at| at.index)),

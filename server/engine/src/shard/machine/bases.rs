@@ -73,16 +73,8 @@ impl Checkpointer {
         Some((Pinned { entry: base.entry, pin }, Base { horizon, ..base }.encode_pinned(pin)))
     }
 
-    /// Lets `switch` put a base of this node in force. Then drops the checkpoints that it replaces.
-    pub(in crate::shard) fn rebase<T, E>(
-        &self,
-        base: Pinned,
-        horizon: &Context,
-        switch: impl FnOnce() -> Result<T, E>,
-    ) -> Result<T, E> {
-        let _saving = self.heads.saving.lock();
-        self.state.raise_horizon(horizon);
-        let switched = switch()?;
+    /// Notes that a base is in force, and drops the checkpoints that it replaces. The caller holds `heads.saving`.
+    pub(in crate::shard) fn based(&self, base: Pinned) {
         self.heads.files.based(base.pin);
         self.begins_at.store(base.entry, Ordering::Relaxed);
         if self.entry.load(Ordering::Relaxed) <= base.entry {
@@ -91,7 +83,6 @@ impl Checkpointer {
                 tracing::warn!(%error, "could not remove old checkpoints; they are not used");
             }
         }
-        Ok(switched)
     }
 
     /// Replaces the applied state. `switch` gets the base, and must put it in force in the store. It must not look at

@@ -25,7 +25,7 @@ pub(in crate::shard) struct Heads {
     state: Arc<ShardState>,
     pub(super) files: Arc<HeadFiles>,
     /// Held from taking a copy of the state until it is on disk. So files and checkpoints follow each other in order.
-    pub(super) saving: Mutex<()>,
+    pub(in crate::shard) saving: Mutex<()>,
     is_spilling: AtomicBool,
     /// Number of full tables when the last file could not be written. The next try waits for one more.
     unwritten: AtomicUsize,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Context;
-use anabranch_log::store::{SnapshotWriter, StoreError};
+use anabranch_log::store::{PreparedSnapshot, StoreError};
 use anabranch_raft::RaftGroup;
 use anabranch_views::conflicts::{ConflictError, Conflicts};
 use anabranch_views::read::cut_within;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::shard::ShardState;
-use crate::shard::machine::Checkpointer;
+use crate::shard::machine::{Checkpointer, Pinned};
 use crate::shard::rest::Rest;
 use copy::Copying;
 use ripe::{Known, Ripening, may_purge};
@@ -48,9 +48,11 @@ enum Skipped {
     Store(#[from] StoreError),
 }
 
-/// Survivors that wait for the switch.
+/// A snapshot that waits for the switch.
 struct Copied {
-    writer: SnapshotWriter,
+    snapshot: PreparedSnapshot,
+    base: Pinned,
+    kept_bytes: u64,
     plan: Plan,
     horizon: Context,
     dropped: u64,
@@ -135,9 +137,7 @@ impl Purging {
         {
             self.progress.copied = Some(self.copy(known, plan).await?);
         }
-        let is_read = state.store().scans() > 0 || self.raft.is_sending_snapshot();
-        let is_due = |copied: &mut Copied| !is_read || copied.at.elapsed() >= READERS_WITHIN;
-        match self.progress.copied.take_if(is_due).filter(|_| state.region(may_purge)) {
+        match self.progress.copied.take().filter(|_| state.region(may_purge)) {
             Some(copied) => self.switch(copied).await,
             None => Ok(()),
         }
@@ -180,11 +180,11 @@ impl Purging {
             _ = self.stop.wait_for(|stop| *stop) => return Err(Skipped::Interrupted),
             needed = self.conflicts.needed(&horizon, deleted, Instant::now() + CATCH_UP_WITHIN) => needed?,
         };
-        let end = plan.first_live;
+        let first_live = plan.first_live;
         let below = horizon.clone();
         let mut copying = self
             .step(move |machine| {
-                Ok(Copying::begin(machine.state.store(), end, garbage, below, needed)?)
+                Ok(Copying::begin(machine.state.store(), first_live, garbage, below, needed)?)
             })
             .await?;
         while !copying.is_done() {
@@ -198,15 +198,9 @@ impl Purging {
                 .await?;
         }
         let (writer, dropped) = self.step(move |_| Ok(copying.finish()?)).await?;
-        Ok(Copied { writer, plan, horizon, dropped, at: Instant::now() })
-    }
-
-    async fn switch(&mut self, copied: Copied) -> Result<(), Skipped> {
-        let Copied { writer, plan, horizon, dropped, .. } = copied;
-        let first_live = plan.first_live;
         let kept_bytes = writer.bytes();
         let below = horizon.clone();
-        let (base, prepared) = self
+        let (base, snapshot) = self
             .work(move |machine| {
                 let (base, bytes) = machine.make_base(below, first_live).ok_or(Skipped::Base)?;
                 Ok((base, writer.finish_purge(first_live, &[bytes])?))
@@ -220,12 +214,35 @@ impl Purging {
             }
             self.pause(DURABLE_LOOK).await?;
         }
-        self.work(move |machine| Ok(machine.rebase(base, &horizon, || prepared.commit())?)).await?;
+        Ok(Copied { snapshot, base, kept_bytes, plan, horizon, dropped, at: Instant::now() })
+    }
+
+    async fn switch(&mut self, copied: Copied) -> Result<(), Skipped> {
+        let Copied { kept_bytes, dropped, plan: Plan { first_live, passed_bytes, .. }, .. } =
+            copied;
+        let is_patient = copied.at.elapsed() < READERS_WITHIN;
+        let is_sending = self.raft.is_sending_snapshot();
+        self.progress.copied = self
+            .work(move |machine| {
+                // No reader of a snapshot begins under this lock.
+                let _saving = machine.heads.saving.lock();
+                if is_patient && (is_sending || machine.state.store().scans() > 0) {
+                    return Ok(Some(copied));
+                }
+                machine.state.raise_horizon(&copied.horizon);
+                copied.snapshot.commit()?;
+                machine.based(copied.base);
+                Ok(None)
+            })
+            .await?;
+        if self.progress.copied.is_some() {
+            return Ok(());
+        }
         self.raft.purge();
         self.machine.state.tally().purges.fetch_add(1, Ordering::Relaxed);
         tracing::info!(first_live, events = dropped, kept_bytes, "purged the log");
         self.progress.survey.purged(first_live);
-        if kept_bytes > plan.passed_bytes / 4 * 3 {
+        if kept_bytes > passed_bytes / 4 * 3 {
             self.progress.backoff.lengthen();
         } else {
             self.progress.backoff = Backoff::default();
