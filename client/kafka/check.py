@@ -20,6 +20,7 @@ import logins
 import lost
 import offsets
 import producers
+import purges
 import quotas
 import records
 import restores
@@ -29,7 +30,8 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [fences, epochs, lost, restores, logins, quotas, groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [fences, epochs, lost, restores, purges, logins, quotas]
+MODULES += [groups, offsets, producers, tours, kinds, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)
