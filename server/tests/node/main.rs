@@ -8,6 +8,8 @@ mod race;
 mod recorded;
 mod routes;
 mod shards;
+mod snapshots;
+mod spent;
 
 use std::io;
 use std::path::Path;

@@ -21,11 +21,11 @@ fn client(region: &str, nodes: &[Member]) -> Client {
     Client::builder().region(region, addresses).timeout(SOON).build().unwrap()
 }
 
-fn shard(node: &Node) -> Shard {
+pub fn shard(node: &Node) -> Shard {
     node.shards()[&ShardId(0)].clone()
 }
 
-fn voters(nodes: &[Member], without: Option<u64>) -> BTreeMap<u64, raft::Node> {
+pub fn voters(nodes: &[Member], without: Option<u64>) -> BTreeMap<u64, raft::Node> {
     let stays = nodes.iter().filter(|node| Some(node.id) != without);
     let voter = |node: &Member| {
         let raft_address = node.raft.clone();
