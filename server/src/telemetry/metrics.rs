@@ -103,7 +103,7 @@ impl Page {
         self.gauge("global_order_waits_for", "1 if the global order waits for region `to`; otherwise 0", to.into_iter().map(|(to, waits)| ([("to", to)], u64::from(waits))))
     }
     pub(super) fn conflicts(&mut self, found: u64) {
-        self.counter("conflicts", "Conflicts in the region's log. All nodes of a region find the same ones", [([], found)])
+        self.counter("conflicts", "Conflicts in the region's log. Purged ones no longer count after a restart", [([], found)])
     }
     pub(super) fn concurrent_pairs(&mut self, found: u64) {
         self.counter("concurrent_pairs", "Pairs of concurrent events in these conflicts", [([], found)])
