@@ -9,6 +9,7 @@ mod identity;
 mod links;
 mod originals;
 mod own;
+mod purged;
 mod repeats;
 mod replay;
 mod send;
@@ -90,6 +91,9 @@ pub struct Args {
     /// Take lines without time and id for the equal events that another file has brought
     #[arg(long, conflicts_with = "from")]
     skip_equal: bool,
+    /// Decide about lines that may be events which were deleted and purged here
+    #[arg(long, value_name = "CHOICE", conflicts_with = "from")]
+    purged: Option<purged::Choice>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -211,11 +215,18 @@ pub async fn run(args: Args) -> Result<Exit> {
     links.locate(&client, &file).await?;
     let status = client.status().await?;
     let shards = shard_count(status.shards);
-    let mut sender = Sender::new(client.clone(), shards, producer_id(&fingerprint, &args));
+    let remarks = Remarks::default();
     let events = status.position * u64::from(shards);
     earlier.note_originals(&file, &status.frontier.unwrap_or_default().try_into()?)?;
-    earlier.locate(&client, events, &file, &sender.remarks).await?;
-    foresee::check(&args, &client, &file, &earlier, &sender.remarks).await?;
+    earlier.locate(&client, events, &file, &remarks).await?;
+    earlier.purged_lines = purged::lines(&args, &file, &earlier)?;
+    remarks.count(
+        earlier.purged_lines.len() as u64,
+        "lines count as events that were deleted and purged",
+    );
+    foresee::check(&args, &client, &file, &earlier, &remarks).await?;
+    let producer = producer_id(&fingerprint, &args, &earlier.purged_lines);
+    let mut sender = Sender::new(client.clone(), shards, producer);
     let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
     sender.tally.print(args.json);
     match imported {
@@ -294,8 +305,8 @@ async fn append_events(
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
         earlier.recall(&mut step);
-        let is_original = earlier.is_original(&step.entry);
-        let may_differ = !is_original && (own::carry(&mut step.entry) || step.is_concurrent);
+        let is_left_out = earlier.is_left_out(&step.entry);
+        let may_differ = !is_left_out && (own::carry(&mut step.entry) || step.is_concurrent);
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();
         if may_differ && has_aggregate && entry.source.is_some() && args.region.is_none() {
@@ -311,7 +322,7 @@ async fn append_events(
             | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
             Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
-            Fate::Appended if is_original => sender.tally.known += 1,
+            Fate::Appended if is_left_out => sender.tally.known += 1,
             Fate::Appended if step.is_retry => retries += 1,
             Fate::Appended => {
                 conflicts += u64::from(step.is_concurrent);
@@ -351,13 +362,16 @@ fn fingerprint(input: &Input) -> Result<blake3::Hash> {
     }
 }
 
-fn producer_id(file: &blake3::Hash, args: &Args) -> ProducerId {
+fn producer_id(file: &blake3::Hash, args: &Args, left_out: &BTreeSet<u64>) -> ProducerId {
     // The number rises when a release makes other batches of the same file.
     let mut hasher = blake3::Hasher::new_derive_key("anabranch import producer 2");
     hasher.update(file.as_bytes()).update(&args.batch.to_le_bytes());
     hasher.update(&args.from_line.to_le_bytes());
     if let Some(region) = &args.region {
         hasher.update(region.as_bytes());
+    }
+    for line in left_out {
+        hasher.update(&line.to_le_bytes());
     }
     ProducerId(half(&hasher.finalize()))
 }
@@ -403,7 +417,7 @@ mod tests {
 
         let producer = |flags: &[&str]| {
             let args = [&["import", "file"], flags].concat();
-            producer_id(&file, &Command::parse_from(args).args)
+            producer_id(&file, &Command::parse_from(args).args, &BTreeSet::new())
         };
         assert_eq!(producer(&[]), producer(&["--json"]));
         for other in [["--batch", "501"], ["--region", "eu"], ["--from-line", "2"]] {

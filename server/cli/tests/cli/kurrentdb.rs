@@ -5,6 +5,7 @@ mod deletions;
 mod filters;
 mod imports;
 mod places;
+mod purged;
 mod restores;
 
 use std::process::Stdio;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use anabranch_client::{Client, EventId, Read, ReadError};
+use anabranch_client::{Client, EventId, Purged, Read, ReadError};
 use anabranch_core::Context;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::retention::TOMBSTONED;
@@ -45,6 +45,10 @@ pub struct Earlier {
     pub closed: HashSet<String>,
     /// True if the file lacks events without a time that were imported into its streams. So it has not just grown.
     pub has_other_file: bool,
+    /// Streams of the file that have lost events with their ids.
+    pub purged: BTreeMap<String, Purged>,
+    /// Lines that stand for such events.
+    pub purged_lines: BTreeSet<u64>,
     gone: Gone,
     originals: Originals,
 }
@@ -72,9 +76,11 @@ impl Earlier {
         Ok(())
     }
 
-    /// Returns true if a line was exported from an event that the region holds, or has deleted.
-    pub fn is_original(&self, entry: &Entry) -> bool {
-        self.originals.has(entry, entry.id.is_some_and(|id| self.gone.has(&entry.stream, id)))
+    /// Returns true if a line was exported from an event that the region holds or has deleted, or if its event is purged.
+    pub fn is_left_out(&self, entry: &Entry) -> bool {
+        let is_deleted = self.purged.contains_key(&entry.stream)
+            || entry.id.is_some_and(|id| self.gone.has(&entry.stream, id));
+        self.originals.has(entry, is_deleted) || self.purged_lines.contains(&entry.line)
     }
 
     /// Finds the lines that are stored. The region holds `events` events.
@@ -95,7 +101,7 @@ impl Earlier {
         }
         self.streams.retain(|_, stored| !stored.is_empty());
         // After the reads, so that an event which is deleted meanwhile is found by one of the two.
-        self.gone.read(client).await?;
+        self.purged = self.gone.read(client).await?;
         if !self.streams.is_empty() || !self.gone.is_empty() {
             self.match_ids(file)?;
         }

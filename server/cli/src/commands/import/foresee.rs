@@ -33,7 +33,7 @@ pub async fn check(
     let mut equal = 0;
     let mut has_new = false;
     while let Some(entry) = entries.next().transpose()? {
-        if !args.appends(&entry) || earlier.is_original(&entry) {
+        if !args.appends(&entry) || earlier.is_left_out(&entry) {
             continue;
         }
         let mut step = Step::alone(entry);

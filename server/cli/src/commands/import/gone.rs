@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use anabranch_client::{Client, EventId, ReadError};
+use anabranch_client::{Client, EventId, Purged, ReadError};
 use anyhow::Result;
 use tonic::Code;
 
@@ -41,15 +41,16 @@ impl Gone {
         }
     }
 
-    /// Adds the ids of deleted events. A node before 0.3.0 does not tell them.
-    pub async fn read(&mut self, client: &Client) -> Result<()> {
+    /// Adds the ids of deleted events. A node before 0.3.0 does not tell them. Returns the streams with purged events.
+    pub async fn read(&mut self, client: &Client) -> Result<BTreeMap<String, Purged>> {
         let streams = Vec::from_iter(self.0.keys().cloned());
-        match client.deleted_ids(&streams, &mut |stream, id| self.add(stream, id)).await {
-            Err(ReadError::Refused { code: Code::Unimplemented, .. }) => {}
-            read => read?,
-        }
+        let purged =
+            match client.deleted_ids(&streams, &mut |stream, id| self.add(stream, id)).await {
+                Err(ReadError::Refused { code: Code::Unimplemented, .. }) => BTreeMap::new(),
+                read => read?,
+            };
         self.0.retain(|_, ids| !ids.free.is_empty());
-        Ok(())
+        Ok(purged)
     }
 
     pub fn is_empty(&self) -> bool {

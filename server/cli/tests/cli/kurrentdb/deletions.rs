@@ -18,7 +18,12 @@ impl Kurrent {
     }
 
     /// Appends after a revision, or to no stream. Returns the new revision.
-    async fn append_after(&mut self, stream: &str, revision: Option<u64>, id: i64) -> Option<u64> {
+    pub(super) async fn append_after(
+        &mut self,
+        stream: &str,
+        revision: Option<u64>,
+        id: i64,
+    ) -> Option<u64> {
         let no_stream = revision.is_none().then_some(Empty {});
         let on =
             wire::Expectation { stream: named(stream), revision, no_stream, ..Default::default() };
