@@ -2,6 +2,8 @@
 //!
 //! A conflict is *spent* if all its events are deleted and below the horizon. It leaves the list with the purge. Every other
 //! conflict keeps all its events, so a search of the purged log finds it unchanged.
+//! The events that are concurrent with those stay too. So each of them had all purged events of its stream before it, and
+//! its revision in its own region can still be worked out. KurrentDB's links need that.
 //!
 //! A commit of a Kafka producer that is interrupted looks for the records that it has copied. Their stubs stay until it ends.
 
@@ -15,13 +17,14 @@ use anabranch_core::kafka::COMMIT_PREFIX;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::region::Region;
 use anabranch_core::retention::Deleted;
-use anabranch_core::{Bundle, Context, EventRef, Origin, ReadOrder, Seq, Stamp};
+use anabranch_core::{Bundle, Context, Dot, EventRef, Origin, ReadOrder, Seq, Stamp};
 use anabranch_log::derived::states::StateError;
-use anabranch_log::store::StoreError;
+use anabranch_log::store::{Store, StoreError};
 use tokio::time::Instant;
 
 use super::{ConflictError, Conflicts, LOOKED_AT_MAX, Side};
 use crate::read::View;
+use crate::read::groups::by_dots;
 
 /// Type of the event with which a commit of a Kafka producer begins.
 pub const COMMIT_BEGAN: &str = "CommitBegan";
@@ -31,6 +34,8 @@ pub const COMMIT_BEGAN: &str = "CommitBegan";
 pub struct Needed {
     /// Events in conflicts, for each order.
     rivals: Vec<Rivals>,
+    /// Events that all rivals in a stream hold.
+    before_rivals: BTreeMap<String, Context>,
     /// Beginning of the oldest commit that is under way.
     commit: Option<Stamp>,
     log_topics: BTreeSet<String>,
@@ -43,7 +48,8 @@ impl Needed {
             self.rivals.iter().any(|of| of.has(event.stream, bundle.origin(), event.seq));
         let may_be_copy = self.commit.is_some_and(|began| began <= bundle.stamp())
             && self.log_topics.contains(category(event.stream));
-        may_be_copy || is_rival
+        let before = self.before_rivals.get(event.stream);
+        may_be_copy || is_rival || before.is_some_and(|cut| event.seq > cut.seq(bundle.origin()))
     }
 }
 
@@ -91,6 +97,25 @@ impl Rivals {
         let range = || self.0.get(stream)?.get(origin)?.range(..=seq).next_back();
         range().is_some_and(|(_, last)| seq <= *last)
     }
+}
+
+/// Returns the events that all rivals hold, for each stream of users. Waits for the disk.
+fn before_rivals(
+    store: &Store,
+    rivals: &[Rivals],
+) -> Result<BTreeMap<String, Context>, StoreError> {
+    let mut cuts = BTreeMap::<String, Context>::new();
+    for (stream, origins) in
+        rivals.iter().flat_map(|of| &of.0).filter(|(stream, _)| !stream.starts_with('$'))
+    {
+        let firsts = origins.iter().filter_map(|(origin, ranges)| {
+            Some(Dot { origin: origin.clone(), seq: *ranges.keys().next()? })
+        });
+        for held in by_dots(store, firsts.collect(), |one| one.held())?.into_values() {
+            cuts.entry(stream.clone()).and_modify(|cut| *cut = cut.meet(&held)).or_insert(held);
+        }
+    }
+    Ok(cuts)
 }
 
 fn runs(conflict: &Conflict) -> impl Iterator<Item = &Run> {
@@ -147,7 +172,8 @@ impl<V: View> Conflicts<V> {
                 let homed = region.homes().categories().map(|(name, _)| name.to_owned());
                 homed.filter(|name| log_partitions(region, name).is_some()).collect()
             });
-            Ok(Needed { rivals, commit: oldest_commit(&*view)?, log_topics })
+            let before_rivals = before_rivals(view.store(), &rivals)?;
+            Ok(Needed { rivals, before_rivals, commit: oldest_commit(&*view)?, log_topics })
         })
         .await
     }

@@ -4,7 +4,42 @@ use anabranch_core::retention::{Record, Scope};
 
 use super::needed::is_spent;
 use super::*;
+use crate::read::groups::{by_dots, purged};
 use crate::read::testing::play;
+
+#[tokio::test]
+async fn the_rival_of_a_survivor_holds_all_purged_events_of_its_stream() {
+    let mut pairs = 0;
+    for seed in 0..8 {
+        let sites = world(seed, 80);
+        let site = &sites[0];
+        let events = known(site);
+        let cut = events[events.len() / 2].held.clone();
+        let cuts = vec![(Scope::Category("cart".into()), cut.clone())];
+        let deletion = Record::Deleted { not_before: Stamp::ZERO, cuts }.event();
+        site.append(2_000, vec![vec![deletion]]);
+        settle(&sites, 3_000);
+        let dots = events.iter().map(|one| one.dot.clone()).collect();
+        let all = by_dots(site.store(), dots, |one| one).unwrap();
+        let all = all.values().filter(|one| &*one.event.stream == "cart-1");
+        let (gone, left): (Vec<_>, Vec<_>) = all.partition(|one| cut.covers_dot(&one.dot()));
+
+        let mut running = Kept::new(site);
+        running.follow();
+        let horizon = site.final_cut();
+        let deleted = site.region(|region| region.retention().deleted().clone());
+        let needed = running.conflicts.needed(&horizon, deleted, soon()).await.unwrap();
+        site.purge_keeping(&horizon, |bundle, event| needed.keeps(bundle, event));
+        let purged = purged(site.store(), gone.iter().map(|one| one.dot())).unwrap();
+        for rival in gone {
+            if left.iter().any(|one| !one.held().covers_dot(&rival.dot())) {
+                assert!(purged.iter().all(|dot| rival.held().covers_dot(dot)), "seed {seed}");
+                pairs += purged.len();
+            }
+        }
+    }
+    assert!(pairs > 0);
+}
 
 #[tokio::test]
 async fn a_purge_removes_the_spent_conflicts_and_changes_no_other() {
