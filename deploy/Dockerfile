@@ -1,4 +1,4 @@
-# Image of Anabranch: the binary, its libraries and their licences, nothing else.
+# Image of Anabranch: the binary, its libraries, root certificates and their licences, nothing else.
 #
 #   docker build -f deploy/Dockerfile -t anabranch:dev .
 #
