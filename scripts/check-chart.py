@@ -21,6 +21,18 @@ GOOD = {
     "defaults": ({}, 8),
     "one of three regions": ({"regions": OTHERS}, 8),
     "no access control": ({"access": False}, 8),
+    "jobs and one outside service": (
+        {
+            "regions": OTHERS[:1],
+            "config": 'shards = 2\n[[regions]]\nname = "asia"\ngossip = ["asia-1.example.com:7103"]\n',
+            "backup": {"to": "s3://backups/eu", "keys": "/saved/eu", "verifySchedule": "@daily"},
+            "external": {"protocols": ["api", "console"], "type": "NodePort"},
+            "serviceAccount": {"create": True},
+            "initContainers": [{"name": "tools", "image": "tools"}],
+        },
+        12,
+    ),
+    "restore": ({"firstNode": 4, "restore": {"from": "/b", "as": "installation", "until": "2026-03-10"}}, 10),
     "everything": (
         {
             "region": "eu-west",
@@ -51,6 +63,16 @@ BAD = [
     ({"regions": [{"name": "us", "gossip": ["us-1.example.com"]}]}, "gossip"),
     ({"nodes": 0}, "nodes"),
     ({"node": 3}, "node"),
+    ({"config": "shards ="}, "not TOML"),
+    ({"config": 'data-dir = "/tmp"'}, "data-dir"),
+    ({"config": "[access]\nenabled = false"}, "access.enabled"),
+    ({"config": 'listen.http = "127.0.0.1:7106"'}, "listen.http"),
+    ({"external": {"protocols": ["http"]}}, "listen.http"),
+    ({"external": {"protocols": ["kafka"]}}, "external.host"),
+    ({"external": {"host": "eu.example.com"}}, "host"),
+    ({"backup": {"to": "/b", "keys": "/k", "keysNode": 4}}, "keysNode"),
+    ({"restore": {"from": "/b", "as": "region"}}, "firstNode"),
+    ({"firstNode": 4, "restore": {"from": "/b"}}, "restore.as"),
 ]
 
 
@@ -89,6 +111,9 @@ def check_objects(objects: list[dict]) -> None:
             # This one is set by Kubernetes.
             wanted = {name: value for name, value in wanted.items() if name != "apps.kubernetes.io/pod-index"}
             assert wanted.items() <= pods.items(), (item["metadata"]["name"], wanted)
+        if item["kind"] in ("Job", "CronJob"):
+            labels = item["spec"].get("jobTemplate", item)["spec"]["template"]["metadata"]["labels"]
+            assert not of_kind["StatefulSet"]["spec"]["selector"]["matchLabels"].items() <= labels.items(), labels
     if "ServiceMonitor" in of_kind:
         wanted = of_kind["ServiceMonitor"]["spec"]["selector"]["matchLabels"]
         found = [item for item in objects if item["kind"] == "Service" and wanted.items() <= item["metadata"]["labels"].items()]
@@ -123,6 +148,7 @@ def refuses(folder: str, values: dict, word: str) -> None:
     with Chart.load(folder) as chart:
         try:
             chart.validate_schema(values)
+            chart.render(values, name="eu")
         except HelmError as error:
             assert word in str(error), (values, error)
             return

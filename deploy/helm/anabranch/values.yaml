@@ -5,14 +5,15 @@ region: ""
 # Name of the whole installation; the same in every region.
 cluster: anabranch
 
-# All other regions, with the addresses (host:port) at which their nodes take gossip. Their names are fixed
-# when this region is born; addresses may change.
+# All other regions, with the addresses (host:port) at which their nodes take gossip.
 #   - name: us
 #     gossip: [us-1.example.com:7103, us-2.example.com:7103, us-3.example.com:7103]
 regions: []
 
 # Number of nodes. An odd number: the region writes while more than half of them run.
 nodes: 3
+# Id of the first node. Only a restore raises it.
+firstNode: 1
 # Set this to true before you add nodes to a region that exists; see docs/kubernetes.md.
 join: false
 # Set this to true if the region is added to an installation that exists; see docs/regions.md.
@@ -39,13 +40,75 @@ tls:
 access: true
 
 storage:
+  # To raise it later, follow docs/kubernetes.md.
   size: 50Gi
   # Empty: the default class of the cluster.
   className: ""
 
-# More keys of the configuration file, in TOML, for example "[log]\ncache-size = \"256MiB\"".
-# docs/configuration.md lists them.
+# Keys of the configuration file (docs/configuration.md), in TOML. They are merged with those of the chart.
+# Pods and services get a port for each key of [listen], such as http = "0.0.0.0:7106".
 config: ""
+
+# For the pods of nodes and of jobs, as Kubernetes defines them.
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
+initContainers: []
+
+serviceAccount:
+  create: false
+  # Empty: the name of the release with `create`, or else the default account.
+  name: ""
+  annotations: {}
+  mountToken: false
+
+# Services for clients outside the Kubernetes cluster.
+external:
+  # Any of api, http, kafka, global and console. The console has no TLS.
+  protocols: []
+  # LoadBalancer, NodePort, or ClusterIP behind a proxy of your own.
+  type: LoadBalancer
+  # Name that each node announces, such as api-eu-{node}.example.com. Each node then has its own service.
+  # Set it before the first start: a node keeps its address.
+  host: ""
+  # With `host`, {node} stands for the number of the node.
+  annotations: {}
+  # Networks that the load balancer lets in. Empty: all.
+  sourceRanges: []
+
+backup:
+  # s3://, gs://, az://, or a folder on a volume. Empty: no backups.
+  to: ""
+  # In UTC.
+  schedule: "*/15 * * * *"
+  # When to read and check the whole backup. Empty: never.
+  verifySchedule: ""
+  # Fail instead of beginning a new backup. Set it after the first run.
+  existing: false
+  # File on a volume, for the keys of subjects. Needed with a master key.
+  keys: ""
+  # Node whose keys are saved. 0: the first.
+  keysNode: 0
+  # Time that a run may take, in seconds.
+  within: 21600
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  # Added only to the jobs that back up, verify and restore.
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  podAnnotations: {}
+
+restore:
+  # Place of a backup. While it is set, no node runs, and a job fills the volume of `firstNode`.
+  from: ""
+  # What was lost: region or installation.
+  as: ""
+  # Time to go back to, such as "2026-03-10T14:30:00Z".
+  until: ""
+  # File with the keys of subjects.
+  keys: ""
 
 resources:
   requests: {cpu: "1", memory: 1Gi}
@@ -78,6 +141,7 @@ monitoring:
   labels: {}
 
 podAnnotations: {}
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

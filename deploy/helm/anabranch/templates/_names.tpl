@@ -4,7 +4,7 @@
 
 {{- define "anabranch.selector" -}}
 app.kubernetes.io/name: anabranch
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end -}}
 
 {{- define "anabranch.labels" -}}
@@ -18,4 +18,15 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- define "anabranch.host" -}}
 {{- $release := .release -}}
 {{ $release.Name }}-{{ .node }}.{{ $release.Name }}-nodes.{{ $release.Namespace }}.svc
+{{- end -}}
+
+{{- /* `helm upgrade --reuse-values` brings no new defaults. So every value that 0.2.0 lacks may be missing. */ -}}
+{{- define "anabranch.first" -}}
+{{- .Values.firstNode | default 1 | int -}}
+{{- end -}}
+
+{{- /* Ids of the nodes, separated by spaces. */ -}}
+{{- define "anabranch.ids" -}}
+{{- $first := include "anabranch.first" . | int -}}
+{{- untilStep $first (add $first .Values.nodes | int) 1 | join " " -}}
 {{- end -}}

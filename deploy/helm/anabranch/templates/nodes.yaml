@@ -1,13 +1,14 @@
+{{- $config := include "anabranch.config" . | fromToml -}}
+{{- $ports := include "anabranch.ports" . | fromJson -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "anabranch.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.nodes }}
+  replicas: {{ if (.Values.restore).from }}0{{ else }}{{ .Values.nodes }}{{ end }}
   serviceName: {{ .Release.Name }}-nodes
-  # Nodes are counted from 1.
-  ordinals: {start: 1}
+  ordinals: {start: {{ include "anabranch.first" . }}}
   # A new region needs all its nodes at the same time. Updates still replace one pod after the other.
   podManagementPolicy: Parallel
   # A node that was replaced has this time to catch up before the next one stops.
@@ -16,7 +17,11 @@ spec:
     matchLabels: {{- include "anabranch.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "anabranch.labels" . | nindent 8 }}
+      labels:
+        {{- include "anabranch.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # Replaces the pods when the configuration changes.
         checksum/config: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}
@@ -24,33 +29,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      # Variables of a service called anabranch would look like settings.
-      enableServiceLinks: false
+      {{- include "anabranch.pod" . | nindent 6 }}
       # SIGTERM stops a node in order: it hands leadership over and answers what it has begun.
       terminationGracePeriodSeconds: {{ .Values.stopWithin }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -64,27 +45,33 @@ spec:
             matchLabels: {{- include "anabranch.selector" . | nindent 14 }}
       containers:
         - name: anabranch
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "anabranch.container" . | nindent 10 }}
           args: [serve, --config, /etc/anabranch/region.toml]
           env:
             - name: ANABRANCH_NODE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
-            - {name: ANABRANCH_LISTEN_CONSOLE, value: "0.0.0.0:7104"}
-            {{- if or .Values.access .Values.tls.api }}
+            - {name: ANABRANCH_LISTEN_CONSOLE, value: {{ quote $config.listen.console }}}
+            {{- if or .Values.access $config.tls.api }}
             # Commands in the pod use the certificate of the region, which may do everything.
-            - {name: ANABRANCH_ENDPOINT, value: "https://127.0.0.1:7101"}
+            - {name: ANABRANCH_ENDPOINT, value: "https://127.0.0.1:{{ $ports.api }}"}
             - {name: ANABRANCH_TLS_DOMAIN, value: "{{ include "anabranch.region" . }}.region.anabranch"}
-            - {name: ANABRANCH_CA, value: /certs/ca.crt}
-            - {name: ANABRANCH_CERT, value: /certs/tls.crt}
-            - {name: ANABRANCH_KEY, value: /certs/tls.key}
+            {{- range $key := list "ca" "cert" "key" }}
+            - {name: ANABRANCH_{{ upper $key }}, value: {{ include "anabranch.literal" (get $config.tls $key) }}}
             {{- end }}
+            {{- else }}
+            - {name: ANABRANCH_ENDPOINT, value: "http://127.0.0.1:{{ $ports.api }}"}
+            {{- end }}
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- with .Values.envFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
-            - {name: api, containerPort: 7101}
-            - {name: raft, containerPort: 7102}
-            - {name: gossip, containerPort: 7103, protocol: UDP}
-            - {name: console, containerPort: 7104}
+            {{- range $name, $port := $ports }}
+            - {name: {{ quote $name }}, containerPort: {{ $port }}{{ if eq $name "gossip" }}, protocol: UDP{{ end }}}
+            {{- end }}
           # A long log takes time to open. Until then neither of the other probes counts.
           startupProbe:
             httpGet: {path: /livez, port: console}
@@ -100,29 +87,14 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-            - {name: certs, mountPath: /certs, readOnly: true}
-            - {name: config, mountPath: /etc/anabranch, readOnly: true}
-      volumes:
-        - name: certs
-          secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
-        - name: config
-          configMap: {name: {{ .Release.Name }}-config}
+            {{- include "anabranch.mounts" . | nindent 12 }}
+      volumes: {{- include "anabranch.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .Values.storage.size }}}
+      spec: {{- include "anabranch.claim" . | nindent 8 }}
 ---
 # Never stops more than one node at a time on purpose.
 apiVersion: policy/v1

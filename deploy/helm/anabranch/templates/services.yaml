@@ -1,3 +1,4 @@
+{{- $ports := include "anabranch.ports" . | fromJson -}}
 # For clients: nodes that are ready.
 apiVersion: v1
 kind: Service
@@ -7,7 +8,9 @@ metadata:
 spec:
   selector: {{- include "anabranch.selector" . | nindent 4 }}
   ports:
-    - {name: api, port: 7101, targetPort: api}
+    {{- range $name, $port := pick $ports "api" "global" "http" "kafka" }}
+    - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
+    {{- end }}
 ---
 # For the nodes themselves: a name for each, also before it is ready.
 apiVersion: v1
@@ -22,11 +25,10 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "anabranch.selector" . | nindent 4 }}
   ports:
-    - {name: api, port: 7101, targetPort: api}
-    - {name: raft, port: 7102, targetPort: raft}
-    - {name: gossip, port: 7103, targetPort: gossip, protocol: UDP}
-    - {name: console, port: 7104, targetPort: console}
-{{- range $node := untilStep 1 (int .Values.nodes | add1 | int) 1 }}
+    {{- range $name, $port := $ports }}
+    - {name: {{ quote $name }}, port: {{ $port }}, targetPort: {{ quote $name }}{{ if eq $name "gossip" }}, protocol: UDP{{ end }}}
+    {{- end }}
+{{- range $node := include "anabranch.ids" . | splitList " " }}
 ---
 # For other regions: the gossip port of node {{ $node }}.
 apiVersion: v1
@@ -37,7 +39,7 @@ metadata:
   {{- with $.Values.gossip.annotations }}
   annotations:
     {{- range $name, $value := . }}
-    {{ $name }}: {{ $value | replace "{node}" (toString $node) | quote }}
+    {{ quote $name }}: {{ $value | replace "{node}" $node | quote }}
     {{- end }}
   {{- end }}
 spec:
@@ -50,5 +52,5 @@ spec:
     {{- include "anabranch.selector" $ | nindent 4 }}
     apps.kubernetes.io/pod-index: {{ $node | quote }}
   ports:
-    - {name: gossip, port: 7103, targetPort: gossip, protocol: UDP}
+    - {name: gossip, port: {{ $ports.gossip }}, targetPort: gossip, protocol: UDP}
 {{- end }}

@@ -1,0 +1,59 @@
+{{- /* The configuration file: the chart's keys, merged with those of `config`. Other templates read it with fromToml. */ -}}
+{{- define "anabranch.config" -}}
+{{- $given := fromToml (.Values.config | default "") -}}
+{{- with $given.Error }}{{ fail (printf "config is not TOML: %s" .) }}{{ end -}}
+{{- range $key, $value := dict "cluster" "cluster" "region" "region" "join" "join" "guest" "guest" "node" "firstNode" "data-dir" "storage" -}}
+  {{- if hasKey $given $key }}{{ fail (printf "config cannot set %s: use the value %s" $key $value) }}{{ end -}}
+{{- end -}}
+{{- if hasKey ($given.access | default dict) "enabled" }}{{ fail "config cannot set access.enabled: use the value access" }}{{ end -}}
+
+{{- $tls := dict "ca" "/certs/ca.crt" "cert" "/certs/tls.crt" "key" "/certs/tls.key" "api" .Values.tls.api "withdrawn" "withdrawn.pem" -}}
+{{- if .Values.tls.clientCa }}{{ $_ := set $tls "client-ca" "client-ca.pem" }}{{ end -}}
+{{- $config := mustMergeOverwrite (dict
+  "cluster" .Values.cluster
+  "region" (include "anabranch.region" .)
+  "data-dir" "/data"
+  "join" .Values.join
+  "guest" .Values.guest
+  "listen" (include "anabranch.listen" . | fromJson)
+  "access" (dict "enabled" .Values.access)
+  "tls" $tls
+) $given -}}
+
+{{- $ports := include "anabranch.ports" . | fromJson -}}
+{{- $nodes := list -}}
+{{- $routes := list -}}
+{{- range $node := include "anabranch.ids" . | splitList " " -}}
+  {{- $host := include "anabranch.host" (dict "release" $.Release "node" $node) -}}
+  {{- $api := print $host ":" $ports.api -}}
+  {{- with ($.Values.external).host -}}
+    {{- /* Clients learn the outside name. Nodes still reach each other directly. */ -}}
+    {{- $outside := print (replace "{node}" $node .) ":" $ports.api -}}
+    {{- $routes = append $routes (dict "to" $outside "via" $api) -}}
+    {{- $api = $outside -}}
+  {{- end -}}
+  {{- $nodes = append $nodes (dict "id" (int $node) "api" $api "raft" (print $host ":" $ports.raft) "gossip" (print $host ":" $ports.gossip)) -}}
+{{- end -}}
+{{- range $key, $own := dict "nodes" $nodes "routes" $routes "regions" (.Values.regions | default list) -}}
+  {{- with concat $own (get $given $key | default list) }}{{ $_ := set $config $key . }}{{ end -}}
+{{- end -}}
+{{- toToml $config -}}
+{{- end -}}
+
+{{- /* Address of each listener, as JSON. */ -}}
+{{- define "anabranch.listen" -}}
+{{- $always := dict "api" "0.0.0.0:7101" "raft" "0.0.0.0:7102" "gossip" "0.0.0.0:7103" "console" "0.0.0.0:7104" -}}
+{{- mustMergeOverwrite $always ((fromToml (.Values.config | default "")).listen | default dict) | toJson -}}
+{{- end -}}
+
+{{- /* Port of each listener, as JSON. */ -}}
+{{- define "anabranch.ports" -}}
+{{- $ports := dict -}}
+{{- range $name, $address := include "anabranch.listen" . | fromJson -}}
+  {{- if not (regexMatch `^(0\.0\.0\.0|\[::\]):[1-9][0-9]{0,4}$` (toString $address)) -}}
+    {{- fail (printf "listen.%s in config must be 0.0.0.0:PORT or [::]:PORT" $name) -}}
+  {{- end -}}
+  {{- $_ := set $ports $name (splitList ":" $address | last) -}}
+{{- end -}}
+{{- toJson $ports -}}
+{{- end -}}
