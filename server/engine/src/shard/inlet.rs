@@ -223,6 +223,16 @@ impl Inlet {
         })
     }
 
+    /// Returns true if a region says that it holds the same events as this one, and the log does not know that yet.
+    pub(super) fn hears_a_last_receipt(&self, region: &Region) -> bool {
+        let holds_all = |word: &Digest| word.frontier.covers(region.frontier());
+        let is_news = |word: &Digest| {
+            word.frontier == *region.frontier()
+                && region.peers().any(|known| known.origin == word.origin && !holds_all(known))
+        };
+        self.importer.lock().iter().flat_map(Importer::heard).any(is_news)
+    }
+
     pub(super) fn hear_witnesses(&self, witnesses: Witnesses) {
         if let Some(importer) = &mut *self.importer.lock() {
             importer.hear_witnesses(witnesses);

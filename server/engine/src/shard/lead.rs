@@ -65,6 +65,9 @@ const RESTART_PAUSE: Duration = Duration::from_millis(50);
 /// miss each other's first attempts.
 const SESSIONS_OPEN_WITHIN: Duration = Duration::from_secs(10);
 
+/// Age of the newest event from which missing receipts get an entry of their own. Until then, the next import brings them.
+const QUIET_AFTER_MS: u64 = 2_000;
+
 /// Append that waits for its verdict.
 pub(super) struct Job {
     pub(super) submission: Submission,
@@ -274,14 +277,21 @@ impl Lead {
         Look { position, room: self.log.room(), unfinal, is_behind, importing }
     }
 
+    fn is_quiet(&self, region: &Region) -> bool {
+        region.newest_stamp().unix_ms() + QUIET_AFTER_MS <= self.clock.unix_ms()
+    }
+
     /// Returns true if the log should take in what other regions say about themselves. This is so if someone
-    /// may wait for the global order, or if the log lacks the incarnation or the key of a region.
+    /// may wait for the global order, or if the log lacks the incarnation or the key of a region. A purge also
+    /// needs the receipts of all regions, while the global order has enough with a majority.
     fn wants_statements(&self) -> bool {
         let events = self.state.region(Region::position);
         self.state.order_position() < events
             || self.state.holds_siblings_back()
             || self.state.region(|region| {
-                region.awaits_confirmation() || self.inlet.hears_a_stranger(region)
+                region.awaits_confirmation()
+                    || self.inlet.hears_a_stranger(region)
+                    || (self.is_quiet(region) && self.inlet.hears_a_last_receipt(region))
             })
     }
 }
