@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_core::event::category;
 use anabranch_core::retention::{Record, Scope, TOMBSTONED, is_marker};
+use anabranch_core::system::SystemStream;
 use anabranch_core::{Context, Dot, EventView, Stamp};
 
 use super::{Check, Verdict, aggregates, converge, processes, recovery, selections};
@@ -134,7 +135,9 @@ fn check_node(verdict: &mut Verdict, node: &str, log: &[Stored], gone: &BTreeSet
         verdict.check(*is_deleted == is_gone, || {
             format!("{dot} of {stream} is deleted: {is_gone}, but {node} says {is_deleted}")
         });
-        verdict.check(is_gone || !event.is_stub(), || {
+        // The law of transactions says when a prepare may lose its payload.
+        let is_prepared = SystemStream::of(stream) == Some(SystemStream::Prepared);
+        verdict.check(is_gone || is_prepared || !event.is_stub(), || {
             format!("{node} has compacted {dot} of {stream}, which is not deleted")
         });
         let mut closing = tombstones.iter().filter(|one| one.event.stream == *stream).peekable();
