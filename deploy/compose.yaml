@@ -43,6 +43,7 @@ services:
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}101:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}104:7104"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}106:7106"
     networks:
       eu: {aliases: [eu-1.lan]}
       eu-us: {aliases: [eu-1.wan]}
@@ -73,6 +74,7 @@ services:
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}201:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}204:7104"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}206:7106"
     networks:
       us: {aliases: [us-1.lan]}
       eu-us: {aliases: [us-1.wan]}
@@ -103,6 +105,7 @@ services:
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}301:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}304:7104"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}306:7106"
     networks:
       asia: {aliases: [asia-1.lan]}
       eu-asia: {aliases: [asia-1.wan]}

@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 binary=${ANABRANCH:-target/release/anabranch}
-packages=(docker.io docker-compose iproute2 iptables prometheus)
+packages=(ca-certificates curl docker.io docker-compose iproute2 iptables kcat prometheus)
 run=$(mktemp -d)
 log=$run/log
 space=anabranch-drill-$$
@@ -99,11 +99,15 @@ quietly timeout 60 sh -c 'until docker version; do sleep 0.2; done'
 
 deploy/gather.sh "$binary" target/image
 quietly grep '^openraft ' target/image/root/usr/share/doc/anabranch/THIRD-PARTY-NOTICES.txt
+quietly grep -c 'BEGIN CERTIFICATE' target/image/root/etc/ssl/certs/ca-certificates.crt
 quietly docker build -f deploy/Dockerfile --build-arg SOURCE=local -t "$ANABRANCH_IMAGE" .
 # Stands in for the public image of Prometheus.
 deploy/gather.sh /usr/bin/prometheus target/image
 printf '%s\n' 'FROM scratch' 'COPY root/ /' 'ENTRYPOINT ["/usr/bin/prometheus"]' >"$run/Dockerfile"
 quietly docker build --file "$run/Dockerfile" --tag "$(awk '/image: prom/ { print $2 }' deploy/compose.yaml)" target/image
+deploy/gather.sh /usr/bin/kcat target/image
+sed -i s/prometheus/kcat/ "$run/Dockerfile"
+quietly docker build --file "$run/Dockerfile" --tag kcat:drill target/image
 
 services=$(compose config --services | grep -v grafana)
 quietly compose up --no-build --detach $services
@@ -118,6 +122,14 @@ scraped() {
 eventually healthy
 eventually scraped
 echo "All nine nodes are healthy, and Prometheus reads their metrics."
+
+eventually inside curl --max-time 10 --fail --noproxy '*' http://127.0.0.1:7106/v1/streams/drill-1 \
+    --data '{"events": [{"type": "Tried", "data": 1}]}'
+consumed() {
+    timeout 60 docker run --rm --network anabranch_eu kcat:drill -b eu-1.lan:7105 -C -t drill -c 1 -f %k | grep -x drill-1
+}
+quietly consumed
+echo "Kafka's client has read an event that was appended over HTTP."
 
 quietly compose exec -T load-eu /usr/bin/anabranch groups create watched --from end
 python3 scripts/check-monitoring.py "$run/queries.json"
