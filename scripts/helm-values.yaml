@@ -7,6 +7,7 @@ config: |
   log-format = "json"
   memory = "512MiB"
   log.reserve-size = "0B"
+  raft.election-max = "2s"
 
   [listen]
   api = "0.0.0.0:25701"
