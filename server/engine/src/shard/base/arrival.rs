@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use anabranch_core::region::{BUCKETS, Fingerprint, Region, StoredHead, bucket_of};
 use anabranch_core::Context;
+use anabranch_core::region::{BUCKETS, Fingerprint, Region, StoredHead, bucket_of};
 use anabranch_log::derived::heads::{NewSeries, Pin};
 use anabranch_log::disk::Disk;
 use bytes::Bytes;
