@@ -88,12 +88,9 @@ pub enum StateError {
         /// Error of the underlying store.
         reason: String,
     },
-    /// A write failed half-way before the store was opened, so states that belong together may now differ in
-    /// age. No state is read or written until all of them are removed.
-    #[error(
-        "an earlier write of states failed half-way; all states must be removed and rebuilt from \
-         the log"
-    )]
+    /// States that belong together may differ in age: a write failed half-way before the store was opened, or a
+    /// snapshot has replaced the log. No state is read or written until all of them are removed.
+    #[error("the states may not fit the log, after a failed write or a received snapshot")]
     InDoubt,
     /// The underlying store failed earlier, and is not used until it is opened again.
     #[error("the store of states failed earlier and is not used until it is opened again")]
