@@ -24,10 +24,10 @@ use std::time::Duration;
 pub(crate) use attempts::Attempts;
 pub use dispatch::{Dispatch, Found, Request, is_suspect};
 
+pub(crate) use record::SETTLED;
 pub use record::{
     Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in, stream_of,
 };
-pub(crate) use record::SETTLED;
 pub use retrace::Retrace;
 
 use crate::class::Home;
