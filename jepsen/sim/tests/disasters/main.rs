@@ -3,6 +3,8 @@
 //! The region may stop. But the surviving copy stays whole, and no node that can reach it serves a shorter history.
 //! `DISASTER_SEEDS=100..500` runs other seeds.
 
+mod adoption;
+mod purged;
 mod regions;
 mod restores;
 
@@ -49,6 +51,10 @@ struct Trial {
 impl Trial {
     /// Starts the region that is struck, and further regions of one node.
     fn start(seed: u64, regions: usize) -> Self {
+        Self::start_with(seed, regions, |shape| shape)
+    }
+
+    fn start_with(seed: u64, regions: usize, change: impl FnOnce(Shape) -> Shape) -> Self {
         let mut random = seeds::rng(seed, "disaster");
         let mut nodes = vec![1; regions];
         nodes[0] = *[3, 3, 3, 5].choose(&mut random).unwrap();
@@ -63,7 +69,7 @@ impl Trial {
             is_cramped: seed.is_multiple_of(2),
             ..Shape::draw(1)
         };
-        let mut cluster = Cluster::new(seed, shape, false, Journal::new(true)).unwrap();
+        let mut cluster = Cluster::new(seed, change(shape), false, Journal::new(true)).unwrap();
         let (calls, mut called) = mpsc::unbounded_channel::<LocalBoxFuture<()>>();
         cluster.client_host(0, async move {
             while let Some(call) = called.recv().await {

@@ -9,25 +9,34 @@ use anabranch_server::node::Restore;
 use anabranch_server::shard::Shard;
 use anabranch_sim::world::SimSeeds;
 
+use bytes::Bytes;
+
 use super::regions::OTHERS;
 use super::*;
 
 /// Id of the restored node. No region has used it.
 const NEW_ID: u64 = 9;
 
+/// Copy of one shard.
+enum Backup {
+    Entries(Vec<Record>),
+    Snapshot(Vec<Bytes>),
+}
+
 impl Trial {
-    /// Returns the applied entries of each shard.
-    fn back_up(&self, at: NodeAt) -> Vec<Vec<Record>> {
+    fn back_up(&self, at: NodeAt) -> Vec<Backup> {
         let copy = |shard: &Shard| {
-            (1..)
-                .map_while(|index| shard.read_applied(index, 0).unwrap().into_iter().next())
-                .collect()
+            if shard.state().store().snapshot().is_some() {
+                return Backup::Snapshot(shard.snapshot().unwrap().map(Result::unwrap).collect());
+            }
+            let read = |index| shard.read_applied(index, 0).unwrap().into_iter().next();
+            Backup::Entries((1..).map_while(read).collect())
         };
         self.cluster.seat(at).with(|node| node.shards().values().map(copy).collect()).unwrap()
     }
 
     /// Puts a restored node into the place of a stopped one. A restore needs a real folder, which is then copied.
-    fn restore(&mut self, at: NodeAt, backup: Vec<Vec<Record>>, scope: Scope) {
+    fn restore(&mut self, at: NodeAt, backup: Vec<Backup>, scope: Scope) {
         let folder = tempfile::tempdir().unwrap();
         let mut config = self.cluster.config(at);
         config.nodes = vec![config.nodes.swap_remove(at.1)];
@@ -41,11 +50,18 @@ impl Trial {
         let seeds = Arc::new(SimSeeds::new(self.random.random(), "restore", life));
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             let mut restore = Restore::begin(config, scope, seeds).await.unwrap();
-            for (shard, records) in backup.into_iter().enumerate() {
+            for (shard, copy) in backup.into_iter().enumerate() {
                 if shard > 0 {
                     restore.next_shard().await.unwrap();
                 }
-                restore.append(records).await.unwrap();
+                match copy {
+                    Backup::Entries(records) => restore.append(records).await.unwrap(),
+                    Backup::Snapshot(chunks) => {
+                        let mut filling = restore.begin_snapshot().unwrap();
+                        chunks.into_iter().for_each(|chunk| filling.push(chunk).unwrap());
+                        restore.end_snapshot(filling).await.unwrap();
+                    }
+                }
             }
             restore.finish().await.unwrap();
         });
@@ -92,6 +108,24 @@ fn a_restored_region_fetches_what_its_backup_lacks() {
         let restored = trial.nodes[0];
         assert!(trial.try_renew(restored), "the region is not admitted");
         OTHERS.into_iter().chain([restored]).for_each(|at| trial.assert_whole(at));
+    });
+}
+
+#[test]
+fn a_region_is_restored_from_a_snapshot_even_if_the_others_have_purged_beyond_it() {
+    for_seeds(80..82, |seed| {
+        let mut trial = Trial::purged(seed);
+        let nodes = trial.nodes.clone();
+        let backup = trial.back_up(nodes[0]);
+        trial.append_some(nodes[0]);
+        if seed % 2 == 1 {
+            trial.purge_all_held();
+        }
+        trial.wait(ELECTION);
+        trial.stop(&nodes);
+        trial.restore(nodes[0], backup, Scope::Region);
+        assert!(trial.try_renew(nodes[0]), "the region is not admitted");
+        OTHERS.into_iter().chain([nodes[0]]).for_each(|at| trial.assert_whole(at));
     });
 }
 
