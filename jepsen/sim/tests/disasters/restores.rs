@@ -45,7 +45,8 @@ impl Trial {
         config.bootstrap.clear();
         config.data_dir = folder.path().to_owned();
         let seat = self.cluster.seat(at);
-        seat.configure(config.validate().unwrap());
+        let master_key = self.cluster.shape().forgets.then(|| [7; 32].into());
+        seat.configure(config.validate().unwrap().with_master_key(master_key));
         let (config, life) = seat.begin().unwrap();
         let seeds = Arc::new(SimSeeds::new(self.random.random(), "restore", life));
         tokio::runtime::Runtime::new().unwrap().block_on(async {
