@@ -311,6 +311,11 @@ impl RaftGroup {
     pub fn is_healing(&self) -> bool {
         self.inner.debt.is_open()
     }
+    /// Returns true from the offer of a snapshot until this node holds its entries.
+    pub fn needs_snapshot(&self) -> bool {
+        let least = self.inner.offers.borrow().as_ref().map(|offer| offer.least);
+        least.is_some() && purge::last_entry(&self.inner.log).map(log_id) < least
+    }
     /// Returns the reason if this node has halted, because its region holds two histories.
     pub fn diverged(&self) -> Option<Diverged> {
         self.inner.peers.history.check().err()

@@ -147,6 +147,23 @@ async fn a_new_node_begins_from_a_snapshot_and_can_lead_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_serves_no_clients_while_it_needs_a_snapshot() {
+    let mut region = Purging::start(1, 2).await;
+    region.purge().await;
+    // Without the master key, each transfer fails.
+    region.configs[1].master_key_file = None;
+    region.run(1).await;
+    let (leading, behind) = (region.shard(0), region.shard(1));
+    let both = voters(&region.configs[0].nodes, None);
+    let says_why = async || behind.why_withheld().is_some_and(|why| why.contains("snapshot"));
+    tokio::select! {
+        changed = leading.raft().change_membership(both, SOON) => panic!("{changed:?}"),
+        () = until("it says why", says_why) => {}
+    }
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_or_set_back_gets_a_snapshot_and_can_recover_the_region() {
     let mut region = Purging::start(3, 3).await;
     region.check(2).await;

@@ -29,6 +29,9 @@ impl Shard {
                 "the disk of this node was set back, and the node has not caught up (docs/runbooks/lost-disk.md)",
             );
         }
+        if self.raft().needs_snapshot() {
+            return Some("this node is far behind, and is fetching a snapshot (docs/purging.md)");
+        }
         self.raft().is_left_behind().then_some(
             "another node holds a longer history, and no leader is there to send it (docs/runbooks/lost-majority.md)",
         )
