@@ -61,7 +61,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     };
     for status in shards {
         let StatusResponse { node, region, nodes, .. } = &status;
-        if !nodes.is_empty() && !nodes.iter().any(|member| member.node == *node) {
+        // A change may remove the leader that answers it.
+        if args.voters.is_empty()
+            && !nodes.is_empty()
+            && !nodes.iter().any(|member| member.node == *node)
+        {
             bail!("node {node} is not a member of region {region}; ask another node");
         }
         if args.json {
