@@ -2,6 +2,7 @@
 
 mod bases;
 mod heads;
+mod lacking;
 
 use std::error::Error;
 use std::ops::Range;
@@ -14,8 +15,8 @@ use anabranch_core::order::Mark;
 use anabranch_core::region::{Outcome, Region};
 use anabranch_core::{Command, ShardId};
 use anabranch_log::Log;
+use anabranch_log::derived::Checkpoints;
 use anabranch_log::derived::heads::HeadFiles;
-use anabranch_log::derived::{CheckpointError, Checkpoints};
 use anabranch_log::store::Sealing;
 use anabranch_raft::{Identity, Machine, MachineFailed, Resume, Snapshots};
 use bytes::Bytes;
@@ -142,8 +143,6 @@ impl Machine for RegionMachine {
 /// Writes checkpoints of the applied state, one at a time.
 pub(super) struct Checkpointer {
     name: String,
-    /// Name of the checkpoint with the keys that are lacking. A start does not apply their events again.
-    lacking_name: String,
     pub(super) state: Arc<ShardState>,
     pub(super) config: ShardConfig,
     pub(super) parts: ShardParts,
@@ -174,16 +173,9 @@ impl Checkpointer {
         head_files: Arc<HeadFiles>,
         resume: Option<Resume>,
     ) -> Self {
-        let shard = config.shard;
-        let lacking_name = format!("lacking-keys-{shard}");
-        if let Some(saved) = parts.checkpoints.latest(&lacking_name)
-            && let Err(error) = state.lacking().load(&saved.bytes)
-        {
-            tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
-        }
-        Self {
-            name: name_of(shard),
-            lacking_name,
+        let applied = resume.as_ref().map_or(0, |at| at.index);
+        let this = Self {
+            name: name_of(config.shard),
             heads: Arc::new(Heads::new(Arc::clone(&state), head_files)),
             state,
             config: config.clone(),
@@ -191,13 +183,17 @@ impl Checkpointer {
             parts: ShardParts { gossip: tokio::sync::watch::channel(None).1, ..parts.clone() },
             log: log.clone(),
             upkeep: Mutex::default(),
-            begins_at: AtomicU64::new(resume.as_ref().map_or(0, |at| at.index)),
+            begins_at: AtomicU64::new(applied),
             unsaved_bytes: AtomicUsize::new(0),
             applying: Mutex::new(resume),
             writing: AtomicBool::new(false),
             bytes: AtomicUsize::new(0),
             entry: AtomicU64::new(0),
+        };
+        if let Err(error) = this.load_lacking(applied) {
+            tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
         }
+        this
     }
 
     /// Applies a batch that ends at `resume`. A checkpoint then has the whole batch or nothing of it.
@@ -249,17 +245,10 @@ impl Checkpointer {
         }
     }
 
-    fn put_lacking(&self, at: u64) -> Result<(), CheckpointError> {
-        let lacking = self.state.lacking().encode();
-        if lacking.is_empty() {
-            Ok(())
-        } else {
-            self.parts.checkpoints.put(&self.lacking_name, at, &[lacking])
-        }
-    }
-
     fn put(&self, at: u64, parts: &[Bytes]) {
-        match self.put_lacking(at).and_then(|()| self.parts.checkpoints.put(&self.name, at, parts))
+        match self
+            .put_lacking(at, false)
+            .and_then(|()| self.parts.checkpoints.put(&self.name, at, parts))
         {
             Ok(()) => {
                 self.heads.files.checkpointed();

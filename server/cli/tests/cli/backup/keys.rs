@@ -46,6 +46,18 @@ fn subjects_without_keys_are_named_before_and_after_a_restore() {
     assert!(!at(&eu, "status").contains("lacks keys"));
 }
 
+#[tokio::test]
+async fn subjects_without_keys_are_named_if_their_events_are_in_a_snapshot() {
+    let (_dir, mut eu, place, _) = with_old_keys();
+    purged::purge(&mut eu).await;
+    at(&eu, &format!("backup create {place}"));
+    destroy(&mut eu);
+    renumber(&eu, 2);
+    assert!(at(&eu, &format!("restore {place} --as installation")).contains(": p42, p43\n"));
+    eu.start();
+    assert!(at(&eu, "status").contains(": p42, p43 ("));
+}
+
 #[test]
 fn one_command_saves_events_and_keys_and_one_restores_them() {
     let (_dir, mut eu, place, keys) = with_old_keys();

@@ -6,8 +6,26 @@ use anabranch_server::utc::utc;
 use super::{begins_with, destroy, place_in, renumber, second_node};
 use crate::groups::client;
 use crate::lifecycle::{at, refused, try_at};
-use crate::region::{eventually, one_region};
+use crate::region::{Region, eventually, one_region};
 use crate::{anabranch, run};
+
+/// Writes and deletes 10,000 events, and waits until the first segment is purged.
+pub async fn purge(eu: &mut Region) {
+    eu.stop();
+    eu.configure(
+        r#"log = { segment-size = "64KiB", compact-every = "100ms", purge-after = "1ms" }"#,
+    );
+    eu.start();
+    let writer = client("eu", eu);
+    let files = std::fs::read_dir(eu.data().join("shard-0/log")).unwrap();
+    let mut files = files.map(|file| file.unwrap().path());
+    let oldest = files.find(|path| path.extension().is_some_and(|it| it == "seg")).unwrap();
+    for _ in 0..10 {
+        writer.append("brief-1", vec![event("Brief").payload(vec![7; 50]); 1_000]).await.unwrap();
+    }
+    at(eu, "delete brief-1");
+    eventually("the log is purged", || !oldest.exists());
+}
 
 #[tokio::test]
 async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_after_them() {
@@ -15,25 +33,13 @@ async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_a
     let place = place_in(dir.path());
     let create = format!("backup create {place}");
     let restore = format!("restore {place} --as installation");
-    eu.stop();
-    eu.configure(
-        r#"log = { segment-size = "64KiB", compact-every = "100ms", purge-after = "1ms" }"#,
-    );
-    eu.start();
     let writer = client("eu", &eu);
     let early_ms = writer.append("cart-1", event("Early")).await.unwrap().stamp.unix_ms();
     let early = at(&eu, "read --all");
     at(&eu, &create);
 
     let missed_ms = writer.append("cart-1", event("Missed")).await.unwrap().stamp.unix_ms();
-    let files = std::fs::read_dir(eu.data().join("shard-0/log")).unwrap();
-    let mut files = files.map(|file| file.unwrap().path());
-    let oldest = files.find(|path| path.extension().is_some_and(|it| it == "seg")).unwrap();
-    for _ in 0..10 {
-        writer.append("brief-1", vec![event("Brief").payload(vec![7; 50]); 1_000]).await.unwrap();
-    }
-    at(&eu, "delete brief-1");
-    eventually("the log is purged", || !oldest.exists());
+    purge(&mut eu).await;
     let mut second = second_node(dir.path(), &eu);
     refused(&second, &format!("restore {place} --as node"), "back it up again");
     let created = run(["backup", "create", &place, "--config", &eu.config()]);
@@ -49,6 +55,7 @@ async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_a
     second.spawn(anabranch::<&str>([]));
     eventually("node 3 votes", || try_at(&second, "members --voters 1,3").is_ok());
     begins_with(&second, "regional", &all);
+    at(&second, "members --voters 3");
     second.kill();
 
     destroy(&mut eu);

@@ -67,7 +67,7 @@ impl Checkpointer {
         if base.entry + 1 < first_live || !self.heads.save(&listing) {
             return None;
         }
-        self.put_lacking(base.entry).ok()?;
+        self.put_lacking(base.entry, true).ok()?;
         self.bytes.store(base.region.len(), Ordering::Relaxed);
         let pin = self.heads.files.pin();
         Some((Pinned { entry: base.entry, pin }, Base { horizon, ..base }.encode_pinned(pin)))
@@ -104,6 +104,7 @@ impl Checkpointer {
         // Even a failed attempt ends the purge that is under way.
         self.state.tally().installs.fetch_add(1, Ordering::Relaxed);
         forget_derived(shard, &*self.parts.checkpoints)?;
+        self.put_lacking(arrived.base().entry, true).map_err(io::Error::other)?;
         let (base, mut region, pin) = arrived.keep();
         self.config.limit(&mut region);
         let born = region.born();
