@@ -46,6 +46,7 @@ impl Trial {
             throttle_after: None,
             archives: false,
             deletes: false,
+            reference: None,
             forgets: false,
             encrypts: false,
             is_guarded: false,
