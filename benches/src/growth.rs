@@ -47,6 +47,9 @@ pub struct GrowthArgs {
     /// `steady`: age at which events expire
     #[arg(long, default_value = "60s")]
     max_age: Span,
+    /// `steady`: give each event an id, and fill the deduplication window before the load
+    #[arg(long)]
+    full_window: bool,
     /// `history`: file to import
     #[arg(long, required_if_eq("cases", "history"))]
     file: Option<PathBuf>,

@@ -1,9 +1,10 @@
 //! A store under steady load whose events expire, so that its live data does not grow.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use anabranch_client::{Client, Outcome, Rule, Scope};
-use anabranch_core::RegionName;
+use anabranch_client::{Append, Client, NewEvent, Outcome, Rule, Scope};
+use anabranch_core::{EventId, RegionName};
 use anabranch_server::config::{Size, Span};
 use anyhow::ensure;
 use tokio::time::{Instant, interval};
@@ -19,9 +20,23 @@ const ROUND: u64 = 200;
 const PREPARED: u64 = 20;
 /// Distance between two events that are kept for ever.
 const KEPT_EVERY: u64 = 10_000;
+/// Number of events with ids that fill the deduplication window.
+const WINDOW: u64 = 2_000_000;
 
 fn stream(nth: u64) -> String {
     format!("brief-{}", nth % 1_000)
+}
+
+/// Prepares an append with an event for each number. The number is its id.
+fn with_ids(
+    client: &Client,
+    numbers: Range<u64>,
+    event: &NewEvent,
+    name: fn(u64) -> String,
+) -> Append {
+    let event = |nth: u64| event.clone().id(EventId(u128::from(nth).to_be_bytes()));
+    let first = client.append(name(numbers.start), event(numbers.start));
+    numbers.skip(1).fold(first, |all, nth| all.and(name(nth), event(nth)))
 }
 
 /// Runs the load. Then restarts the node, and adds a region and a node.
@@ -35,6 +50,13 @@ pub async fn measure(
     launch.common.log.purge_after = args.max_age;
     let mut store = Store::start(args, launch).await?;
     let rule = Rule::new(None, Some(args.max_age.0.as_millis() as u64))?;
+    if args.full_window {
+        store.client.set_retention(Scope::Category("early".into()), rule).await?;
+        for first in (0..WINDOW).step_by(1_000) {
+            let name = |nth| format!("early-{}", nth % 1_000);
+            with_ids(&store.client, first..first + 1_000, &filler(0), name).await?;
+        }
+    }
     store.client.set_retention(Scope::Category("brief".into()), rule).await?;
     let events = seconds * u64::from(args.rate);
     let began = Instant::now();
@@ -76,7 +98,11 @@ async fn work(args: &GrowthArgs, store: &Store, events: u64) -> anyhow::Result<(
     for first in (0..events).step_by(ROUND as usize) {
         pace.tick().await;
         let end = first + ROUND;
-        store.append(first..end - PREPARED, &filler, stream).await?;
+        if args.full_window {
+            with_ids(client, first..end - PREPARED, &filler, stream).await?;
+        } else {
+            store.append(first..end - PREPARED, &filler, stream).await?;
+        }
         let prepared = (end - PREPARED..end).map(|nth| (stream(nth), filler.clone()));
         client.commit(&client.prepare("sink", prepared).await?).await?;
         if first.is_multiple_of(KEPT_EVERY) {
