@@ -24,7 +24,9 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped, unused-ignore]
 from helm_python.chart import Chart
-from kafka import KafkaConsumer
+
+# mypy takes a folder of this name for the package.
+from kafka import KafkaConsumer  # type: ignore[attr-defined]
 
 Object = dict[str, Any]
 CHART, BINARY = sys.argv[1:]
