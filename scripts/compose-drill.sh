@@ -123,10 +123,10 @@ eventually healthy
 eventually scraped
 echo "All nine nodes are healthy, and Prometheus reads their metrics."
 
-eventually inside curl --max-time 10 --fail --noproxy '*' http://127.0.0.1:7106/v1/streams/drill-1 \
+eventually inside curl --max-time 10 --fail --noproxy '*' http://127.0.0.1:7106/v1/streams/tried-1 \
     --data '{"events": [{"type": "Tried", "data": 1}]}'
 consumed() {
-    timeout 60 docker run --rm --network anabranch_eu kcat:drill -b eu-1.lan:7105 -C -t drill -c 1 -f %k | grep -x drill-1
+    timeout 60 docker run --rm --network anabranch_eu kcat:drill -b eu-1.lan:7105 -C -t tried -c 1 -f %k | grep -x tried-1
 }
 quietly consumed
 echo "Kafka's client has read an event that was appended over HTTP."
