@@ -233,7 +233,7 @@ fn recovery(told: &Told, logs: &Logs<'_>) -> Verdict {
     for (region, ends) in &told.ends {
         for (partition, due) in &due {
             let end = ends.get(*partition);
-            verdict.check(end >= Some(due), || {
+            verdict.check(end == Some(due) || (!deleted.is_empty() && end > Some(due)), || {
                 format!("{region} has read {partition:?} up to {end:?} instead of {due}")
             });
         }
@@ -314,7 +314,8 @@ mod tests {
         assert_eq!(broken(|told| told.writes[2].outcome = Outcome::Committed), ["kafka-records"]);
         assert_eq!(broken(|told| drop(told.ends.insert("us".into(), at(1)))), ["kafka-recovery"]);
         let skips_deleted = |told: &mut Told| {
-            told.writes[0].outcome = Outcome::Deleted;
+            told.writes[2].values = vec![told.writes[0].values.remove(0)];
+            told.writes[2].outcome = Outcome::Deleted;
             told.reads[1].records.remove(0);
         };
         assert!(broken(skips_deleted).is_empty());
