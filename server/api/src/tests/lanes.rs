@@ -142,6 +142,9 @@ async fn a_node_that_stops_takes_no_more_calls_and_answers_those_it_has_begun() 
     lane.send(1, 3_000, &stuck());
     lane.call(append()).await;
     cluster.apis[0].gateway.stop();
+    // The lane may be in the middle of a turn, and notices the stop at its next one.
+    lane.0.put(Head::new(PING, 0).frame(&()));
+    lane.expect::<()>(0, PING).await;
     lane.send(2, 0, &append());
     lane.expect::<()>(2, NOT_TAKEN).await;
     lane.expect::<()>(1, FAILED).await;
