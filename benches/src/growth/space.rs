@@ -83,7 +83,7 @@ async fn await_compaction(store: &Store) -> anyhow::Result<()> {
     loop {
         let before = store.sealed()?;
         sleep(QUIET).await;
-        if store.sealed()? == before {
+        if store.sealed()? == before && !store.is_purging() {
             return Ok(());
         }
     }

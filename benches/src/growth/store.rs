@@ -131,6 +131,14 @@ impl Store {
         Ok(self.target.pids()?[0].to_string())
     }
 
+    /// Returns true while a snapshot is being written: there is a folder besides the current one.
+    pub fn is_purging(&self) -> bool {
+        let snapshots = self.data.join("shard-0/snapshot");
+        let entries = snapshots.read_dir().into_iter().flatten().flatten();
+        let folders = entries.filter(|entry| entry.path().is_dir()).count();
+        folders > usize::from(snapshots.join("current").exists())
+    }
+
     /// Returns the length of each sealed segment.
     pub fn sealed(&self) -> anyhow::Result<Vec<u64>> {
         let mut files = crate::disk::files(&self.data.join("shard-0/log"))?;
