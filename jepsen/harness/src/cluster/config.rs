@@ -120,7 +120,10 @@ impl Papers {
     pub(super) fn write(&self, region: usize, roles: &[Role]) -> anyhow::Result<()> {
         for node in 0..NODES {
             let at = (region, node);
-            fs::write(self.file(at), short_toml(&self.config(at, roles))?)
+            // A node that is just starting must never read half a file.
+            let new = self.file(at).with_extension("new");
+            fs::write(&new, short_toml(&self.config(at, roles))?)
+                .and_then(|()| fs::rename(&new, self.file(at)))
                 .context("write a configuration")?;
         }
         Ok(())
