@@ -196,8 +196,8 @@ impl Bundle {
         let seed = fingerprint::origin_seed(self.origin());
         let mut out = self.header.encode(COMPACTED);
         for request in &requests {
-            request
-                .encode_compacted(|event| goes(event).then(|| event.fingerprint(seed)), &mut out);
+            let stub = |event: &EventRef<'_>| goes(event).then(|| event.fingerprint(seed));
+            request.encode_compacted(self.stamp(), stub, &mut out);
         }
         let compacted = Self::rewritten(out, self.chain);
         // The signature still proves the chain hash, though not these bytes.

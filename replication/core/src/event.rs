@@ -11,8 +11,9 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use crate::codec::{DecodeError, Put, SliceReader, Text, varint_len};
 use crate::fingerprint::Fingerprint;
-use crate::happened::Happened;
+use crate::happened::{Happened, SKEW_MS};
 use crate::id::{Dot, ProducerId, Seq};
+use crate::stamp::Stamp;
 
 /// Id that a client may give an event. A retry is recognised by it, or by its producer and
 /// sequence.
@@ -142,6 +143,8 @@ const IS_STUB: u8 = 2;
 const HAS_PRODUCER: u8 = 1;
 const HAS_CONTENT: u8 = 2;
 const HAS_PURGED: u8 = 4;
+/// Encoded metadata of the stub of a postdated event: the key `>` without a value.
+const POSTDATED: &[u8] = b"\x01\x01>\x00";
 
 fn is_of_the_store(stream: &str, kind: &str) -> bool {
     stream.starts_with('$') || kind.starts_with('$')
@@ -299,7 +302,16 @@ impl<'a> EventRef<'a> {
         Fingerprint(xxh3_128_with_seed(self.encoded, seed))
     }
 
-    fn encode_stub(&self, print: Fingerprint, out: &mut Vec<u8>) {
+    /// Returns true if the event has an id, and its own time was in the future at `stamp`. Its stub tells the same.
+    pub(crate) fn is_postdated(&self, stamp: Stamp) -> bool {
+        if self.is_stub() {
+            return self.metadata == POSTDATED;
+        }
+        self.id.is_some()
+            && Happened::read(self.metadata()).unix_ms > Some(stamp.unix_ms() + SKEW_MS)
+    }
+
+    fn encode_stub(&self, print: Fingerprint, stamp: Stamp, out: &mut Vec<u8>) {
         let mut stub = Vec::with_capacity(40 + self.stream.len());
         stub.put_byte(self.encoded[0] | IS_STUB);
         self.id.iter().for_each(|id| stub.put(&id.0));
@@ -308,8 +320,9 @@ impl<'a> EventRef<'a> {
             stub.put_slice_with_len(self.kind.as_bytes());
             stub.put(self.metadata);
         } else {
-            // No type, and no metadata.
-            stub.put(&[0, 0]);
+            // No type, and none of the event's metadata.
+            stub.put_byte(0);
+            stub.put(if self.is_postdated(stamp) { POSTDATED } else { &[0] });
         }
         stub.put_u128(print.0);
         out.put_slice_with_len(&stub);
@@ -400,6 +413,7 @@ impl<'a> RequestRef<'a> {
     /// Appends the request to the body of a compacted bundle. An event becomes a stub if `stub` returns its fingerprint.
     pub(crate) fn encode_compacted(
         &self,
+        stamp: Stamp,
         stub: impl Fn(&EventRef<'_>) -> Option<Fingerprint>,
         out: &mut Vec<u8>,
     ) {
@@ -412,7 +426,7 @@ impl<'a> RequestRef<'a> {
         out.put_varint(self.events.len() as u64);
         for event in &self.events {
             match stub(event) {
-                Some(print) => event.encode_stub(print, out),
+                Some(print) => event.encode_stub(print, stamp, out),
                 None => out.put_slice_with_len(event.encoded),
             }
         }

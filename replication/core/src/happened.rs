@@ -10,6 +10,9 @@ pub const REGION_KEY: &str = "$region";
 /// Metadata key for the dot that an imported event had in its first installation.
 pub const ORIGIN_KEY: &str = "$origin";
 
+/// Lead of an event's own time over its stamp that counts as the skew of clocks.
+pub const SKEW_MS: u64 = 60_000;
+
 /// Time and region that an event names in its metadata.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Happened<'a> {

@@ -20,7 +20,7 @@ impl Bundle {
         let seqs = header.first..header.first.plus(header.events.into());
         let mut out = header.encode(COMPACTED);
         for request in requests.into_iter().filter_map(|request| request.within(&seqs)) {
-            request.encode_compacted(|_| None, &mut out);
+            request.encode_compacted(header.stamp, |_| None, &mut out);
         }
         Self::rewritten(out, header.prev)
     }

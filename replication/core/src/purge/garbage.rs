@@ -71,6 +71,8 @@ impl Garbage {
             // Aggregates count deleted events too.
             && !self.records().has_aggregates(category(stream))
             && !tells_retry()
+            // An import takes a line for new if it is dated after all purged events.
+            && !event.is_postdated(placed.bundle.stamp())
     }
 
     fn records(&self) -> &Records {

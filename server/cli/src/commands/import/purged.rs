@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_server::env::{Clock, SystemClock};
+use anabranch_core::happened::SKEW_MS;
 use anyhow::{Result, bail};
 
 use super::Args;
@@ -57,14 +57,12 @@ pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<
 }
 
 fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<String, Unknown>> {
-    // A time in the future says nothing about when a line was first imported.
-    let now_ms = SystemClock::new().unix_ms();
     let mut streams = BTreeMap::<_, Unknown>::new();
     for entry in file.open() {
         let entry = entry?;
         let Some(purged) = earlier.purged.get(&entry.stream) else { continue };
-        let is_newer =
-            !entry.lacks_time && purged.until_unix_ms < entry.unix_ms && entry.unix_ms <= now_ms;
+        // An event that was dated later than its append is never purged.
+        let is_newer = !entry.lacks_time && purged.until_unix_ms + SKEW_MS < entry.unix_ms;
         if Fate::of(&entry) != Fate::Appended
             || !args.wants_region(&entry)
             || earlier.is_left_out(&entry)

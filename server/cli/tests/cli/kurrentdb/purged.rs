@@ -46,6 +46,9 @@ async fn purged_events_come_back_by_no_retry_or_import_and_their_streams_go_on()
     }
     at(&eu, &import("ship-1", 1..6));
     at(&eu, &import("ship-2", 1..6));
+    let future = 4_000_000_000;
+    at(&eu, &import("ship-3", future..future + 2));
+    ours.delete("ship-3").await.unwrap();
     let export = dir.path().join("export.ndjson");
     at(&eu, &format!("export {}", export.display()));
     ours.truncate("ship-1", 4).await.unwrap();
@@ -71,6 +74,8 @@ async fn purged_events_come_back_by_no_retry_or_import_and_their_streams_go_on()
     at(&eu, &(import("ship-2", 1..7) + " --purged skip"));
     at(&eu, &(import("ship-2", 8..9) + " --purged add"));
     assert_eq!(theirs.data("ship-2").await, ["6", "8"]);
+    at(&eu, &import("ship-3", future..future + 3));
+    assert_eq!(theirs.data("ship-3").await, ["4000000002"]);
     assert!(at(&eu, &format!("import {}", export.display())).starts_with("0 events added"));
 
     theirs.append("links-1", 1, "$>", "2@ship-1").await.unwrap();
