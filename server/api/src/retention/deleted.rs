@@ -7,7 +7,7 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass, Shards};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{Store, StoreError};
+use anabranch_log::store::StoreError;
 use anabranch_proto::v1::deleted_ids_response::Stream;
 use anabranch_proto::v1::{DeletedIdsRequest, DeletedIdsResponse};
 use anabranch_views::read::{is_deleted, revisions};
@@ -36,17 +36,6 @@ impl Api {
     }
 }
 
-/// Returns a time after which no purged event was appended.
-fn purged_until(store: &Store) -> Result<u64, StoreError> {
-    let mut until = 0;
-    for (origin, last) in store.purged().iter() {
-        for slice in store.read_origin(origin, last, 1)? {
-            until = until.max(slice.bundle().stamp().unix_ms());
-        }
-    }
-    Ok(until)
-}
-
 fn page(
     shards: &Shards,
     pass: &Pass,
@@ -66,7 +55,7 @@ fn page(
             let next = events.last().map_or(end, |last| end.min(last.revision + 1));
             events.retain(|one| one.revision < next);
             let purged = next - page.revision - events.len() as u64;
-            let purged_until_unix_ms = if purged > 0 { purged_until(store)? } else { 0 };
+            let purged_until_unix_ms = if purged > 0 { store.purged_until()?.unix_ms() } else { 0 };
             let deleted = events.iter().filter(|one| is_deleted(&**state, one));
             let ids =
                 deleted.map(|one| one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())));

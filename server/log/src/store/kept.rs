@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use anabranch_core::Context;
+use anabranch_core::{Context, Stamp};
 
 use super::recovery::IndexedLog;
 use super::snapshot::{Snapshot, damaged, failed, first_record};
@@ -46,6 +46,17 @@ impl Store {
     /// Returns the last event of each origin that is in a gap or in a trimmed bundle.
     pub fn purged(&self) -> Context {
         self.of_kept(|kept| kept.snapshot.purged.clone())
+    }
+
+    /// Returns a stamp that no purged event exceeds.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read.
+    pub fn purged_until(&self) -> Result<Stamp, StoreError> {
+        self.purged().iter().try_fold(Stamp::ZERO, |newest, (origin, seq)| {
+            let slices = self.read_origin(origin, seq, 1)?;
+            Ok(newest.max(slices.first().map_or(Stamp::MAX, |slice| slice.bundle().stamp())))
+        })
     }
 
     /// Returns the bytes of the kept segments on the disk.
