@@ -36,6 +36,8 @@ const CHECKPOINT_BYTES: usize = 64 * 1024 * 1024;
 /// Multiple of the last checkpoint's size that is added to [`CHECKPOINT_BYTES`]. So writing checkpoints stays
 /// a small part of the work, however large the state is.
 const CHECKPOINT_SHARE: usize = 2;
+/// Bytes that each event counts in addition once heads are on disk. Applying it again takes a look into every file of heads.
+const LOOK_UP_BYTES: usize = 256;
 
 /// Applies commands to the shared state.
 pub(super) struct RegionMachine {
@@ -65,7 +67,7 @@ impl RegionMachine {
     }
 
     /// Starts the work that follows an apply and may wait for the disk.
-    fn after(&mut self, bytes: usize, sealing: Sealing) {
+    fn after(&mut self, bytes: usize, events: usize, sealing: Sealing) {
         if let Some((shard, born)) =
             self.state.region(|region| Some((region.origin()?.shard, region.born()?)))
         {
@@ -82,7 +84,9 @@ impl RegionMachine {
         }
         self.state.tally().applied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.checkpointer.heads.spill();
-        let unsaved = self.checkpointer.unsaved_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let look_ups = if self.state.region(Region::heads_dropped_until) > 0 { events } else { 0 };
+        let work = bytes + look_ups * LOOK_UP_BYTES;
+        let unsaved = self.checkpointer.unsaved_bytes.fetch_add(work, Ordering::Relaxed) + work;
         let written = self.checkpointer.bytes.load(Ordering::Relaxed);
         if unsaved >= CHECKPOINT_BYTES + CHECKPOINT_SHARE * written {
             self.checkpointer.unsaved_bytes.store(0, Ordering::Relaxed);
@@ -114,7 +118,7 @@ impl Machine for RegionMachine {
 
     fn on_installed(&mut self) {
         self.adoption.abandon();
-        self.after(0, Sealing::NotDue);
+        self.after(0, 0, Sealing::NotDue);
     }
 
     fn apply(
@@ -132,10 +136,12 @@ impl Machine for RegionMachine {
             }),
         });
         let decoded = decoded.collect::<Result<Vec<_>, _>>()?;
+        let before = self.state.region(Region::position);
         let (outcomes, sealing) = self
             .checkpointer
             .between_checkpoints(resume, || self.state.apply(&decoded, resume.index));
-        self.after(bytes, sealing);
+        let events = self.state.region(Region::position).saturating_sub(before);
+        self.after(bytes, events as usize, sealing);
         Ok(outcomes)
     }
 }
@@ -160,7 +166,7 @@ pub(super) struct Checkpointer {
     entry: AtomicU64,
     /// Last entry of the state that was loaded, or of a later base. That state needs no checkpoint.
     begins_at: AtomicU64,
-    /// Bytes of the commands since the last checkpoint or base.
+    /// Bytes of the commands since the last checkpoint or base, with those counted for look-ups.
     unsaved_bytes: AtomicUsize,
 }
 
