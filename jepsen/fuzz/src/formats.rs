@@ -149,8 +149,8 @@ pub fn tokens(_: &mut SmallRng) -> Result<Target> {
         audience: "anabranch".into(),
         keys: KeySource::File(in_repository("server/login/testdata/jwks.json")),
         user_claim: "sub".into(),
-        assume_verified: false,
         roles_claim: Some("roles".into()),
+        ..Issuer::default()
     }])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Target::new(signed.iter().map(lines).collect(), move |input| {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::fetch::{self, Source};
 use crate::keys::{Keys, Signed};
-use crate::{FetchError, TokenError};
+use crate::{FetchError, Issuer, TokenError};
 
 /// The age at which keys are fetched again. A key that its issuer has withdrawn is accepted for this long.
 pub(crate) const FRESH_SECS: u64 = 300;
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Cache {
-    issuer: String,
+    issuer: Issuer,
     source: Source,
     state: watch::Sender<State>,
 }
@@ -40,7 +40,7 @@ struct State {
 }
 
 impl Cache {
-    pub fn new(issuer: String, source: Source) -> Self {
+    pub fn new(issuer: Issuer, source: Source) -> Self {
         Self { issuer, source, state: watch::Sender::default() }
     }
 
@@ -81,7 +81,7 @@ impl Cache {
         let after = self.state.borrow().clone();
         match after.failure.or(late.then_some(FetchError::TimedOut)) {
             Some(reason) if !after.keys.has_key_for(signed) => {
-                Err(TokenError::Unavailable { issuer: self.issuer.clone(), reason })
+                Err(TokenError::Unavailable { issuer: self.issuer.issuer.clone(), reason })
             }
             _ => Ok(after.keys),
         }
@@ -90,7 +90,7 @@ impl Cache {
     async fn refresh(self, now_secs: u64) {
         let fetched = self.source.fetch(&self.issuer).await;
         if let Err(error) = &fetched {
-            tracing::warn!(issuer = self.issuer, %error, "cannot fetch the keys of an issuer of tokens");
+            tracing::warn!(issuer = self.issuer.issuer, %error, "cannot fetch the keys of an issuer of tokens");
         }
         self.state.send_modify(|state| {
             state.fetching = false;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use reqwest::{Client, Url, redirect};
+use reqwest::{Certificate, Client, Url, redirect};
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 
@@ -21,6 +21,8 @@ pub(crate) const TIME_MAX: Duration = Duration::from_secs(10);
 pub enum FetchError {
     #[error("read {}: {kind}", path.display())]
     File { path: PathBuf, kind: std::io::ErrorKind },
+    #[error("{} holds no certificate in PEM form", .0.display())]
+    NoAuthority(PathBuf),
     #[error("the request failed: {cause}")]
     Request { cause: String },
     #[error("the answer has HTTP status {0}, expected 200")]
@@ -59,11 +61,11 @@ impl Source {
         }
     }
 
-    pub async fn fetch(&self, issuer: &str) -> Result<Keys, FetchError> {
+    pub async fn fetch(&self, issuer: &Issuer) -> Result<Keys, FetchError> {
         let document = tokio::time::timeout(TIME_MAX, async {
             match self {
-                Self::Discovery(url) => download(&discover(url, issuer).await?).await,
-                Self::Url(url) => download(url).await,
+                Self::Discovery(url) => download(&discover(url, issuer).await?, issuer).await,
+                Self::Url(url) => download(url, issuer).await,
                 Self::File(path) => read(path).await,
             }
         });
@@ -79,15 +81,15 @@ fn secure(address: &str) -> Option<Url> {
     (url.scheme() == "https" || (url.scheme() == "http" && loopback)).then_some(url)
 }
 
-async fn discover(url: &Url, expected: &str) -> Result<Url, FetchError> {
+async fn discover(url: &Url, expected: &Issuer) -> Result<Url, FetchError> {
     #[derive(Deserialize)]
     struct Discovery {
         issuer: String,
         jwks_uri: String,
     }
-    let Discovery { issuer, jwks_uri } =
-        serde_json::from_slice(&download(url).await?).map_err(|_| FetchError::NotDiscovery)?;
-    if issuer != expected {
+    let Discovery { issuer, jwks_uri } = serde_json::from_slice(&download(url, expected).await?)
+        .map_err(|_| FetchError::NotDiscovery)?;
+    if issuer != expected.issuer {
         return Err(FetchError::OtherIssuer(excerpt(&issuer)));
     }
     // A remote issuer must not send us to the plain ports of our own machine.
@@ -96,18 +98,28 @@ async fn discover(url: &Url, expected: &str) -> Result<Url, FetchError> {
         .ok_or_else(|| FetchError::Insecure(excerpt(&jwks_uri)))
 }
 
-async fn download(url: &Url) -> Result<Vec<u8>, FetchError> {
+async fn download(url: &Url, issuer: &Issuer) -> Result<Vec<u8>, FetchError> {
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().user_agent("anabranch").redirect(redirect::Policy::none());
     if url.scheme() == "http" {
         builder = builder.no_proxy().tls_certs_only([]);
+    } else if let Some(path) = &issuer.ca_file {
+        let authorities = Certificate::from_pem_bundle(&read(path).await?).unwrap_or_default();
+        if authorities.is_empty() {
+            return Err(FetchError::NoAuthority(path.clone()));
+        }
+        builder = builder.tls_certs_only(authorities);
     }
     // Building reads the system's certificates from disk.
     let client =
         tokio::task::spawn_blocking(|| builder.build()).await.map_err(failed)?.map_err(failed)?;
+    let mut request = client.get(url.clone());
+    if let Some(path) = &issuer.token_file {
+        request = request.bearer_auth(String::from_utf8_lossy(&read(path).await?).trim());
+    }
     // An address can hold a secret.
-    let sent = client.get(url.clone()).send().await.map_err(reqwest::Error::without_url);
+    let sent = request.send().await.map_err(reqwest::Error::without_url);
     let mut answer = sent.map_err(failed)?;
     if answer.status() != 200 {
         return Err(FetchError::Status(answer.status().as_u16()));

@@ -24,26 +24,35 @@ use fetch::Source;
 use token::Token;
 
 /// A service whose tokens are accepted.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Issuer {
     /// The exact value of the `iss` claim.
     pub issuer: String,
-    /// A value that the `aud` claim must contain.
+    /// A value that the audience claim must contain.
     pub audience: String,
+    /// The claim with the audience, if that is not `aud`.
+    pub audience_claim: Option<String>,
     /// The place of its public keys.
     pub keys: KeySource,
+    /// A PEM file with the authorities of the servers that have the keys. It replaces those of the system.
+    pub ca_file: Option<PathBuf>,
+    /// A file with a bearer token for these servers. It is read for each request.
+    pub token_file: Option<PathBuf>,
     /// The claim that names the user. Dots lead into objects.
     pub user_claim: String,
     /// True to accept an e-mail address or a phone number as the user if the token does not say that it is verified.
     pub assume_verified: bool,
     /// The claim with one role or a list of roles, such as `realm_access.roles`. A token without it has no roles.
     pub roles_claim: Option<String>,
+    /// The role for each value of that claim. Other values give no role. Without a map, each value is a role.
+    pub roles: Option<BTreeMap<String, String>>,
 }
 
 /// The place of an issuer's public keys, as a JWKS document.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum KeySource {
     /// The address that `<issuer>/.well-known/openid-configuration` names.
+    #[default]
     Discover,
     /// An address.
     Url(String),
@@ -58,7 +67,7 @@ pub struct Bearer {
     pub issuer: String,
     /// A name of 1 to 256 bytes, without control characters. Two issuers can give the same name.
     pub user: String,
-    /// The roles that the issuer gave, in its words.
+    /// The roles that the issuer gave, after [`Issuer::roles`].
     pub roles: Vec<String>,
     /// The first second since 1970 in which the token is not valid.
     pub expires_secs: u64,
@@ -129,6 +138,7 @@ impl Tokens {
             let fields = [
                 ("name", name.is_empty()),
                 ("audience", issuer.audience.is_empty()),
+                ("audience claim", issuer.audience_claim.as_deref() == Some("")),
                 ("user claim", issuer.user_claim.is_empty()),
                 ("roles claim", issuer.roles_claim.as_deref() == Some("")),
             ];
@@ -136,7 +146,7 @@ impl Tokens {
                 return Err(IssuerError::Empty { issuer: name, field });
             }
             let source = Source::of(&issuer).ok_or_else(|| IssuerError::Address(name.clone()))?;
-            let cache = Cache::new(name.clone(), source);
+            let cache = Cache::new(issuer.clone(), source);
             if by_name.insert(name.clone(), (issuer, cache)).is_some() {
                 return Err(IssuerError::Duplicate(name));
             }

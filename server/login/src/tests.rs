@@ -22,8 +22,8 @@ fn issuer(name: &str, keys: KeySource) -> Issuer {
         audience: "anabranch".into(),
         keys,
         user_claim: "sub".into(),
-        assume_verified: false,
         roles_claim: Some("roles".into()),
+        ..Issuer::default()
     }
 }
 
@@ -230,12 +230,44 @@ fn roles_are_found_by_a_dotted_path() {
         ("realm_access.roles", json!({"realm_access": {"roles": ["a", "b"]}}), vec!["a", "b"]),
         ("apps.my.app.roles", json!({"apps": {"my.app": {"roles": ["a"]}}}), vec!["a"]),
         ("https://a.example/roles", json!({"https://a.example/roles": "a b"}), vec!["a b"]),
+        ("scope", json!({"scope": "a  b"}), vec!["a", "b"]),
+        ("scp", json!({"scp": ["a", "b c"]}), vec!["a", "b c"]),
         ("realm_access.roles", json!({"roles": ["a"]}), vec![]),
     ];
     for (path, claims, roles) in cases {
         let issuer = Issuer { roles_claim: Some(path.into()), ..recorded() };
         assert_eq!(bearer(&issuer, claims).unwrap().roles, roles);
     }
+}
+
+#[test]
+fn with_a_map_only_its_groups_give_roles() {
+    let roles = Some([("Event Writers".into(), "writers".into())].into());
+    let claims = json!({"roles": ["admins", "Event Writers"]});
+    assert_eq!(bearer(&Issuer { roles, ..recorded() }, claims).unwrap().roles, ["writers"]);
+}
+
+#[test]
+fn the_audience_can_be_in_another_claim() {
+    let issuer = Issuer { audience_claim: Some("client_id".into()), ..recorded() };
+    bearer(&issuer, json!({"aud": null, "client_id": "anabranch"})).unwrap();
+    assert_eq!(
+        bearer(&issuer, json!({"client_id": "x"})),
+        Err(TokenError::Audience("anabranch".into()))
+    );
+    assert_eq!(bearer(&issuer, json!({})), Err(TokenError::Claim("client_id".into())));
+}
+
+#[tokio::test]
+async fn discovery_and_keys_are_fetched_with_the_configured_token() {
+    let _stopped = stop_time();
+    let provider = Provider::start().await;
+    let token_file = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/alice.jwt").into());
+    let tokens =
+        Tokens::new(vec![Issuer { token_file, ..issuer(&provider.name, KeySource::Discover) }]);
+    tokens.unwrap().verify(&provider.token(1), NOW).await.unwrap();
+    let sent = format!("authorization: Bearer {}", include_str!("../testdata/alice.jwt").trim());
+    assert_eq!(provider.headers.lock().unwrap().iter().filter(|line| **line == sent).count(), 2);
 }
 
 #[test]
@@ -267,6 +299,7 @@ struct Provider {
     tokens: Tokens,
     pages: Mutex<BTreeMap<&'static str, String>>,
     asked: Mutex<Vec<String>>,
+    headers: Mutex<Vec<String>>,
 }
 
 impl Provider {
@@ -275,8 +308,13 @@ impl Provider {
         let name = format!("http://{}", listener.local_addr().unwrap());
         let discovery = json!({"issuer": name, "jwks_uri": format!("{name}/keys")});
         let tokens = Tokens::new(vec![issuer(&name, KeySource::Discover)]).unwrap();
-        let provider =
-            Arc::new(Self { name, tokens, pages: Mutex::default(), asked: Mutex::default() });
+        let provider = Arc::new(Self {
+            name,
+            tokens,
+            pages: Mutex::default(),
+            asked: Mutex::default(),
+            headers: Mutex::default(),
+        });
         provider.serve(DISCOVERY, 200, discovery);
         provider.publish(&[1]);
         let this = provider.clone();
@@ -284,7 +322,11 @@ impl Provider {
             loop {
                 let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
                 let request = lines.next_line().await.unwrap().unwrap();
-                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                while let Some(header) =
+                    lines.next_line().await.unwrap().filter(|line| !line.is_empty())
+                {
+                    this.headers.lock().unwrap().push(header);
+                }
                 let path = request.split(' ').nth(1).unwrap();
                 this.asked.lock().unwrap().push(path.into());
                 let page = this.pages.lock().unwrap().get(path).cloned();

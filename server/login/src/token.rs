@@ -49,7 +49,8 @@ impl<'a> Token<'a> {
 
     /// Checks the claims. The caller has checked the signature.
     pub fn bearer(&self, issuer: &Issuer, now_secs: u64) -> Result<Bearer, TokenError> {
-        if !self.required("aud", texts)?.contains(&issuer.audience) {
+        let audience_claim = issuer.audience_claim.as_deref().unwrap_or("aud");
+        if !self.required(audience_claim, texts)?.contains(&issuer.audience) {
             return Err(TokenError::Audience(issuer.audience.clone()));
         }
         let expires_secs = self.required("exp", seconds)?;
@@ -62,11 +63,18 @@ impl<'a> Token<'a> {
         }
         self.check_verified(issuer)?;
         let user = self.required(&issuer.user_claim, user)?;
-        let roles = match &issuer.roles_claim {
-            Some(claim) => self.optional(claim, texts)?.unwrap_or_default(),
-            None => Vec::new(),
-        };
-        Ok(Bearer { issuer: issuer.issuer.clone(), user, roles, expires_secs })
+        Ok(Bearer { issuer: issuer.issuer.clone(), user, roles: self.roles(issuer)?, expires_secs })
+    }
+
+    fn roles(&self, issuer: &Issuer) -> Result<Vec<String>, TokenError> {
+        let Some(claim) = issuer.roles_claim.as_deref() else { return Ok(Vec::new()) };
+        // Only scopes are split. The group "former admins" must not give the role "admins".
+        let read = if matches!(claim, "scope" | "scp") { scopes } else { texts };
+        let values = self.optional(claim, read)?.unwrap_or_default();
+        Ok(match &issuer.roles {
+            Some(roles) => values.iter().filter_map(|value| roles.get(value)).cloned().collect(),
+            None => values,
+        })
     }
 
     /// Requires the issuer's word that an address or a phone number is the user's own. Many issuers let a user type in any.
@@ -129,6 +137,12 @@ fn seconds(value: &Value) -> Option<u64> {
 fn texts(value: &Value) -> Option<Vec<String>> {
     let list = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     list.iter().map(|text| text.as_str().map(String::from)).collect()
+}
+
+/// Reads one text with spaces between its scopes, or a list of scopes.
+fn scopes(value: &Value) -> Option<Vec<String>> {
+    let Some(text) = value.as_str() else { return texts(value) };
+    Some(text.split(' ').filter(|scope| !scope.is_empty()).map(String::from).collect())
 }
 
 fn user(value: &Value) -> Option<String> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use anabranch_core::atlas::access::check_name;
 use anabranch_core::groups::is_name;
 use anabranch_login::{KeySource, Tokens};
 use serde::{Deserialize, Serialize};
@@ -32,18 +33,26 @@ pub struct Access {
 pub struct Issuer {
     /// Value of the claim `iss`.
     pub issuer: String,
-    /// Value that the claim `aud` must have.
+    /// Value that the audience claim must have.
     pub audience: String,
+    /// Claim with the audience; `aud` by default.
+    pub audience_claim: Option<String>,
     /// Address of its keys (JWKS).
     pub keys_url: Option<String>,
     /// File with its keys (JWKS).
     pub keys_file: Option<PathBuf>,
+    /// PEM file with the authorities of the servers that have its keys; those of the system by default.
+    pub ca_file: Option<PathBuf>,
+    /// File with a bearer token for these servers.
+    pub token_file: Option<PathBuf>,
     /// Claim with the name of the user; `sub` by default.
     pub user_claim: Option<String>,
     /// True if the issuer verifies all e-mail addresses or phone numbers, but its tokens do not say so.
     pub assume_verified: Option<bool>,
     /// Claim with roles of the user. Without it, a token gives no roles.
     pub roles_claim: Option<String>,
+    /// Role for each value of that claim. Without it, each value is the name of a role.
+    pub roles: Option<BTreeMap<String, String>>,
 }
 
 impl Access {
@@ -95,6 +104,10 @@ impl Default for Access {
 }
 
 impl Issuer {
+    pub(super) fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        [&mut self.keys_file, &mut self.ca_file, &mut self.token_file].into_iter().flatten()
+    }
+
     fn validate(self, name: &str) -> Result<anabranch_login::Issuer, ConfigError> {
         if !is_name(name) {
             return Err(ConfigError::invalid(
@@ -106,12 +119,29 @@ impl Issuer {
         let Self {
             issuer,
             audience,
+            audience_claim,
             keys_url,
             keys_file,
+            ca_file,
+            token_file,
             user_claim,
             assume_verified,
             roles_claim,
+            roles,
         } = self;
+        for role in roles.iter().flat_map(BTreeMap::values) {
+            let wrong = |problem: &str| {
+                ConfigError::invalid(
+                    format!("access.issuers.{name}.roles"),
+                    format!("{role:?}"),
+                    problem,
+                )
+            };
+            check_name("role", role).map_err(|invalid| wrong(&invalid.problem))?;
+            if roles_claim.is_none() {
+                return Err(wrong("needs roles-claim"));
+            }
+        }
         let keys = match (keys_url, keys_file) {
             (None, None) => KeySource::Discover,
             (Some(url), None) => KeySource::Url(url),
@@ -127,10 +157,14 @@ impl Issuer {
         Ok(anabranch_login::Issuer {
             issuer,
             audience,
+            audience_claim,
             keys,
+            ca_file,
+            token_file,
             user_claim: user_claim.unwrap_or("sub".to_owned()),
             assume_verified: assume_verified.unwrap_or(false),
             roles_claim,
+            roles,
         })
     }
 }

@@ -66,7 +66,7 @@ impl Config {
                 *file = locate(folder, file);
             }
         }
-        for file in config.access.issuers.values_mut().flat_map(|issuer| &mut issuer.keys_file) {
+        for file in config.access.issuers.values_mut().flat_map(Issuer::files) {
             *file = locate(folder, file);
         }
         let is_silent = text.parse::<toml::Table>().is_ok_and(|keys| !keys.contains_key("access"));

@@ -183,8 +183,9 @@ impl Gateway {
         if pass.permissions().is_some_and(|all| all.is_empty()) {
             self.door().audit.note(pass.record(Outcome::Denied, "anything"));
             return Err(self.unless_behind(Refusal::Denied(format!(
-                "{} has no role with a rule",
-                pass.name()
+                "{} has no role with a rule{}",
+                pass.name(),
+                pass.unusable_roles()
             ))));
         }
         Ok(pass)
@@ -318,13 +319,12 @@ impl Gateway {
                 }
                 Err(error) => return Err(self.refuse(None, from, &error.to_string())),
             };
+        let (claimed, unusable) =
+            bearer.roles.into_iter().partition(|role| check_name("role", role).is_ok());
         let login = Login {
             name: format!("{}:{}", settings.issuers[&bearer.issuer], bearer.user),
-            claimed: bearer
-                .roles
-                .into_iter()
-                .filter(|role| check_name("role", role).is_ok())
-                .collect(),
+            claimed,
+            unusable,
             password: None,
             expires_ms: Some(bearer.expires_secs.saturating_mul(1_000)),
         };

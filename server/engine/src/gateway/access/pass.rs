@@ -19,6 +19,8 @@ pub(super) struct Login {
     pub(super) name: String,
     /// Roles that its token names.
     pub(super) claimed: Vec<String>,
+    /// Names in its token that no role can have, such as groups with spaces.
+    pub(super) unusable: Vec<String>,
     /// Hash that its password has matched.
     pub(super) password: Option<String>,
     /// End of its token, in Unix milliseconds.
@@ -146,6 +148,16 @@ impl Pass {
         self.user.as_ref().map(|user| &user.roles)
     }
 
+    /// Names the groups of a token that give no role, for the end of a refusal.
+    pub(super) fn unusable_roles(&self) -> String {
+        let unusable = self.user.as_ref().map(|user| &user.login.unusable);
+        let Some(names) = unusable.filter(|names| !names.is_empty()) else { return String::new() };
+        let names = format!("{names:?}");
+        format!(
+            "; {names:.200} in the token cannot name roles: map them in access.issuers.NAME.roles"
+        )
+    }
+
     pub(super) fn quotas(&self) -> &[Quota] {
         self.user.as_ref().map_or(&[], |user| &user.quotas)
     }
@@ -156,7 +168,7 @@ impl Pass {
 
     fn deny(&self, wanted: &Rule) -> Refusal {
         self.audit.note(self.record(Outcome::Denied, &wanted.to_string()));
-        Refusal::Denied(self.explain(wanted))
+        Refusal::Denied(self.explain(wanted) + &self.unusable_roles())
     }
 }
 
