@@ -8,6 +8,7 @@ use opentelemetry::KeyValue;
 use opentelemetry_otlp::WithTonicConfig;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::resource::EnvResourceDetector;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use tonic::transport::{Endpoint, Uri};
 
@@ -50,6 +51,11 @@ impl Collector {
             KeyValue::new("service.instance.id", format!("{region}-{node}")),
             KeyValue::new("anabranch.region", region.to_owned()),
         ]);
+        // Later values win, so the standard variables override ours.
+        let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
+        let resource = resource
+            .with_detector(Box::new(EnvResourceDetector::new()))
+            .with_attributes(name.map(|name| KeyValue::new("service.name", name)));
         let provider = SdkTracerProvider::builder().with_resource(resource.build());
         Ok(provider.with_batch_exporter(exporter).build())
     }

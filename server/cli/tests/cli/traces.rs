@@ -20,8 +20,9 @@ use crate::ports::free_address;
 use crate::region::{eventually, two_regions_down};
 use crate::{anabranch, done, run};
 
+/// Spans, and their resources as text.
 #[derive(Clone, Default)]
-struct Collector(Arc<Mutex<Vec<Span>>>);
+struct Collector(Arc<Mutex<Vec<Span>>>, Arc<Mutex<String>>);
 
 #[tonic::async_trait]
 impl TraceService for Collector {
@@ -29,6 +30,9 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        self.1
+            .lock()
+            .extend(request.get_ref().resource_spans.iter().map(|of| format!("{:?}", of.resource)));
         let scopes = request.into_inner().resource_spans.into_iter().flat_map(|of| of.scope_spans);
         self.0.lock().extend(scopes.flat_map(|scope| scope.spans));
         Ok(Response::new(ExportTraceServiceResponse::default()))
@@ -63,10 +67,12 @@ fn an_append_shows_its_steps_and_a_reader_in_another_region_links_to_it() {
         Server::builder().add_service(TraceServiceServer::new(collector.clone())).serve(address),
     );
     let (_dir, mut regions) = two_regions_down();
-    for region in &mut regions {
+    for (region, name) in regions.iter_mut().zip(["by-name", ""]) {
         let mut command = anabranch::<&str>([]);
         command.env("ANABRANCH_TRACES_TO", format!("http://{address}"));
         command.env("OTEL_BSP_SCHEDULE_DELAY", "50");
+        command.env("OTEL_SERVICE_NAME", name);
+        command.env("OTEL_RESOURCE_ATTRIBUTES", "service.name=by-attribute");
         region.start_by(command);
     }
     let [eu, us] = regions.each_ref().map(|region| format!("--endpoint={}", region.endpoint));
@@ -81,6 +87,8 @@ fn an_append_shows_its_steps_and_a_reader_in_another_region_links_to_it() {
     let has = |number: u64| !collector.below(&number.to_be_bytes()).is_empty();
     eventually("the last spans of both regions arrive", || has(6) && has(7));
 
+    let resources = collector.1.lock().clone();
+    assert!(resources.contains("by-name") && resources.contains("by-attribute"), "{resources}");
     assert!(!has(1));
     let append = collector.of_caller(2);
     let steps = collector.below(&append.span_id);
