@@ -74,10 +74,10 @@ def main() -> None:
                 "calls-fail",
                 "Connection refused",
                 "no answer within …",
-                "it has not heard from a majority of its region for a while",
+                "no leader, or no quorum, has been heard for a while",
             )
             said = answers.of("anabranch append cart-1 ItemAdded")
-            assert "no acknowledgement after" in said or "there is no leader" in said, said
+            assert "no acknowledgement after" in said or re.search("no node took the append .*leader", said), said
         finally:
             cluster.kill("eu")
             subprocess.run(["umount", folder], check=True)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Request};
-use anabranch_core::{Context, Dot, Refusal, SessionToken};
+use anabranch_core::{Context, Dot, Refusal, RegionName, SessionToken};
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::{Ask, decoded, other_leader};
 use anabranch_engine::gateway::validate::at_most;
@@ -20,7 +20,7 @@ use anabranch_proto::v1::settlement::Outcome as Asked;
 use anabranch_proto::{Message, v1};
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Api;
 use super::groups::named;
@@ -37,6 +37,20 @@ const CLAIM_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answer whose deliveries have no events yet, and their receipts.
 type Claimed = (v1::FetchResponse, Vec<Receipt>);
+
+/// Adds the remedy to the error of a home that cannot be reached.
+fn waits_for_home(status: Status, group: &str, home: &RegionName) -> Status {
+    if !matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        || !status.details().is_empty()
+    {
+        return status;
+    }
+    let remedy = "`anabranch groups hand-over --force` moves it";
+    Status::new(
+        status.code(),
+        format!("group {group} waits for its home {home} ({remedy}): {}", status.message()),
+    )
+}
 
 impl Api {
     pub(super) async fn handle_fetch(
@@ -125,7 +139,9 @@ impl Api {
         })?;
         if region != *self.gateway.identity().region() {
             let answer = self.call_in(&region, CLAIM, request.encode_to_vec(), CLAIM_WITHIN);
-            return with_receipts(decoded(answer.await?)?);
+            let answer =
+                answer.await.map_err(|status| waits_for_home(status, &request.group, &region));
+            return with_receipts(decoded(answer?)?);
         }
         let Some(address) = other_leader(shard) else {
             return self.handle_claim(pass, request).await;

@@ -187,19 +187,25 @@ async fn report_health(api: &Api, health: &HealthReporter) {
     let mut leaderships: Vec<_> = shards.iter().map(|s| s.raft().leadership()).collect();
     let mut born: Vec<_> = shards.iter().map(|s| s.state().applied()).collect();
     let mut said = None;
+    let mut said_expiry = None;
     loop {
         leaderships.iter_mut().for_each(|leadership| drop(leadership.borrow_and_update()));
         born.iter_mut().for_each(|applied| drop(applied.borrow_and_update()));
-        let why_not = shards.iter().find_map(Shard::why_not_healthy);
+        let why_not = api.gateway.why_not_ready();
         let all_born = shards.iter().all(Shard::is_born);
         let has_left = shards.iter().any(|shard| shard.raft().has_left());
         api.gateway.set_left(has_left || shards.iter().any(|shard| shard.why_withheld().is_some()));
-        if said != Some(why_not) {
-            match why_not {
+        let expiry = api.gateway.certificate_problem();
+        if let Some(problem) = expiry.as_ref().filter(|_| expiry != said_expiry) {
+            tracing::warn!("{problem}");
+        }
+        said_expiry = expiry;
+        if said.as_ref() != Some(&why_not) {
+            match &why_not {
                 None => tracing::info!("healthy"),
                 Some(why) => tracing::warn!(why, "not healthy"),
             }
-            said = Some(why_not);
+            said = Some(why_not.clone());
         }
         let status = match why_not {
             None => ServingStatus::Serving,

@@ -24,6 +24,8 @@ use super::refusal::{has_left, short_ms};
 const MARKS_MAX: usize = 64;
 /// Largest number of subjects without keys that a status names.
 const SUBJECTS_MAX: usize = 20;
+/// Largest number of consumer groups that a status names for each region.
+const GROUPS_MAX: usize = 20;
 /// Time after which a silent region is shown as down while the global order waits for it. Until then
 /// another region may still relay its digests.
 const SILENT_MAX: Duration = Duration::from_secs(3);
@@ -67,6 +69,7 @@ impl Api {
             deleted_bytes: shard.deleted_bytes(),
             log_syncs: shard.log_syncs(),
             unix_ms: self.gateway.clock().unix_ms(),
+            not_ready: self.gateway.why_not_ready().unwrap_or_default(),
             ..Default::default()
         };
         for count in shard.conflicts().overview(ReadOrder::Regional).counts.values() {
@@ -165,11 +168,16 @@ impl Api {
         let archive = shard.state().archive_problem().map(|why| {
             format!("node {node} moves no segments to the archive: {why} (docs/archive.md)")
         });
+        let certificate = self.gateway.certificate_problem();
+        let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
         let problems: Vec<_> =
-            [trouble, unreadable, lack, healing, keyless, archive].into_iter().flatten().collect();
+            [trouble, certificate, cut_off, unreadable, lack, healing, keyless, archive]
+                .into_iter()
+                .flatten()
+                .collect();
         (held, problems.join("; "))
     }
 
@@ -365,6 +373,11 @@ fn regions(
         status.parked = part == "parked";
         status.homes = region.homes().count_in(member) as u64;
         status.counters = region.rights().count_in(member) as u64;
+        let groups = region
+            .groups()
+            .iter()
+            .filter(|(_, group)| !group.settings().is_regional && group.home().region == *member);
+        status.groups = groups.take(GROUPS_MAX).map(|(name, _)| name.clone()).collect();
         if let Some(last) = members.last_change_of(member) {
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());
             status.why = last.what.why().to_owned();

@@ -87,6 +87,8 @@ impl Failure {
             Reason::HomeUnreachable(away) => called("home_unreachable").with("home", away.home),
             Reason::HomeUnconfirmed(_) => called("home_unconfirmed"),
             Reason::NotCaughtUp(_) => called("not_caught_up"),
+            // Without an address it stands for many causes, and the message names the one.
+            Reason::NotLeader(other) if other.leader.is_empty() => self,
             Reason::NotLeader(_) => called("not_leader"),
             Reason::NotMember(_) => called("not_member"),
             Reason::Inactive(_) => called("inactive"),

@@ -44,10 +44,10 @@ impl Page {
         self.gauge("build_info", "Version of the node. The value is always 1", [([("version", version.to_owned())], 1u64)])
     }
     pub(super) fn healthy(&mut self, healthy: bool) {
-        self.gauge("healthy", "1 if clients can append and read here, as /readyz says; otherwise 0", [([], u64::from(healthy))])
+        self.gauge("healthy", "1 if the node serves clients, as /readyz says; otherwise 0", [([], u64::from(healthy))])
     }
     pub(super) fn certificate_end(&mut self, unix_s: Option<u64>) {
-        self.gauge("certificate_end_timestamp_seconds", "Time at which the certificate of this node expires, in Unix seconds", unix_s.map(|at| ([], at)))
+        self.gauge("certificate_end_timestamp_seconds", "Earliest expiry in the certificate chains of this node, in Unix seconds", unix_s.map(|at| ([], at)))
     }
     pub(super) fn certificate_files_unusable(&mut self, unusable: bool) {
         self.gauge("certificate_files_unusable", "1 if the certificate files have changed and cannot be used; otherwise 0", [([], u64::from(unusable))])

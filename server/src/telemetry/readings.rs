@@ -65,11 +65,11 @@ impl Readings {
     }
 
     /// Returns why clients should not use this node; `None` if they should.
-    pub fn why_not_ready(&self) -> Option<&'static str> {
+    pub fn why_not_ready(&self) -> Option<String> {
         if self.0.stopping.is_cancelled() {
-            return Some("the node is stopping");
+            return Some("the node is stopping".to_owned());
         }
-        self.0.api.gateway().shards().iter().find_map(Shard::why_not_healthy)
+        self.0.api.gateway().why_not_ready()
     }
 
     /// Waits until the node begins to stop. Answers of the console that have no end of their own end then:

@@ -5,6 +5,9 @@ use std::fmt::Write;
 
 use anabranch_client::access::{Change, Holder, Limit, Rule, Setting};
 use anabranch_client::{Expect, Login, Outcome};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -215,6 +218,52 @@ async fn each_metric_moves_when_its_thing_happens() {
     nodes[leads].take().unwrap().drain().await;
     let closed = TcpStream::connect(leading.listen.console.as_ref().unwrap()).await;
     assert!(closed.is_err(), "the console ends with the node");
+}
+
+/// Gives a node a root, an intermediate and a leaf that end in these years. `tls.ca` also gets an expired former root.
+fn install_chain(config: &Config, [root, intermediate, leaf]: [i32; 3]) {
+    let key = || KeyPair::generate().unwrap();
+    let params = |name: &str, year| {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = date_time_ymd(year, 1, 1);
+        params
+    };
+    let authority = |name, year| {
+        let mut params = params(name, year);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
+    };
+    let former = authority("former", 2010).self_signed(&key()).unwrap();
+    let root = CertifiedIssuer::self_signed(authority("root", root), key()).unwrap();
+    let issuer =
+        CertifiedIssuer::signed_by(authority("issuer", intermediate), key(), &root).unwrap();
+    let key = key();
+    let leaf = params("eu.region.anabranch", leaf).signed_by(&key, &issuer).unwrap();
+    std::fs::write(&config.tls.ca, former.pem() + &root.pem()).unwrap();
+    std::fs::write(&config.tls.cert, leaf.pem() + &issuer.pem()).unwrap();
+    std::fs::write(&config.tls.key, key.serialize_pem()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_earliest_end_in_the_chain_shows_in_the_metric_and_in_readiness() {
+    for (years, code, words) in [
+        ([2020, 2090, 2080], 200, "is ready"),
+        ([2090, 2020, 2080], 503, "tls.cert expired at 2020-01-01"),
+        ([2090, 2080, 2020], 503, "tls.cert expired at 2020-01-01"),
+    ] {
+        let (_dir, mut configs) = region(1);
+        let config = &mut configs[0];
+        config.access = Access::default();
+        config.listen.console = Some(free_address().to_string());
+        install_chain(config, years);
+        let node = start(config).await;
+        let said = answers(config, "/readyz", code).await;
+        assert!(said.contains(words), "{years:?}: {said}");
+        let end = Scrape::of(config).await.value("certificate_end_timestamp_seconds");
+        assert_eq!(end, Some(1_577_836_800.0), "{years:?}");
+        node.drain().await;
+    }
 }
 
 /// Moves the metrics of access control on a node of its own, and returns its last scrape.

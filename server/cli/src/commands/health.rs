@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anabranch_client::wire::StatusResponse;
+use anabranch_client::wire::{RegionStatus, StatusResponse};
 use anabranch_proto::convert::whole_status;
 use anyhow::Result;
 use futures_util::future::join_all;
@@ -23,9 +23,9 @@ const PROBLEM_WITHIN: Duration = Duration::from_secs(1);
 
 /// Say if a node serves clients, for probes and scripts
 ///
-/// Ends with code 0 if the node serves appends and reads, and with 1 if it does not or does not answer.
+/// Ends with code 0 if the node serves clients, and with 1 if it does not or does not answer.
 /// With several addresses in --endpoint, all of them must serve.
-/// Other problems, such as missing keys, are warnings for callers who may see the status.
+/// Other problems, such as missing keys or a full disk, are warnings for callers who may see the status.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -40,16 +40,15 @@ pub async fn run(args: Args) -> Result<Exit> {
     let asking = connect.endpoints().iter().map(|at| async move {
         let silent = |_| Err(anyhow::anyhow!("{at}: no answer within {ANSWER_WITHIN:?}"));
         let answer = timeout(ANSWER_WITHIN, why_not(connect, at)).await;
-        if matches!(answer, Ok(Ok(None)))
-            && let Some(problem) = problem(connect, at).await
-        {
-            eprintln!("warning: {at}: {}", clean(&problem));
-        }
-        (at, answer.unwrap_or_else(silent))
+        let own = if matches!(answer, Ok(Ok(None))) { own_region(connect, at).await } else { None };
+        (at, answer.unwrap_or_else(silent), own.unwrap_or_default())
     });
-    for (at, answer) in join_all(asking).await {
+    for (at, answer, own) in join_all(asking).await {
+        if !own.problem.is_empty() {
+            eprintln!("warning: {at}: {}", clean(&own.problem));
+        }
         match answer {
-            Ok(None) => println!("{at} serves clients"),
+            Ok(None) => println!("{at} {}", service(&own)),
             Ok(Some(why)) => {
                 eprintln!("{at} does not serve clients: {why}");
                 exit = Exit::Failed;
@@ -63,12 +62,22 @@ pub async fn run(args: Args) -> Result<Exit> {
     Ok(exit)
 }
 
-/// Returns what is wrong with a node although it serves, if it says so.
-async fn problem(connect: &Connect, at: &str) -> Option<String> {
+/// Says what a node that is ready does for clients.
+fn service(own: &RegionStatus) -> String {
+    match &*own.part {
+        part @ ("standby" | "guest" | "sealed") => {
+            format!("serves reads only: the status of its region is {part}")
+        }
+        _ if own.held => "serves reads only".to_owned(),
+        _ => "serves clients".to_owned(),
+    }
+}
+
+/// Returns what a node says of its own region, if it answers in time.
+async fn own_region(connect: &Connect, at: &str) -> Option<RegionStatus> {
     let status =
         whole_status(timeout(PROBLEM_WITHIN, ask(at, connect.cluster(at))).await.ok()?.ok()?);
-    let own = status.regions.into_iter().find(|region| region.region == status.region)?;
-    Some(own.problem).filter(|problem| !problem.is_empty())
+    status.regions.into_iter().find(|region| region.region == status.region)
 }
 
 /// Returns why a node does not serve clients; `None` if it does.
@@ -82,14 +91,22 @@ async fn why_not(connect: &Connect, at: &str) -> Result<Option<String>> {
     }
     let status = ask(at, connect.cluster(at)).await;
     Ok(Some(status.map_or_else(
-        |error| format!("it does not say why: {error:#}"),
+        |error| format!("its status cannot be read: {error:#}"),
         |shards| reason(&whole_status(shards)),
     )))
 }
 
-/// Returns the most likely reason, by what the node says of itself.
+/// Returns the node's reason, with its other problems. For a node that names none, returns the most likely one.
 fn reason(status: &StatusResponse) -> String {
     let own = status.regions.iter().find(|region| region.region == status.region);
+    let why = &status.not_ready;
+    if !why.is_empty() {
+        return clean(&match own.map_or("", |own| &own.problem) {
+            "" => why.clone(),
+            problem if problem.contains(why) => problem.to_owned(),
+            problem => format!("{why}; {problem}"),
+        });
+    }
     if status.incarnation.is_empty() {
         let region = &status.region;
         return format!(
@@ -98,17 +115,13 @@ fn reason(status: &StatusResponse) -> String {
     }
     match own {
         Some(own) if !own.problem.is_empty() => own.problem.clone(),
-        _ if status.leader == 0 => {
-            "its region has no leader; is a majority of the nodes up?".into()
-        }
+        _ if status.leader == 0 => "it knows no leader; is a majority of the nodes up?".into(),
         _ => "it has not heard from a majority of its region for a while".into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use anabranch_client::wire::RegionStatus;
-
     use super::*;
 
     #[test]
@@ -117,12 +130,24 @@ mod tests {
         let unborn = StatusResponse { region: region.clone(), ..Default::default() };
         assert!(reason(&unborn).starts_with("region eu is not born yet"));
         let leaderless = StatusResponse { incarnation: vec![1; 16].into(), ..unborn };
-        assert!(reason(&leaderless).starts_with("its region has no leader"));
+        assert!(reason(&leaderless).starts_with("it knows no leader"));
         let cut_off = StatusResponse { leader: 2, ..leaderless.clone() };
         assert!(reason(&cut_off).starts_with("it has not heard from a majority"));
         let problem = "node 1 is not a member".to_owned();
         let own = RegionStatus { region, problem: problem.clone(), ..Default::default() };
         let left = StatusResponse { regions: vec![own], ..leaderless };
         assert_eq!(reason(&left), problem);
+        let named = StatusResponse { not_ready: "it is behind".into(), ..left };
+        assert_eq!(reason(&named), format!("it is behind; {problem}"));
+    }
+
+    #[test]
+    fn a_node_that_refuses_appends_serves_reads_only() {
+        for (part, held, reads_only) in
+            [("parked", false, false), ("member", true, true), ("standby", false, true)]
+        {
+            let own = RegionStatus { part: part.into(), held, ..Default::default() };
+            assert_eq!(service(&own).contains("reads only"), reads_only, "{part}");
+        }
     }
 }

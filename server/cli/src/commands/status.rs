@@ -86,7 +86,7 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     let StatusResponse { region, node, term, .. } = status;
     let version = status.release();
     let leader = match status.leader {
-        0 => "no leader".to_owned(),
+        0 => "knows no leader".to_owned(),
         leader if leader == *node => "leader".to_owned(),
         leader => format!("leader is node {leader}"),
     };
@@ -102,6 +102,9 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
         HumanCount(status.applied_index),
         HumanCount(status.last_index),
     );
+    if !status.not_ready.is_empty() {
+        text += &format!("  does not serve clients: {}\n", clean(&status.not_ready));
+    }
     if status.archived_bytes > 0 {
         text += &format!(
             "  {} of older log have moved to the archive, before any later deletion\n",
@@ -283,6 +286,7 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
         "leader": status.leader,
         "leader_address": status.leader_address,
         "term": status.term,
+        "not_ready": status.not_ready,
         "conflicts": status.conflicts,
         "concurrent_pairs": status.concurrent_pairs,
         "last_index": status.last_index,

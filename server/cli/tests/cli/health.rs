@@ -39,6 +39,6 @@ fn health_says_why_a_node_does_not_serve() {
         said = text(&output.stderr);
         said.contains("does not serve clients")
     });
-    assert!(said.contains("region eu is not born yet"), "{said}");
+    assert!(said.contains("is not born yet"), "{said}");
     assert_eq!(node.terminate().unwrap().code(), Some(0));
 }

@@ -138,7 +138,7 @@ fn planned<const N: usize>(names: [&str; N]) -> (TempDir, [Config; N]) {
     (dir, std::array::from_fn(|region| plan.config(region, 0)))
 }
 
-fn regions_down<const N: usize>(names: [&str; N]) -> (TempDir, [Region; N]) {
+pub fn regions_down<const N: usize>(names: [&str; N]) -> (TempDir, [Region; N]) {
     let (dir, configs) = planned(names);
     let regions = configs.map(|config| Region::single(dir.path(), config));
     (dir, regions)

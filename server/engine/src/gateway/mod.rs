@@ -34,6 +34,7 @@ mod first_release;
 pub mod forward;
 mod groups;
 mod hand_over;
+mod health;
 mod neighbours;
 pub mod read;
 mod rights;

@@ -106,8 +106,8 @@ pub enum ChangeError {
     /// This region does not hear a majority of the members, so nothing was tried.
     #[error(
         "nothing was changed: {needed} of the members {members} have to agree, and this region does not hear \
-         {silent}; ask in a region that hears more of them, or try again later. If there are only \
-         two members, see --accept-loss in docs/regions.md"
+         {silent}; ask in a region that hears more of them, or try again later. If they are lost, see \
+         docs/runbooks/last-region.md; with only two members, --accept-loss decides alone"
     )]
     TooFew {
         /// Number of members that have to agree.

@@ -88,7 +88,8 @@ impl Procedure<'_> {
     fn check_alone(&self, state: &Region, links: &Links) -> Result<(), ChangeError> {
         if state.members().len() != 2 || !state.membership().has(self.region) {
             Err(self.unfit(
-                "is not the only other member, so a majority decides; ask without --accept-loss",
+                "is not the only other member, so a majority decides; ask without --accept-loss. If the \
+                 majority is lost, see docs/runbooks/last-region.md",
             ))
         } else if links.is_alive(state, self.region) {
             Err(self.unfit("answers, so it can vote; ask without --accept-loss"))

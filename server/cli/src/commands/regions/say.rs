@@ -24,13 +24,14 @@ pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
 pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
-    let Some(RegionStatus { seq, counters, part, .. }) = find(status, region) else {
+    let Some(RegionStatus { seq, counters, part, groups, .. }) = find(status, region) else {
         return format!("{region} is no longer invited");
     };
     match goal {
         Goal::Park => format!(
             "{region} is {already}parked: the global order continues without it. Nothing of it is given up. \
-             When it answers again: anabranch regions return {region}"
+             When it answers again: anabranch regions return {region}{}",
+            waiting(groups)
         ),
         Goal::Return => format!(
             "{region} is {already}a member: events that it wrote while it was parked come into the global \
@@ -71,6 +72,16 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
         ),
         Goal::Unspecified => unreachable!("every command has a goal"),
     }
+}
+
+fn waiting(groups: &[String]) -> String {
+    if groups.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\nConsumer groups with their home there wait while it is away, such as: {}. To move one: anabranch groups hand-over --force",
+        clean(&groups.join(", "))
+    )
 }
 
 fn frozen(counters: u64) -> String {
@@ -140,7 +151,8 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String 
         Goal::Park => format!(
             "would park {name}: the global order and votes no longer wait for it.\n{seq} events of {name} are held \
              here, and {unheard} more are known of. {name} still accepts appends, but not those that wait for \
-             other regions."
+             other regions.{}",
+            waiting(&region.groups)
         ),
         Goal::Return => format!(
             "would make {name} a member again: the global order waits until the events that {name} wrote \

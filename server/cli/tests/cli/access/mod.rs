@@ -5,6 +5,7 @@ mod half_way;
 mod http_api;
 mod kurrentdb;
 mod lanes;
+mod last_region;
 mod methods;
 mod quotas;
 mod readers;

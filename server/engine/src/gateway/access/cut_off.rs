@@ -26,15 +26,17 @@ impl Gateway {
         )))
     }
 
-    pub(super) fn check_in_touch(&self) -> Result<(), Refusal> {
-        if self.time_left_for_users() != Some(Duration::ZERO) {
-            return Ok(());
-        }
-        Err(Refusal::no_leader(format!(
+    /// Returns the reason and the remedy if that time is over.
+    pub fn why_no_users(&self) -> Option<String> {
+        self.time_left_for_users()?.is_zero().then(|| format!(
             "this node of {} serves no users, because it has not heard from a majority of the regions within \
-             access.cut-off-limit; see docs/access.md",
+             access.cut-off-limit; restore the links, or raise the limit (docs/runbooks/last-region.md)",
             self.identity().region()
-        )))
+        ))
+    }
+
+    pub(super) fn check_in_touch(&self) -> Result<(), Refusal> {
+        self.why_no_users().map_or(Ok(()), |why| Err(Refusal::no_leader(why)))
     }
 
     pub(super) async fn keep_in_touch(&self, limit: Duration) {

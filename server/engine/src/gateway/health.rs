@@ -1,0 +1,46 @@
+//! The health of a whole node. Probes, the metrics and the status all ask here, so they agree.
+
+use anabranch_base::utc::utc;
+use anabranch_gossip::tls::Expiry;
+
+use super::Gateway;
+use crate::shard::Shard;
+
+/// Time before the end of a certificate at which it becomes a problem. The alert uses the same time.
+const EXPIRES_SOON_S: u64 = 21 * 86_400;
+
+impl Gateway {
+    /// Returns why clients should use another node; `None` if this one serves them.
+    pub fn why_not_ready(&self) -> Option<String> {
+        // An expired certificate also cuts a node off, so it comes first.
+        self.why_no_handshake()
+            .or_else(|| self.shards().iter().find_map(Shard::why_not_healthy).map(Into::into))
+            .or_else(|| self.why_no_users())
+    }
+
+    /// Describes the certificate that ends first, if it has expired or soon will.
+    pub fn certificate_problem(&self) -> Option<String> {
+        let soon_s = self.clock().unix_ms() / 1_000 + EXPIRES_SOON_S;
+        self.first_expiry(|end| end.unix_s < soon_s)
+    }
+
+    fn why_no_handshake(&self) -> Option<String> {
+        let needs_tls = self.tls()?.is_required;
+        self.first_expiry(|end| needs_tls && !end.is_root && self.is_past(end))
+    }
+
+    fn first_expiry(&self, counts: impl Fn(&Expiry) -> bool) -> Option<String> {
+        let identity = self.tls()?.certificates.now();
+        let first = identity.expiries().filter(counts).min_by_key(|end| end.unix_s)?;
+        let verb = if self.is_past(&first) { "expired" } else { "expires" };
+        let time = utc(first.unix_s * 1_000);
+        Some(format!(
+            "a certificate in {} {verb} at {time} (docs/runbooks/certificates.md)",
+            first.key
+        ))
+    }
+
+    fn is_past(&self, end: &Expiry) -> bool {
+        end.unix_s < self.clock().unix_ms() / 1_000
+    }
+}
