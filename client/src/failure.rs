@@ -27,7 +27,9 @@ pub(crate) enum Failure {
     /// Nothing was written by this attempt: the region does not hold what the session has seen.
     Behind { error: AppendError },
     /// Nothing was written by this attempt: the node does not lead.
-    NotLeader { leader: Option<String> },
+    NotLeader { leader: String },
+    /// Nothing was written by this attempt: the node cannot serve now, and says why. Another one may.
+    Unable { why: String },
     /// The attempt never left: no connection.
     NotSent(Status),
     /// Nothing was written, and asking this node again gives the same: it and we are not set up for
@@ -171,8 +173,8 @@ impl Failure {
     /// Decides whether a refused append is worth another attempt, and where.
     fn refused(refusal: Refusal, status: Status, retry_key: &RetryKey) -> Self {
         match refusal {
-            Refusal::NotLeader { leader } => Self::NotLeader { leader: Some(leader) },
-            Refusal::NoLeader { .. } => Self::NotLeader { leader: None },
+            Refusal::NotLeader { leader } => Self::NotLeader { leader },
+            Refusal::NoLeader { why } => Self::Unable { why: why.into_owned() },
             Refusal::NotMember { .. } => Self::Misfit(status),
             Refusal::NotCaughtUp { missing, waited } => {
                 let region = retry_key.region.clone();
@@ -287,8 +289,8 @@ mod tests {
     fn details_decide_whatever_the_code() {
         let with = |reason| read(convert::refused(Code::Unavailable, "", reason));
         let led = |leader: &str| Reason::NotLeader(refusal::NotLeader { leader: leader.into() });
-        assert!(matches!(with(led("")), Failure::NotLeader { leader: None }));
-        assert!(matches!(with(led("b:1")), Failure::NotLeader { leader: Some(_) }));
+        assert!(matches!(with(led("")), Failure::Unable { .. }));
+        assert!(matches!(with(led("b:1")), Failure::NotLeader { .. }));
         let left = Reason::NotMember(refusal::NotMember { node: 3 });
         assert!(matches!(with(left), Failure::Misfit(_)), "another node is asked");
         let unknown = Reason::Unknown(refusal::Unknown { waited_ms: 5 });

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anabranch_core::Context;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::planted::{self, Bug};
-use anabranch_proto::convert::cause;
+use anabranch_proto::convert::{cause, refusal_of};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -26,7 +26,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Least time that must be left for an attempt to append. With less, the attempt could only turn a
 /// refusal into an unknown outcome.
-const ATTEMPT_MIN: Duration = Duration::from_millis(10);
+pub(crate) const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 /// Most redirects in a row that are followed at once. This stops a loop if two nodes name each other as
 /// leader.
 const REDIRECTS_MAX: u32 = 3;
@@ -93,6 +93,8 @@ struct Tour {
     not_sent_in_row: usize,
     /// Number of nodes in a row whose answer will not change.
     hopeless_in_row: usize,
+    /// Reason of the last node that was reached, if it could not serve.
+    reason: Option<Status>,
     backoff: Backoff,
 }
 
@@ -102,13 +104,25 @@ impl Tour {
         let backoff = Backoff::default();
         let not_sent_in_row = 0;
         let hopeless_in_row = 0;
-        Self { policy, nodes, region_since, not_sent_in_row, hopeless_in_row, backoff }
+        Self {
+            policy,
+            nodes,
+            region_since,
+            not_sent_in_row,
+            hopeless_in_row,
+            reason: None,
+            backoff,
+        }
     }
 
     /// Counts two kinds of failures in a row. They tell something about the whole region.
     fn count(&mut self, not_sent: bool, hopeless: bool) {
         self.not_sent_in_row = if not_sent { self.not_sent_in_row + 1 } else { 0 };
         self.hopeless_in_row = if hopeless { self.hopeless_in_row + 1 } else { 0 };
+        // A reason explains more than the nodes that are down, until its own node is down too.
+        if !not_sent || self.not_sent_in_row >= self.nodes {
+            self.reason = None;
+        }
     }
 
     /// Returns true if every node of the region has given an answer that will not change.
@@ -220,7 +234,7 @@ impl AppendRetry {
         failure: Failure,
     ) -> Step<AppendError> {
         self.attempts += 1;
-        let redirected = matches!(&failure, Failure::NotLeader { leader: Some(_) });
+        let redirected = matches!(&failure, Failure::NotLeader { .. });
         self.redirects = if redirected { self.redirects + 1 } else { 0 };
         self.tour
             .count(matches!(failure, Failure::NotSent(_)), matches!(failure, Failure::Misfit(_)));
@@ -253,19 +267,23 @@ impl AppendRetry {
                 self.last = Some(error);
                 self.tour.next(now, jitter, in_doubt)
             }
-            Failure::NotLeader { leader: Some(leader) } if self.redirects <= REDIRECTS_MAX => {
+            Failure::NotLeader { leader } if self.redirects <= REDIRECTS_MAX => {
                 self.last =
                     Some(self.unavailable(now, format!("{leader} is said to be the leader")));
                 (Whom::Leader(leader), Duration::ZERO)
             }
             Failure::NotLeader { leader } => {
-                let last = leader
-                    .map_or("there is no leader".into(), |l| format!("{l} is not the leader"));
-                self.last = Some(self.unavailable(now, last));
+                self.last = Some(self.unavailable(now, format!("{leader} is not the leader")));
+                self.tour.next(now, jitter, in_doubt)
+            }
+            Failure::Unable { why } => {
+                self.tour.reason = Some(Status::unavailable(&why));
+                self.last = Some(self.unavailable(now, why));
                 self.tour.next(now, jitter, in_doubt)
             }
             Failure::NotSent(status) | Failure::Misfit(status) => {
-                self.last = Some(self.unavailable(now, cause(&status)));
+                let why = cause(self.tour.reason.as_ref().unwrap_or(&status));
+                self.last = Some(self.unavailable(now, why));
                 self.tour.next(now, jitter, in_doubt)
             }
             Failure::NoAnswer(status) => {
@@ -364,6 +382,9 @@ impl ReadRetry {
             | ReadFailure::Damaged(status)
             | ReadFailure::Broken(status) => (status, self.tour.next(now, jitter, false)),
         };
+        if refusal_of(&status).is_some() {
+            self.tour.reason = Some(status.clone());
+        }
         if self.tour.is_hopeless() && whom != Whom::NextRegion {
             return Step::Stop(hopeless(now.duration_since(self.since), status));
         }
@@ -375,6 +396,7 @@ impl ReadRetry {
 
     fn give_up(&mut self, now: Instant, last: Status) -> ReadError {
         let waited = now.duration_since(self.since);
+        let last = self.tour.reason.take().unwrap_or(last);
         match self.missing.take() {
             Some((region, missing)) => ReadError::NotCaughtUp { region, missing, waited },
             None => ReadError::Unavailable { waited, last: Box::new(last) },

@@ -86,7 +86,7 @@ fn a_refusal_counts_only_if_every_earlier_attempt_was_answered() {
 fn at_the_deadline_the_outcome_is_unknown_only_after_an_unanswered_attempt() {
     let now = Instant::now();
     let end = now + Duration::from_secs(10);
-    let leaderless = || Failure::NotLeader { leader: None };
+    let leaderless = || Failure::Unable { why: "no leader".into() };
     for (failures, unknown) in [
         (vec![not_sent(), leaderless(), not_sent()], false),
         (vec![overloaded(10), overloaded(10)], false),
@@ -123,7 +123,7 @@ fn no_attempt_is_made_without_time_for_an_answer() {
 fn redirects_are_followed_at_once_but_not_in_circles() {
     let now = Instant::now();
     let mut retry = retry(policy(now), now);
-    let redirect = || Failure::NotLeader { leader: Some("b:1".into()) };
+    let redirect = || Failure::NotLeader { leader: "b:1".into() };
     for _ in 0..REDIRECTS_MAX {
         let step = tried(retry.handle(now, 0.0, redirect()));
         assert_eq!(step, (Whom::Leader("b:1".into()), Duration::ZERO));
@@ -347,4 +347,24 @@ fn an_append_that_fails_fast_waits_for_room_only_if_it_is_in_doubt() {
     let mut doubtful = fast();
     tried(doubtful.handle(now, 0.0, no_answer()));
     tried(doubtful.handle(now, 0.0, overloaded(100)));
+}
+
+#[test]
+fn the_reason_of_a_node_is_reported_unless_all_nodes_are_down_by_then() {
+    let now = Instant::now();
+    let said = || anabranch_proto::convert::refusal_status(Refusal::no_leader("cut off"));
+    let down = || Status::unavailable("refused connection");
+    for (nodes_down, wanted) in [(0, "cut off"), (2, "cut off"), (3, "refused connection")] {
+        let mut append = retry(policy(now), now);
+        let mut read = ReadRetry::new(now, 3, policy(now));
+        append.handle(now, 0.0, Failure::of(said(), &retry_key()));
+        read.handle(now, 0.0, "us", ReadFailure::of(said()));
+        for _ in 0..nodes_down {
+            append.handle(now, 0.0, not_sent());
+            read.handle(now, 0.0, "us", ReadFailure::NotSent(down()));
+        }
+        for error in [append.give_up(now).to_string(), read.give_up(now, down()).to_string()] {
+            assert!(error.ends_with(wanted), "{error}");
+        }
+    }
 }

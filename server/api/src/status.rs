@@ -160,21 +160,18 @@ impl Api {
                  refused (docs/runbooks/open-files.md)"
             ),
         });
-        let healing = shard.raft().is_healing().then(|| format!(
-            "the disk of node {node} was set back: the node does not vote until it has caught up \
-             (docs/runbooks/lost-disk.md)"
-        ));
         let keyless = keyless(shard.state());
         let archive = shard.state().archive_problem().map(|why| {
             format!("node {node} moves no segments to the archive: {why} (docs/archive.md)")
         });
+        let copies = shard.state().copies_problem();
         let certificate = self.gateway.certificate_problem();
         let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
         let problems: Vec<_> =
-            [trouble, certificate, cut_off, unreadable, lack, healing, keyless, archive]
+            [trouble, certificate, cut_off, unreadable, lack, keyless, archive, copies]
                 .into_iter()
                 .flatten()
                 .collect();

@@ -31,7 +31,7 @@ function shown(name, status) {
   const { summary, nodes, links, leader } = status;
   const says = leader
     ? `Node ${leader} leads. ${summary.held ? "The region takes no writes now." : "The region reads and writes."}`
-    : "There is no leader. The region answers reads, and takes writes again once it has elected one.";
+    : "The node that answers knows no leader. It takes writes again once it hears one.";
   return [
     heading(name, h("p", {}, says)),
     problems(summary.problem, links),
