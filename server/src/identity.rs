@@ -91,8 +91,8 @@ pub enum FolderError {
     /// The shard's log is gone.
     #[error(
         "the log of shard {shard} in {path} is empty, but it held entries of incarnation {recorded} \
-         before. Mount the missing folder. If it is lost, the node must not vote again: let it join \
-         with an empty data folder under a new node id (docs/runbooks/lost-disk.md)"
+         before. Mount the missing folder. If it is lost, empty the whole data folder, and start the node \
+         again (docs/runbooks/lost-disk.md)"
     )]
     LogLost {
         /// The shard.

@@ -359,9 +359,10 @@ impl Node {
         for shard in self.inner.shards.values().filter(|shard| shard.last_index() == 0) {
             let raft = shard.raft().clone();
             let voters = config.voters.clone();
+            let later = config.later_nodes.clone();
             let failed = self.inner.failed.clone();
             tokio::spawn(self.inner.ended.clone().run_until_cancelled_owned(async move {
-                if let Err(error) = raft.found(voters).await {
+                if let Err(error) = raft.found(voters, later).await {
                     let error = anyhow::Error::from(StartError::Bootstrap(error));
                     fail(&failed, format!("{error:#}"));
                 }
@@ -553,7 +554,10 @@ async fn open_shards(
 
 /// Compares the incarnation in the log, if it is known already, with the one in the folder.
 fn check_life(folder: &DataFolder, shard: &Shard, identity: &Identity) -> Result<(), FolderError> {
-    folder.check_not_lost(shard.id(), shard.last_index())?;
+    // A node that catches up may record the incarnation before its first entries are synced.
+    if !shard.raft().is_healing() {
+        folder.check_not_lost(shard.id(), shard.last_index())?;
+    }
     // An incarnation that is not recorded yet is written later, so that the start does not wait for it.
     match (incarnation(shard), folder.incarnation(shard.id())?) {
         (Some(found), Some(recorded)) if found != recorded => {

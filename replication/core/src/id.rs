@@ -146,8 +146,7 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Number of a server process within a region. It is never used again, not even after the node's
-/// disk was lost.
+/// Number of a server process within a region.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 

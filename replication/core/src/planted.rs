@@ -146,6 +146,8 @@ bugs! {
     AppendStreamEndAwaited = "append-stream-end-awaited",
     /// A node that lost its disk votes and counts like any other (law 1).
     LostDiskUnnoticed = "lost-disk-unnoticed",
+    /// A leader takes an empty node back without a quorum of the others (law of disasters).
+    ForgivenWithoutQuorum = "forgiven-without-quorum",
     /// A node serves its clients although its log has diverged from another one (law of disasters).
     DivergedLogServed = "diverged-log-served",
     /// Nodes do not compare their committed histories, so older disks prevail (law of disasters).
@@ -303,7 +305,8 @@ impl Bug {
     ];
 
     /// Bugs that need faults beyond the fault model. The simulation's test `disasters` finds them.
-    pub const OF_DISASTERS: &[Self] = &[Self::DivergedLogServed, Self::HistoriesNotCompared];
+    pub const OF_DISASTERS: &[Self] =
+        &[Self::DivergedLogServed, Self::HistoriesNotCompared, Self::ForgivenWithoutQuorum];
 
     /// Bugs about several shards. Only the simulation's runs with shards can find them.
     pub const OF_SHARDS: &[Self] = &[

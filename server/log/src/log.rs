@@ -358,6 +358,11 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the log's disk, and its folder there. The log ignores files with names that it does not know.
+    pub fn folder(&self) -> (&dyn Disk, &Path) {
+        (&*self.shared.disk, &self.shared.dir)
+    }
+
     /// Returns the vote and the commit mark as last saved, durable or not.
     pub fn hard_state(&self) -> HardState {
         self.shared.state.lock().hard_state.clone()

@@ -23,7 +23,7 @@ pub struct GroupConfig {
     pub shard: ShardId,
     /// Timings of heartbeats and elections.
     pub timings: Timings,
-    /// Seed of the group's random numbers, used for election timeouts. Different at each start.
+    /// Seed of the group's random numbers, used for election timeouts and as a nonce. Different at each start.
     pub seed: u64,
 }
 

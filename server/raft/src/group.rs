@@ -13,7 +13,7 @@ use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::format::TooNew;
 use anabranch_core::{Format, ShardId};
 use anabranch_gossip::LiveTls;
-use anabranch_log::{Log, Room};
+use anabranch_log::{Lack, Log, Room};
 use anabranch_proto::internal::Frame;
 use futures_util::{FutureExt, Stream, StreamExt, future, stream};
 use openraft::async_runtime::WatchReceiver;
@@ -28,10 +28,11 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use super::config::{GroupConfig, InvalidTimings};
+use super::debt::Debt;
 use super::encoding::vote_from;
 use super::fatal::Fatal;
 use super::formats::{format_of, with_format};
-use super::healing::{self, Accounts, Debt};
+use super::healing::{self, Accounts};
 use super::history::{Diverged, History};
 use super::identity::Identity;
 use super::link::Dialer;
@@ -85,6 +86,8 @@ struct Inner {
     members_without: Arc<AtomicU64>,
     passages: Passages,
     debt: Debt,
+    /// Nonce of the pleas of this process. Never 0.
+    nonce: u64,
     peers: Factory,
     snapshots: Option<Arc<dyn Snapshots>>,
     /// Newest offer of a snapshot to this node.
@@ -123,10 +126,6 @@ fn absent(metrics: &Metrics) -> Option<Vec<u64>> {
     Some(voters_of(metrics).into_iter().filter(|id| *id != metrics.id && !holds(id)).collect())
 }
 
-fn last_of(log: &Log) -> u64 {
-    purge::last_entry(log).map_or(0, |last| last.index)
-}
-
 impl RaftGroup {
     /// Opens the group over its log. Before it returns, it applies all committed entries after the machine's
     /// checkpoint. The group takes part in Raft once the node's listener forwards messages to it.
@@ -143,7 +142,11 @@ impl RaftGroup {
         tls: Option<LiveTls>,
     ) -> Result<Self, StartError> {
         format_of(&log).check_readable(config.identity.reads())?;
-        let settings = Arc::new(config.openraft()?);
+        let debt = Debt::read(log.clone()).map_err(|error| StartError::Raft {
+            reason: format!("failed to list the log's folder: {error}"),
+        })?;
+        let settings =
+            Arc::new(openraft::Config { enable_elect: !debt.is_open(), ..config.openraft()? });
         let fatal = Fatal::new();
         let passages = Passages::default();
         let snapshots = machine.snapshots();
@@ -162,9 +165,7 @@ impl RaftGroup {
         let whole = Arc::new(AtomicBool::new(false));
         let members_without = Arc::<AtomicU64>::default();
         let accounts = Accounts::default();
-        let own_log = log.clone();
-        let debt = Debt::new(move || last_of(&own_log));
-        let (set_back, reported) = mpsc::channel(1);
+        let (pleas, reported) = mpsc::channel(1);
         let factory = Factory {
             keys: keys.clone(),
             identity: Arc::clone(&config.identity),
@@ -175,7 +176,7 @@ impl RaftGroup {
             accounts: accounts.clone(),
             debt: debt.clone(),
             history: History::new(log.clone(), voters.subscribe()),
-            set_back,
+            pleas,
             whole: Arc::clone(&whole),
             members_without: Arc::clone(&members_without),
             offered_at: Arc::default(),
@@ -201,6 +202,7 @@ impl RaftGroup {
         let tasks = TaskTracker::new();
         let following = follow(metrics, publish, voters, fatal.clone());
         let forgiving = healing::forgive(raft.clone(), accounts, reported);
+        let healing = future::join(forgiving, debt.clone().watch(raft.clone()));
         let GroupConfig { identity, shard, seed, timings } = config;
         let heard = Heard::new();
         let lookout = Lookout {
@@ -216,7 +218,7 @@ impl RaftGroup {
             Taker { raft: raft.clone(), peers: factory.clone(), snapshots: snapshots.clone() };
         let announcing = purge::announce(raft.clone(), log.clone(), Arc::clone(&purge_due));
         let purging = future::join(announcing, taker.run(offered));
-        let helping = future::join5(forgiving, lookout.run(), comparing, marking, purging);
+        let helping = future::join5(healing, lookout.run(), comparing, marking, purging);
         tasks.spawn(future::select(Box::pin(following), Box::pin(helping)).map(drop));
         tasks.close();
         let inner = Inner {
@@ -236,6 +238,7 @@ impl RaftGroup {
             members_without,
             passages,
             debt,
+            nonce: seed.max(1),
             peers: factory,
             snapshots,
             offers,
@@ -307,9 +310,20 @@ impl RaftGroup {
         let status = self.status();
         status.voters.len() == 1 || status.quorum_silent.is_none_or(|silent| silent <= patience)
     }
-    /// Returns true if this node's disk was set back, and the node has not caught up yet.
+    /// Returns true if this node began with an empty or an older disk, and may not vote yet.
     pub fn is_healing(&self) -> bool {
         self.inner.debt.is_open()
+    }
+    /// Returns true while this node is healing, and until it has also applied those entries.
+    pub fn is_catching_up(&self) -> bool {
+        let owed = self.inner.debt.owed();
+        owed > 0
+            && self.inner.raft.metrics().borrow_watched().last_applied.as_ref().map_or(0, index_of)
+                < owed
+    }
+    /// Returns true if the region has a log, and this node has received none of it yet.
+    pub fn lacks_log(&self) -> bool {
+        self.inner.debt.is_still_empty()
     }
     /// Returns true from the offer of a snapshot until this node holds its entries.
     pub fn needs_snapshot(&self) -> bool {
@@ -463,9 +477,9 @@ impl RaftGroup {
         Ok(reply)
     }
 
-    /// Refuses an append if this node has lost entries or votes that it had acknowledged. Also stops the shard if
-    /// the whole disk was lost.
-    pub(super) fn check_append(
+    /// Refuses an append if this node has lost entries or votes that it had acknowledged, until the leader
+    /// has forgiven it.
+    pub(super) async fn check_append(
         &self,
         frame: &Frame,
         request: &AppendRequest,
@@ -475,12 +489,19 @@ impl RaftGroup {
         self.on_checked(memory::check_append(
             frame,
             request,
-            last_of(&self.inner.log),
+            self.inner.debt.held(),
             vote.as_ref(),
+            self.nonce(),
         ))?;
         let is_late = vote.is_some_and(|vote| vote > request.vote);
         if !is_late {
-            self.inner.debt.owe(frame.owed);
+            if let Err(error) = self.inner.debt.owe(frame.owed, self.raft()).await {
+                let failed = Forgotten::DebtNotStored { reason: error.to_string() };
+                if Lack::of(&error).is_none() {
+                    self.fail(&failed.to_string());
+                }
+                return Err(failed);
+            }
             *self.inner.told_whole.lock() = frame.whole.then(Instant::now);
         }
         Ok(())
@@ -491,7 +512,7 @@ impl RaftGroup {
         if self.is_healing() {
             return Err(Forgotten::Healing);
         }
-        self.on_checked(memory::check_vote(frame, asked, last_of(&self.inner.log)))
+        self.on_checked(memory::check_vote(frame, asked, self.inner.debt.held()))
     }
 
     /// Refuses a term that no election can have reached since the last term that this node knows.
@@ -507,11 +528,17 @@ impl RaftGroup {
 
     fn on_checked(&self, checked: Result<(), Forgotten>) -> Result<(), Forgotten> {
         match &checked {
-            Err(lost @ Forgotten::Lost { .. }) => self.inner.fatal.raise(&lost.to_string()),
-            Err(Forgotten::SetBack { acknowledged, .. }) => self.inner.debt.owe(*acknowledged),
+            Err(Forgotten::Lost) => self.inner.debt.note_empty(),
+            Err(Forgotten::SetBack { acknowledged, .. }) => {
+                self.inner.debt.note_set_back(*acknowledged)
+            }
             _ => {}
         }
         checked
+    }
+
+    pub(super) fn nonce(&self) -> u64 {
+        self.inner.nonce
     }
 
     pub(super) fn peers(&self) -> &Factory {

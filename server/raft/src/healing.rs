@@ -1,57 +1,39 @@
-//! A node whose disk was set back to an older copy catches up, and then votes again.
+//! A node whose disk was lost, or set back to an older copy, catches up and then votes again.
 //!
-//! 1. The node learns from the leader that it has acknowledged more than it holds ([`memory`](super::memory)).
-//!    From then on it has a *debt*: it neither votes nor stands for election. It also refuses the leader, because
-//!    it may have forgotten a vote for a later one.
-//! 2. The leader makes sure that there is no later leader: a quorum confirms it, without that node.
-//! 3. The leader *forgives* the node, and sends the missing entries. They pay the debt.
+//! 1. The node learns that it lacks entries ([`memory`](super::memory)). It refuses the leader, because it may have
+//!    forgotten a vote for a later one. The refusal is a [`Plea`].
+//! 2. The leader commits a blank entry without that node. So there is no later leader, and a quorum of the others holds
+//!    all that the node has forgotten. A candidate that still counts a forgotten vote lacks the entry, and cannot win.
+//! 3. The leader *forgives* the node, and sends the log. The entries up to the blank one are the node's
+//!    [debt](super::debt).
+//!
+//! A new node takes the same steps, because it cannot know that it is new.
+//!
+//! Source: docs/adr/0043-lost-disk.md.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anabranch_core::planted::{self, Bug};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::ReadPolicy;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::status::voters_of;
-use super::types::{Raft, Vote};
+use super::types::{Raft, Vote, index_of};
 
 /// Longest wait for the quorum. The node's next refusal starts another attempt.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
+const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 
-/// Entries that this node has acknowledged and lost. Clones share it.
-#[derive(Clone)]
-pub(super) struct Debt {
-    /// Returns the last entry that the node holds.
-    held: Arc<dyn Fn() -> u64 + Send + Sync>,
-    owed: Arc<AtomicU64>,
-}
-
-impl Debt {
-    pub(super) fn new(held: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self { held: Arc::new(held), owed: Arc::default() }
-    }
-
-    /// Notes that this node once held the log up to `owed`.
-    pub(super) fn owe(&self, owed: u64) {
-        let held = (self.held)();
-        if held < owed && self.owed.fetch_max(owed, Ordering::Relaxed) < owed {
-            tracing::warn!(
-                held,
-                acknowledged = owed,
-                "the disk of this node was set back to an older copy; the node catches up, and does not vote \
-                 until then (docs/runbooks/lost-disk.md)"
-            );
-        }
-    }
-
-    /// Returns true while the node must stay out of elections.
-    pub(super) fn is_open(&self) -> bool {
-        (self.held)() < self.owed.load(Ordering::Relaxed)
-    }
+/// Request of a node to be forgiven.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plea {
+    pub(super) node: u64,
+    /// Random number of the node's process, so that no answer to an earlier process counts. 0 from older releases.
+    pub(super) nonce: u64,
 }
 
 /// Entries that one node has acknowledged to one leader.
@@ -59,8 +41,10 @@ impl Debt {
 pub(super) struct Account {
     /// Last entry, from 1, since the node was last forgiven.
     pub(super) acknowledged: u64,
-    /// Last entry before that.
+    /// Last entry of its debt.
     pub(super) owed: u64,
+    /// Nonce of the plea that was last granted.
+    pub(super) forgiven: u64,
 }
 
 /// Accounts of the other nodes, each with the vote of the leader that keeps it. Clones share them.
@@ -74,28 +58,48 @@ impl Accounts {
     }
 
     pub(super) fn note(&self, node: u64, vote: Vote, index: u64) {
-        let mut account = self.of(node, &vote);
-        account.acknowledged = account.acknowledged.max(index);
-        self.0.lock().insert(node, (vote, account));
+        self.change(node, vote, |account| account.acknowledged = account.acknowledged.max(index));
     }
 
-    fn forgive(&self, node: u64) {
-        if let Some((_, account)) = self.0.lock().get_mut(&node) {
-            account.owed = account.owed.max(std::mem::take(&mut account.acknowledged));
+    fn change(&self, node: u64, vote: Vote, change: impl FnOnce(&mut Account)) {
+        let mut accounts = self.0.lock();
+        let known = accounts.entry(node).or_insert((vote, Account::default()));
+        if known.0 < vote {
+            *known = (vote, Account::default());
+        }
+        if known.0 == vote {
+            change(&mut known.1);
         }
     }
 }
 
-/// Forgives the nodes that report that they were set back. Never returns.
-pub(super) async fn forgive(raft: Raft, accounts: Accounts, mut set_back: mpsc::Receiver<u64>) {
-    while let Some(node) = set_back.recv().await {
-        // Of two voters, neither can have been elected without this one.
-        let is_sure = voters_of(&raft.metrics().borrow_watched()).len() <= 2;
-        let confirmed =
-            tokio::time::timeout(CONFIRM_WITHIN, raft.get_read_linearizer(ReadPolicy::ReadIndex));
-        if is_sure || matches!(confirmed.await, Ok(Ok(_))) {
-            accounts.forgive(node);
+/// Forgives the nodes that ask for it. Never returns.
+pub(super) async fn forgive(raft: Raft, accounts: Accounts, mut pleas: mpsc::Receiver<Plea>) {
+    while let Some(Plea { node, nonce }) = pleas.recv().await {
+        let vote = raft.metrics().borrow_watched().vote;
+        // Refusals arrive until the node has the answer.
+        if nonce != 0 && accounts.of(node, &vote).forgiven == nonce {
+            continue;
+        }
+        if let Ok(Some((vote, owed))) = timeout(CONFIRM_WITHIN, confirm(&raft, node)).await {
+            let forgiven = Account { acknowledged: 0, owed, forgiven: nonce };
+            accounts.change(node, vote, |account| *account = forgiven);
         }
     }
     std::future::pending().await
+}
+
+/// Makes sure that nothing depends on the memory of `node`. Returns the vote of this leader, and the node's debt.
+async fn confirm(raft: &Raft, node: u64) -> Option<(Vote, u64)> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let voters = voters_of(&metrics);
+    // Of two voters, the other one has decided nothing without this one.
+    let is_pair = voters == [metrics.id, node].into();
+    if is_pair || planted::is(Bug::ForgivenWithoutQuorum) {
+        return Some((metrics.vote, metrics.last_log_index? + 1));
+    }
+    // Without a quorum, each attempt would leave an entry in the log.
+    raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
+    let entry = raft.write_blank().await.ok()?.log_id;
+    Some((Vote { leader_id: entry.leader_id, committed: true }, index_of(&entry)))
 }

@@ -6,6 +6,7 @@
 //! - storage.rs connects openraft's log to ours, and machine.rs applies committed entries.
 //! - network.rs and pipeline.rs send messages to the other nodes, and service.rs receives them.
 //! - caller.rs, identity.rs, memory.rs and terms.rs check the senders.
+//! - healing.rs and debt.rs bring a node back that has lost its disk, or a part of its log.
 //! - history.rs, roll_call.rs and commit_mark.rs protect the last copy when a majority of the disks forgets.
 //! - formats.rs keeps older releases away from a finalized log.
 //! - purge.rs removes old entries, and snapshot.rs serves a node that still needs them.
@@ -17,6 +18,7 @@
 mod caller;
 mod commit_mark;
 mod config;
+mod debt;
 mod encoding;
 mod fatal;
 mod formats;
@@ -29,6 +31,7 @@ mod listen;
 mod machine;
 mod members;
 mod memory;
+mod moves;
 mod network;
 mod passage;
 mod pipeline;
@@ -53,6 +56,7 @@ pub use identity::{Identity, Misdirected};
 pub use listen::{serve, serve_beside};
 pub use machine::{Machine, MachineFailed, Resume};
 pub use members::{MembershipError, TransferError};
+pub use memory::LOG_LOST;
 pub use passage::Passage;
 pub use propose::{ProposeError, Proposed, ReadIndexError};
 pub use service::RaftService;

@@ -27,11 +27,10 @@ pub enum MembershipError {
     /// Refused: no voters were given.
     #[error("a group needs at least one voter")]
     Empty,
-    /// Refused: the group knows this voter under another address. A node keeps its address. If it moves, it
-    /// must leave the group and join again under a new id.
+    /// Refused: the group knows this voter under another address.
     #[error(
-        "node {node} is a voter with the addresses {known}; they cannot change to {given}. Remove \
-         the node, and let it join again under a new node id"
+        "node {node} is a voter with the addresses {known}, not {given}; if it has moved, run \
+         `anabranch members --move {node}`"
     )]
     AddressChanged {
         /// The node.
@@ -97,7 +96,8 @@ struct Newcomers {
     misplaced: BTreeSet<u64>,
     /// Nodes that must be added to the group, including the misplaced ones.
     newcomers: BTreeMap<u64, Node>,
-    /// All future voters without a vote, including those that were added earlier and have not caught up yet.
+    /// All future voters without a vote, including those that were added earlier and have not caught up yet,
+    /// and those that are healing.
     voteless: Vec<u64>,
 }
 
@@ -195,10 +195,12 @@ impl RaftGroup {
     }
 
     fn newcomers(&self, voters: &BTreeMap<u64, Node>) -> Result<Newcomers, MembershipError> {
-        let GroupStatus { voters: vote, learners, .. } = self.status();
+        let GroupStatus { voters: vote, learners, followers, .. } = self.status();
+        let leading = self.raft().metrics().borrow_watched().vote;
         let mut found = Newcomers::default();
         for (id, given) in voters {
-            if !vote.contains_key(id) {
+            let owed = self.peers().accounts.of(*id, &leading).owed;
+            if !vote.contains_key(id) || followers.get(id).is_some_and(|it| it.matched < owed) {
                 found.voteless.push(*id);
             }
             match (vote.get(id), learners.get(id)) {
@@ -232,7 +234,10 @@ impl RaftGroup {
                 let replication = seen.replication.as_ref();
                 let replication =
                     replication.ok_or_else(|| MembershipError::Refused(not_leader()))?;
-                nodes.retain(|id| !caught_up(&seen, replication.get(id).copied().flatten()));
+                let owed = |id: &u64| self.peers().accounts.of(*id, &seen.vote).owed;
+                nodes.retain(|id| {
+                    !caught_up(&seen, replication.get(id).copied().flatten(), owed(id))
+                });
             }
             if nodes.is_empty() {
                 return Ok(());
@@ -245,7 +250,7 @@ impl RaftGroup {
         }
     }
 
-    async fn write_members(
+    pub(super) async fn write_members(
         &self,
         change: ChangeMembers<u64, Node>,
         retain: bool,
@@ -279,11 +284,14 @@ impl RaftGroup {
 
 /// Returns true once a follower has answered, and has nearly caught up with the leader. A follower that never
 /// answered does not count, even if the log is short: it may not exist, and must not count for a quorum. A
-/// follower that holds fewer entries than every voter must hold does not count either.
-fn caught_up(metrics: &Metrics, matched: Option<LogId>) -> bool {
+/// follower that holds fewer entries than every voter must hold does not count either, nor does one with a debt.
+/// An entry of this leader pays the debts that earlier leaders have named.
+fn caught_up(metrics: &Metrics, matched: Option<LogId>, owed: u64) -> bool {
     let last = metrics.last_log_index.unwrap_or(0);
     matched.is_some_and(|matched| {
-        last.saturating_sub(matched.index) <= CAUGHT_UP_LAG && index_of(&matched) >= HELD_AT_BIRTH
+        last.saturating_sub(matched.index) <= CAUGHT_UP_LAG
+            && index_of(&matched) >= HELD_AT_BIRTH.max(owed)
+            && matched.leader_id == metrics.vote.leader_id
     })
 }
 

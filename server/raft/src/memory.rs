@@ -8,13 +8,11 @@
 //! - A region is only created when all of its first members are there. The first leader writes the first
 //!   command once every voter holds all entries before it ([`HELD_AT_BIRTH`]). A node that joins later only
 //!   gets a vote when it holds as much. From then on, an empty log on a voter means a lost disk. The node
-//!   learns that it is a voter from the others: a candidate asks for its vote, and a leader marks its
-//!   messages to voters.
+//!   learns from any candidate or leader that its region exists.
 //! - A leader also tells every follower up to which entry that follower has acknowledged the log. If the
 //!   follower holds less, its disk was set back.
 //!
-//! A node without its disk stops, and tells the operator what to do: remove it from the region, and let it
-//! join again under a new id. A node that was set back [heals](super::healing).
+//! In both cases, the node [heals](super::healing).
 
 use anabranch_core::planted::{self, Bug};
 use anabranch_proto::internal::Frame;
@@ -25,26 +23,29 @@ use super::types::{AppendRequest, Vote, VoteRequest, index_of};
 /// and the entry with which the first leader opened its term.
 pub(super) const HELD_AT_BIRTH: u64 = 2;
 
+/// Words of a node without a log, in a region that has one.
+pub const LOG_LOST: &str = "the log of this node is empty: it is new, or its disk was lost. It waits for a leader with a \
+    quorum of the other nodes (docs/runbooks/lost-disk.md). If most disks of the region are lost, run \
+    `anabranch recover` on a node that has kept its disk (docs/runbooks/lost-majority.md)";
+
 /// Reason why a node must not vote or accept entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Forgotten {
     /// Its log is empty. It may be new, and its region may not be created yet.
     #[error("the log of this node is empty, so it does not vote for a node that has entries")]
     Empty,
-    /// Its log is empty, but it was not empty before.
-    #[error(
-        "the log of this node is empty, but node {told_by} knows it as a voter: its disk was lost. \
-         The node has forgotten what it acknowledged, so it must not vote. Stop it, and let it join \
-         with an empty data folder under a new node id (docs/runbooks/lost-disk.md). If most nodes of the region \
-         say this, see docs/runbooks/lost-majority.md"
-    )]
-    Lost {
-        /// Node that reported it.
-        told_by: u64,
-    },
-    /// Its log was longer before, and is catching up.
-    #[error("the disk of this node was set back, so it does not vote until it has caught up")]
+    /// Its log is empty, but its region has one.
+    #[error("{LOG_LOST}")]
+    Lost,
+    /// It has a debt.
+    #[error("this node does not vote until it has caught up")]
     Healing,
+    /// It could forget its debt.
+    #[error("failed to store that this node is catching up: {reason}")]
+    DebtNotStored {
+        /// Error of the disk.
+        reason: String,
+    },
     /// Its log was longer before.
     #[error(
         "the log of this node ends with entry {held}, but it acknowledged entry {acknowledged} to node \
@@ -61,19 +62,23 @@ pub(super) enum Forgotten {
 }
 
 /// Checks that a node may accept an append of a leader. `held` is the last entry of the node's log, and
-/// `vote` is its own vote, as stored on its disk.
+/// `vote` is its own vote, as stored on its disk. `nonce` is that of its pleas.
 pub(super) fn check_append(
     frame: &Frame,
     request: &AppendRequest,
     held: u64,
     vote: Option<&Vote>,
+    nonce: u64,
 ) -> Result<(), Forgotten> {
     let told_by = frame.from;
-    if planted::is(Bug::LostDiskUnnoticed) {
+    // A process forgets nothing while it runs.
+    if frame.forgiven == nonce || planted::is(Bug::LostDiskUnnoticed) {
         return Ok(());
     }
-    if frame.voter && is_born(frame) && held < HELD_AT_BIRTH {
-        return Err(Forgotten::Lost { told_by });
+    // Leaders of releases up to 0.2.0 forgive no empty node. They can still add a new one.
+    let must_ask = frame.voter || !frame.version.is_empty();
+    if must_ask && is_born(frame) && held < HELD_AT_BIRTH {
+        return Err(Forgotten::Lost);
     }
     // A later leader may have removed entries that were acknowledged to this one.
     let is_late = vote.is_some_and(|vote| *vote > request.vote);
@@ -92,7 +97,7 @@ pub(super) fn check_vote(frame: &Frame, asked: &VoteRequest, held: u64) -> Resul
         return Ok(());
     }
     match (is_born(frame), theirs < HELD_AT_BIRTH) {
-        (true, _) => Err(Forgotten::Lost { told_by: frame.from }),
+        (true, _) => Err(Forgotten::Lost),
         (false, false) => Err(Forgotten::Empty),
         (false, true) => Ok(()),
     }
@@ -129,7 +134,7 @@ mod tests {
         for held in [0, 1] {
             assert_eq!(check_vote(&unborn, &asked(1), held), Ok(()), "the first election");
             assert_eq!(check_vote(&unborn, &asked(2), held), Err(Forgotten::Empty));
-            let lost = Err(Forgotten::Lost { told_by: 1 });
+            let lost = Err(Forgotten::Lost);
             assert_eq!(check_vote(&frame(true, false, 0), &asked(9), held), lost);
         }
         assert_eq!(check_vote(&frame(true, false, 0), &asked(9), 2), Ok(()));
@@ -142,13 +147,17 @@ mod tests {
             let entries = Vec::new();
             let vote = of_term(3);
             let request = AppendRequest { vote, prev_log_id: None, entries, leader_commit: None };
-            check_append(frame, &request, held, Some(&of_term(own)))
+            check_append(frame, &request, held, Some(&of_term(own)), 77)
         };
         assert_eq!(check(&frame(false, true, 0), 0, 0), Ok(()), "the region is being born");
-        assert_eq!(check(&frame(true, false, 0), 0, 0), Ok(()), "it joins");
+        assert_eq!(check(&frame(true, false, 0), 0, 0), Ok(()), "it joins an old leader");
         for held in [0, 1] {
-            let lost = Err(Forgotten::Lost { told_by: 1 });
+            let lost = Err(Forgotten::Lost);
             assert_eq!(check(&frame(true, true, 0), held, 0), lost);
+            let answer =
+                |forgiven| Frame { forgiven, version: "1".into(), ..frame(true, false, 0) };
+            assert_eq!(check(&answer(76), held, 0), lost, "an earlier process was forgiven");
+            assert_eq!(check(&answer(77), held, 0), Ok(()));
         }
         assert_eq!(check(&frame(true, true, 9), 9, 3), Ok(()));
         let set_back = Err(Forgotten::SetBack { told_by: 1, held: 8, acknowledged: 9 });

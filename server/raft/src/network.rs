@@ -23,8 +23,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::caller::Alarm;
+use super::debt::Debt;
 use super::formats::{format_of, with_format};
-use super::healing::{Accounts, Debt};
+use super::healing::{Accounts, Plea};
 use super::history::{History, Witness};
 use super::identity::Identity;
 use super::link::{Dialer, Link};
@@ -57,8 +58,8 @@ pub(super) struct Factory {
     pub(super) accounts: Accounts,
     pub(super) debt: Debt,
     pub(super) history: History,
-    /// Takes the ids of nodes that say that their disk was set back.
-    pub(super) set_back: mpsc::Sender<u64>,
+    /// Takes the pleas of nodes that lack entries.
+    pub(super) pleas: mpsc::Sender<Plea>,
     /// True if the region's log has forgotten nothing. This node tells the others while it is the leader.
     pub(super) whole: Arc<AtomicBool>,
     /// Newest log entry, according to other nodes, that lists the members without this node.
@@ -90,7 +91,7 @@ impl Factory {
             accounts: self.accounts.clone(),
             debt: self.debt.clone(),
             history: self.history.clone(),
-            set_back: self.set_back.clone(),
+            pleas: self.pleas.clone(),
             whole: Arc::clone(&self.whole),
             members_without: Arc::clone(&self.members_without),
             offered_at: Arc::clone(&self.offered_at),
@@ -123,7 +124,7 @@ pub(super) struct Peer {
     accounts: Accounts,
     debt: Debt,
     history: History,
-    set_back: mpsc::Sender<u64>,
+    pleas: mpsc::Sender<Plea>,
     whole: Arc<AtomicBool>,
     members_without: Arc<AtomicU64>,
     pub(super) offered_at: Arc<Mutex<Option<Instant>>>,
@@ -148,6 +149,7 @@ impl Peer {
             voter: self.is_voter(),
             acknowledged: account.acknowledged,
             owed: account.owed,
+            forgiven: account.forgiven,
             keys: self.keys.as_ref().map(|keys| keys.wrapped_for(commands)).unwrap_or_default(),
             whole: self.whole.load(Ordering::Relaxed),
             ..with_format(self.frame(wire::append_request(request)), format_of(self.history.log()))
@@ -210,7 +212,10 @@ impl Peer {
                 }
             }
             // If the queue is full, the node says it again with the next heartbeat.
-            Code::DataLoss => drop(self.set_back.try_send(self.target)),
+            Code::DataLoss => {
+                let nonce = status.details().try_into().map_or(0, u64::from_be_bytes);
+                let _ = self.pleas.try_send(Plea { node: self.target, nonce });
+            }
             Code::Aborted => return self.on_diverged(),
             Code::NotFound => self.link.on_heard(),
             _ => self.link.on_broken(),

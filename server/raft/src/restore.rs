@@ -7,6 +7,7 @@ use anabranch_log::{Log, LogError, Record, RecordId, RecordKind};
 use bytes::Bytes;
 
 use super::commit_mark::outcome;
+pub use super::debt::cancel_debt;
 use super::encoding::{
     committed_bytes, committed_from, membership_bytes, membership_from, vote_bytes, vote_from,
 };

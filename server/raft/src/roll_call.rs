@@ -26,16 +26,20 @@ pub(super) async fn compare_with(nodes: BTreeMap<u64, Node>, peers: Factory) {
 
 impl RaftGroup {
     /// Gives a new group its first members, once each of them has said that it holds no log. Does nothing if one of
-    /// them does: this node has then lost its disk, and the others will tell it.
+    /// them does, or one of the `later` nodes that is in reach: this node has then lost its disk.
     ///
     /// # Errors
     /// Those of [`initialize`](Self::initialize).
     #[anabranch_base::boxed]
-    pub async fn found(&self, voters: BTreeMap<u64, Node>) -> Result<(), MembershipError> {
+    pub async fn found(
+        &self,
+        voters: BTreeMap<u64, Node>,
+        later: BTreeMap<u64, Node>,
+    ) -> Result<(), MembershipError> {
         let peers = self.peers();
         let region = peers.identity.region();
         let option = RPCOption::new(peers.patience * 4);
-        let others = voters.iter().filter(|(id, _)| **id != peers.identity.node().0);
+        let others = voters.iter().chain(&later).filter(|(id, _)| **id != peers.identity.node().0);
         let mut others: Vec<_> =
             others.map(|(id, at)| peers.peer(*id, at, Use::Heartbeat)).collect();
         let mut said = Vec::new();
@@ -45,11 +49,11 @@ impl RaftGroup {
             for (node, answer) in others.iter().map(|peer| peer.target).zip(answers) {
                 match answer {
                     Ok(true) => {
-                        tracing::warn!(%region, node, "this node's log is empty, but another node holds the region's log");
+                        peers.debt.note_empty();
                         return Ok(());
                     }
-                    Ok(false) => {}
-                    Err(_) => nodes.push(node),
+                    Err(_) if voters.contains_key(&node) => nodes.push(node),
+                    Ok(false) | Err(_) => {}
                 }
             }
             if nodes.is_empty() {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use parking_lot::{Mutex, RwLock};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::caller::{Alarm, address};
 use super::formats::region_and_format;
@@ -203,7 +203,8 @@ impl Incoming {
         // one.
         if let Some(first) = self.first.take() {
             let request = self.take(first.clone()).await?;
-            self.group.check_append(&first, &request).map_err(|error| forgot(&error))?;
+            let checked = self.group.check_append(&first, &request).await;
+            checked.map_err(|error| plead(&error, self.group.nonce()))?;
             return Ok(Some(request));
         }
         match self.frames.message().await? {
@@ -251,9 +252,18 @@ fn refuse(error: &Misdirected) -> Status {
 }
 
 fn forgot(error: &Forgotten) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+/// Returns the refusal of an append, as a [plea](super::healing::Plea) if the leader can help.
+fn plead(error: &Forgotten, nonce: u64) -> Status {
     match error {
-        Forgotten::SetBack { .. } => Status::data_loss(error.to_string()),
-        _ => Status::failed_precondition(error.to_string()),
+        Forgotten::Lost | Forgotten::SetBack { .. } => Status::with_details(
+            Code::DataLoss,
+            error.to_string(),
+            nonce.to_be_bytes().to_vec().into(),
+        ),
+        _ => forgot(error),
     }
 }
 
@@ -324,6 +334,9 @@ impl RaftRpc for RaftService {
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let frame = request.into_inner();
         let group = self.route(&frame)?;
+        if group.is_healing() {
+            return Err(forgot(&Forgotten::Healing));
+        }
         let asked = wire::take_transfer_request(frame.body.clone());
         let asked = asked.map_err(|error| undecodable(&error))?;
         let reply = group.raft().handle_transfer_leader(asked).await;

@@ -32,6 +32,8 @@ pub struct ValidConfig {
     pub(crate) master_key: Option<MasterSource>,
     pub(crate) disk_key: Option<MasterSource>,
     pub(crate) voters: BTreeMap<u64, Node>,
+    /// Listed nodes that are not first members.
+    pub(crate) later_nodes: BTreeMap<u64, Node>,
     /// Addresses of this node.
     pub(crate) addresses: Node,
     pub(crate) access: Option<AccessSettings>,
@@ -224,6 +226,7 @@ impl Config {
             master_key: self.master_key()?,
             disk_key: self.disk_key()?,
             voters: voters(&self)?,
+            later_nodes: later_nodes(&self),
             addresses: addresses(own),
             access: self.access.validate()?,
             inherited_tls_api: None,
@@ -441,6 +444,12 @@ fn voters(config: &Config) -> Result<BTreeMap<u64, Node>, ConfigError> {
     }
     let voters = config.nodes.iter().filter(|member| named(member.id));
     Ok(voters.map(|member| (member.id, addresses(member))).collect())
+}
+
+fn later_nodes(config: &Config) -> BTreeMap<u64, Node> {
+    let is_later = |id: &u64| !config.bootstrap.is_empty() && !config.bootstrap.contains(id);
+    let later = config.nodes.iter().filter(|member| is_later(&member.id));
+    later.map(|member| (member.id, addresses(member))).collect()
 }
 
 fn addresses(member: &Member) -> Node {

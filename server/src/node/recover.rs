@@ -17,7 +17,7 @@ use crate::config::ValidConfig;
 use crate::env::Seeds;
 use crate::identity::DataFolder;
 use crate::keys::at_rest::AtRest;
-use crate::raft::restore::{commit_through, committed_index, purge_through};
+use crate::raft::restore::{cancel_debt, commit_through, committed_index, purge_through};
 
 /// Reason why a region was not recovered.
 #[derive(Debug, thiserror::Error)]
@@ -119,6 +119,7 @@ impl Survivor {
             let take_over = scope.take_over(&self.config, &*self.seeds);
             assert!(take_over.is_some(), "only a region or an installation is recovered");
             commit_through(log, end.last, take_over).await.map_err(RestoreError::from)?;
+            cancel_debt(log).map_err(RestoreError::from)?;
         }
         Ok(())
     }

@@ -142,25 +142,6 @@ async fn a_removed_node_tells_all_callers_and_clients_continue_on_other_nodes() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_data_folder_was_lost_stops_and_says_what_to_do() {
-    let (_dir, configs) = region(3);
-    let mut nodes = start_all(&configs).await;
-    let client = client(&configs);
-    client.append("s-1", event("Before")).await.unwrap();
-    let loses = (leader(&nodes).await + 1) % 3;
-    nodes[loses].take().unwrap().drain().await;
-    std::fs::remove_dir_all(&configs[loses].data_dir).unwrap();
-    let forgetful = start(&configs[loses]).await;
-    let why = timeout(SOON, forgetful.failed()).await.expect("it is told soon");
-    assert!(why.contains("its disk was lost") && why.contains("new node id"), "{why}");
-    forgetful.drain().await;
-    client.append("s-1", event("After")).await.unwrap();
-    for node in nodes.iter().flatten() {
-        node.drain().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_damaged_record_is_not_healthy_and_says_why() {
     const EVENTS: u64 = 1_100;
     let (_dir, mut configs) = region(1);

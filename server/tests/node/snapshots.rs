@@ -128,6 +128,24 @@ impl Purging {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_founder_heals_after_it_has_lost_its_disk_and_its_keys() {
+    let mut region = Purging::start(1, 3).await;
+    region.run(1).await;
+    region.run(2).await;
+    let all = voters(&region.configs[0].nodes, None);
+    region.shard(0).raft().change_membership(all, SOON).await.unwrap();
+    region.purge().await;
+    region.keep_one().await;
+    region.stop(0).await;
+    region.disks[0] = MemoryDisk::new(9);
+    region.run(0).await;
+    until("it is ready", async || region.shard(0).why_not_healthy().is_none()).await;
+    region.check(0).await;
+    assert!(region.installs(0) > 0);
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_begins_from_a_snapshot_and_can_lead_alone() {
     let mut region = Purging::start(1, 2).await;
     region.purge().await;

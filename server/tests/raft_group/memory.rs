@@ -1,9 +1,10 @@
-//! Nodes that have forgotten what they acknowledged must not vote, and must report it.
+//! Nodes that have forgotten what they acknowledged must not vote until they have caught up.
 
 use anabranch_core::Incarnation;
+use anabranch_log::disk::MemoryDisk;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, SOON, TIMINGS, eventually};
+use crate::cluster::{Cluster, SOON, TIMINGS, TestNode, eventually};
 
 async fn born() -> Cluster {
     let mut cluster = Cluster::start(3).await;
@@ -27,10 +28,8 @@ async fn a_node_that_lost_its_disk_does_not_vote() {
     cluster.node(loses).lose_disk().await;
     cluster.node(lags).start().await;
 
-    let why = cluster.nodes[&loses].stopped_because().await;
-    assert!(why.contains("its disk was lost"), "{why}");
+    eventually("it is told", || cluster.nodes[&loses].group().lacks_log()).await;
     assert!(!cluster.nodes[&lags].group().leadership().borrow().mine, "nobody voted for it");
-    cluster.node(loses).stop_failed().await;
     cluster.node(leader).start().await;
     cluster.converge().await;
     let payloads = cluster.nodes[&lags].tally.lock().payloads();
@@ -38,15 +37,44 @@ async fn a_node_that_lost_its_disk_does_not_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_lost_its_disk_gets_no_entries() {
-    let mut cluster = born().await;
-    let loses = cluster.follower().await;
-    cluster.node(loses).lose_disk().await;
-    let why = cluster.nodes[&loses].stopped_because().await;
-    assert!(why.contains("its disk was lost"), "{why}");
-    assert_eq!(cluster.nodes[&loses].log().last(), None, "it took nothing");
-    cluster.node(loses).stop_failed().await;
-    cluster.write("the others go on").await.unwrap();
+async fn a_part_of_the_log_does_not_make_its_first_node_the_only_voter_again() {
+    let mut cluster = Cluster::start(1).await;
+    // One message takes 4 MiB.
+    for _ in 0..20 {
+        cluster.write(vec![7; 512 << 10]).await.unwrap();
+    }
+    for id in [2, 3] {
+        cluster.nodes.entry(id).or_insert(TestNode::new(id)).start().await;
+    }
+    cluster.bear(Incarnation(7));
+    cluster.nodes[&1].group().change_membership(cluster.members(), SOON).await.unwrap();
+    cluster.converge().await;
+
+    let first = cluster.node(1);
+    first.stop().await;
+    first.tally = Default::default();
+    first.disk = MemoryDisk::new(1);
+    first.disk.set_capacity(Some(9 << 20));
+    first.start().await;
+    eventually("it has a part", || first.log().durable_index() > Some(2)).await;
+    for node in cluster.nodes.values_mut() {
+        node.crash().await;
+    }
+    let first = cluster.node(1);
+    first.tally = Default::default();
+    first.disk.set_capacity(None);
+    first.start().await;
+    eventually("it seems alone", || first.group().status().voters.len() == 1).await;
+    let elected = timeout(TIMINGS.election_max * 2, cluster.leader()).await;
+    assert!(elected.is_err(), "{elected:?} leads");
+
+    cluster.node(2).start().await;
+    cluster.node(3).start().await;
+    cluster.converge().await;
+    cluster.node(2).crash().await;
+    cluster.node(3).crash().await;
+    cluster.node(3).start().await;
+    cluster.write("its vote is needed").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,13 +24,17 @@ impl Shard {
                  (docs/runbooks/lost-majority.md)",
             );
         }
-        if self.raft().is_healing() {
-            return Some(
-                "the disk of this node was set back, and the node has not caught up (docs/runbooks/lost-disk.md)",
-            );
-        }
         if self.raft().needs_snapshot() {
             return Some("this node is far behind, and is fetching a snapshot (docs/purging.md)");
+        }
+        if self.raft().lacks_log() {
+            return Some(anabranch_raft::LOG_LOST);
+        }
+        if self.raft().is_catching_up() {
+            return Some(
+                "this node began with an empty or an older disk, and has not caught up (docs/runbooks/lost-disk.md). If \
+                 most disks of the region are lost, run `anabranch recover` (docs/runbooks/lost-majority.md)",
+            );
         }
         self.raft().is_left_behind().then_some(
             "another node holds a longer history, and no leader is there to send it (docs/runbooks/lost-majority.md)",

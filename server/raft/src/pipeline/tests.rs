@@ -91,7 +91,10 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
     let disk = Arc::new(anabranch_log::disk::MemoryDisk::new(0));
     let (log, ..) = anabranch_log::Log::open(disk, "log".as_ref(), options).unwrap();
     let factory = Factory {
-        history: super::super::history::History::new(log, watch::channel(Default::default()).1),
+        history: super::super::history::History::new(
+            log.clone(),
+            watch::channel(Default::default()).1,
+        ),
         keys: None,
         identity: Arc::new(Identity::new(region, NodeId(1))),
         shard: ShardId(0),
@@ -99,8 +102,8 @@ async fn peer_of(node: impl Raft, tasks: &mut JoinSet<()>) -> Peer {
         patience: PATIENCE,
         voters: watch::channel(Default::default()).1,
         whole: Arc::default(),
-        debt: super::super::healing::Debt::new(|| 0),
-        set_back: mpsc::channel(1).0,
+        debt: super::super::debt::Debt::read(log).unwrap(),
+        pleas: mpsc::channel(1).0,
         accounts: Default::default(),
         members_without: Default::default(),
         offered_at: Default::default(),
