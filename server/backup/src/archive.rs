@@ -8,11 +8,9 @@ use anabranch_log::archive::Archive;
 use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::place::readable;
+use crate::place::{BRIEF_PATIENCE, readable};
 use crate::{Error, Place};
 
-/// Longest time for one call, with its retries.
-const WITHIN: Duration = Duration::from_secs(10);
 /// Time after a failure in which calls fail at once. Waiting readers would take the turns of all others.
 const REST: Duration = Duration::from_secs(2);
 /// Largest object that is written or read.
@@ -35,7 +33,7 @@ impl RealArchive {
     /// # Errors
     /// The address or the options are wrong.
     pub fn open(address: &str) -> io::Result<Self> {
-        let remote = address.contains("://").then(|| Place::open(address).map(Arc::new));
+        let remote = address.contains("://").then(|| Place::open_briefly(address).map(Arc::new));
         let remote = remote.transpose().map_err(io::Error::other)?;
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -63,7 +61,7 @@ impl RealArchive {
             if Instant::now() < *again {
                 return Err(io::Error::other(why.clone()));
             }
-            *again = Instant::now() + WITHIN;
+            *again = Instant::now() + BRIEF_PATIENCE;
         }
         let (reply, replied) = mpsc::sync_channel(1);
         let remote = self.remote.clone();
@@ -78,13 +76,21 @@ impl RealArchive {
             .as_ref()
             .expect("taken only when dropped")
             .spawn(async move { drop(reply.send(call.await)) });
-        let result = match replied.recv_timeout(WITHIN) {
-            Ok(result) => result.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no answer within {WITHIN:?}")),
-        };
+        // An object store limits its own calls. A share that hangs does not.
+        let within = if self.remote.is_some() { Duration::MAX } else { BRIEF_PATIENCE };
+        let result = replied.recv_timeout(within).unwrap_or(Err(Error::Silent(BRIEF_PATIENCE)));
         task.abort();
-        *failed() = result.as_ref().err().map(|why| (why.clone(), Instant::now() + REST));
-        result.map_err(io::Error::other)
+        *failed() = None;
+        result.map_err(|error| match error {
+            // The store has answered, so other objects may be fine.
+            Error::Denied(_) | Error::Damaged { .. } | Error::Overtaken => {
+                io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+            }
+            _ => {
+                *failed() = Some((error.to_string(), Instant::now() + REST));
+                io::Error::other(error.to_string())
+            }
+        })
     }
 }
 

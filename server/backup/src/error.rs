@@ -1,5 +1,7 @@
 //! Reasons why a backup cannot be written or read.
 
+use std::time::Duration;
+
 use anabranch_core::{DecodeError, Stamp};
 
 use crate::Owner;
@@ -16,9 +18,15 @@ pub enum Error {
     /// The folder cannot be created or found.
     #[error("failed to open the folder {0}")]
     Folder(String, #[source] std::io::Error),
-    /// The store reported an error. Its text includes its causes.
-    #[error("the store failed: {0}")]
+    /// The store reported an error.
+    #[error("the store failed: {}", with_cause(.0))]
     Store(object_store::Error),
+    /// The store has answered with 403.
+    #[error("the store refuses access; {}: {}", remedy(.0), .0)]
+    Denied(object_store::Error),
+    /// The store has made no progress.
+    #[error("no answer from the store within {0:?}")]
+    Silent(Duration),
     /// A file is not there.
     #[error("file {file} of the backup is missing")]
     Missing {
@@ -72,8 +80,8 @@ pub enum Error {
         /// Nearest later one.
         next: Stamp,
     },
-    /// Another process has replaced the manifest during the copy.
-    #[error("another backup has written to the same place meanwhile")]
+    /// Another process has written the same file.
+    #[error("another process has written to the same place meanwhile")]
     Overtaken,
     /// The log cannot be read.
     #[error("failed to read the log of the region")]
@@ -82,6 +90,27 @@ pub enum Error {
 
 impl From<object_store::Error> for Error {
     fn from(error: object_store::Error) -> Self {
-        Self::Store(error)
+        match error {
+            object_store::Error::PermissionDenied { .. } => Self::Denied(error),
+            _ => Self::Store(error),
+        }
+    }
+}
+
+/// Adds the first cause, such as a refused connection, if the text lacks it.
+fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let text = error.to_string();
+    let cause = std::iter::successors(error.source(), |cause| cause.source()).last();
+    match cause.map(ToString::to_string) {
+        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
+        _ => text,
+    }
+}
+
+fn remedy(denied: &object_store::Error) -> &'static str {
+    if denied.to_string().contains("InvalidObjectState") {
+        "the object is in cold storage, so bring it back and remove the lifecycle rule"
+    } else {
+        "check the credentials, and the permissions to read, write, delete and list (s3:ListBucket)"
     }
 }

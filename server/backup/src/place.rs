@@ -2,6 +2,9 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_log::Record;
 use bytes::Bytes;
@@ -10,11 +13,13 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
-use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use crate::{Chunk, Error, Manifest, manifest, pages};
 
+/// Longest wait for an object store that makes no progress.
+const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const BRIEF_PATIENCE: Duration = Duration::from_secs(10);
 /// Number of chunks that are fetched at the same time.
 const READ_AHEAD: usize = 4;
 /// Largest manifest that is written or read. It has room for six million chunks, and gets pages only beyond that:
@@ -22,10 +27,15 @@ const READ_AHEAD: usize = 4;
 pub(crate) const MANIFEST_BYTES_MAX: u64 = if cfg!(test) { 4096 } else { 256 * 1024 * 1024 };
 
 /// Place of the backup of one region.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Place {
-    store: Box<dyn ObjectStore>,
-    prefix: String,
+    /// Address that was opened. A child keeps it.
+    pub(crate) address: String,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) prefix: String,
+    /// Root of the store, if it is a folder.
+    pub(crate) folder: Option<PathBuf>,
+    pub(crate) patience: Duration,
 }
 
 impl Place {
@@ -35,26 +45,67 @@ impl Place {
     /// # Errors
     /// [`Error::Scheme`], [`Error::Folder`], or [`Error::Store`] if the options are wrong.
     pub fn open(address: &str) -> Result<Self, Error> {
+        Self::with_patience(address, PATIENCE)
+    }
+
+    /// Opens a place for callers that cannot wait long.
+    pub(crate) fn open_briefly(address: &str) -> Result<Self, Error> {
+        Self::with_patience(address, BRIEF_PATIENCE)
+    }
+
+    fn with_patience(address: &str, patience: Duration) -> Result<Self, Error> {
         let Some((scheme, rest)) = address.split_once("://") else {
             let folder = std::fs::canonicalize(address)
                 .map_err(|error| Error::Folder(address.into(), error))?;
-            let store = LocalFileSystem::new_with_prefix(folder)?;
-            return Ok(Self { store: Box::new(store.with_fsync(true)), prefix: String::new() });
+            let store = Arc::new(LocalFileSystem::new_with_prefix(&folder)?.with_fsync(true));
+            return Ok(Self {
+                address: address.to_owned(),
+                store,
+                prefix: String::new(),
+                folder: Some(folder),
+                patience,
+            });
         };
         // This fails only if a provider is installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let store: Box<dyn ObjectStore> = match scheme {
-            "s3" => Box::new(AmazonS3Builder::from_env().with_bucket_name(bucket).build()?),
-            "gs" => {
-                Box::new(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket).build()?)
-            }
-            "az" => {
-                Box::new(MicrosoftAzureBuilder::from_env().with_container_name(bucket).build()?)
-            }
+        // Retries end before the patience does, so that the error names their cause.
+        let retry = RetryConfig {
+            backoff: BackoffConfig { max_backoff: patience / 10, ..BackoffConfig::default() },
+            retry_timeout: patience / 2,
+            ..RetryConfig::default()
+        };
+        // The client's own time limit is for a whole transfer, and would end a slow one.
+        macro_rules! build {
+            ($builder:expr) => {
+                Arc::new(
+                    $builder.with_retry(retry).with_config("timeout".parse()?, "1day").build()?,
+                )
+            };
+        }
+        let store: Arc<dyn ObjectStore> = match scheme {
+            "s3" => build!(AmazonS3Builder::from_env().with_bucket_name(bucket)),
+            "gs" => build!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket)),
+            "az" => build!(MicrosoftAzureBuilder::from_env().with_container_name(bucket)),
             _ => return Err(Error::Scheme { scheme: scheme.to_owned() }),
         };
-        Ok(Self { store, prefix: prefix.to_owned() })
+        Ok(Self {
+            address: address.to_owned(),
+            store,
+            prefix: prefix.to_owned(),
+            folder: None,
+            patience,
+        })
+    }
+
+    /// Returns the place with this name inside of this one.
+    pub fn child(&self, name: &str) -> Self {
+        Self { prefix: format!("{}/{name}", self.prefix), ..self.clone() }
+    }
+
+    /// Returns the place of a shard's backup. Those of further shards are inside that of the first one.
+    pub fn of_shard(&self, shard: u16) -> Self {
+        if shard == 0 { self.clone() } else { self.child(&format!("shard-{shard}")) }
     }
 
     /// Opens a place, and creates it if it is a missing folder. Only the owner may access that folder.
@@ -137,41 +188,12 @@ impl Place {
         }
         Ok(bytes)
     }
+}
 
-    pub(crate) async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {
-        let file = file.to_owned();
-        match self.store.get(&self.path(&file)).await {
-            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing { file }),
-            Ok(found) if found.meta.size > bytes_max => Err(Error::Damaged { file }),
-            found => Ok(found?.bytes().await?),
-        }
-    }
-
-    pub(crate) async fn has(&self, file: &str) -> Result<bool, Error> {
-        match self.store.head(&self.path(file)).await {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Writes a file as a whole or not at all. It is durable when this returns.
-    pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
-        self.store.put(&self.path(file), bytes.into()).await?;
-        Ok(())
-    }
-
-    /// Does as [`put`](Self::put), but leaves a file as it is if it exists.
-    pub(crate) async fn put_if_absent(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
-        match self.store.put_opts(&self.path(file), bytes.into(), PutMode::Create.into()).await {
-            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    fn path(&self, file: &str) -> Path {
-        format!("{}/{file}", self.prefix).into()
-    }
+/// Returns true if an address is `outer`, or lies below it.
+pub fn is_inside(address: &str, outer: &str) -> bool {
+    let whole = |address: &str| std::path::absolute(address).unwrap_or_else(|_| address.into());
+    address.contains("://") == outer.contains("://") && whole(address).starts_with(whole(outer))
 }
 
 /// Returns the content of a file, unless it exceeds the limit of its reader.

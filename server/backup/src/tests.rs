@@ -250,3 +250,44 @@ fn an_archive_creates_neither_its_folder_nor_an_object_that_it_cannot_read() {
     fs::remove_dir(folder.path()).unwrap();
     assert!(archive.create("small", Bytes::new()).is_err() && !folder.path().exists());
 }
+
+#[tokio::test]
+async fn generations_are_chosen_by_time_and_pruned_only_once_a_later_one_covers_the_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    place.put("1-2/foreign", Bytes::new()).await.unwrap();
+    for (number, times) in (1..).zip([Some((10, 20)), None, Some((20, 30)), None]) {
+        let whole = times.map(|(since_ms, until_ms)| Whole { since_ms, until_ms });
+        let generation = Generation { number, life: Incarnation(7), whole };
+        copy(&Log::new(1, "one"), &place.child(&generation.name())).await.unwrap();
+        if let Some(whole) = whole {
+            place.mark_whole(&generation, whole.until_ms).await.unwrap();
+        }
+    }
+    for (unix_ms, name) in [(0, "/000001"), (19, "/000001"), (20, "/000003"), (99, "/000003")] {
+        assert!(place.backup_at(unix_ms).await.unwrap().prefix.starts_with(name), "{unix_ms}");
+    }
+    for (from_ms, left) in [(19, &[1, 3, 4][..]), (20, &[3, 4]), (u64::MAX, &[3, 4])] {
+        place.prune(&place.generations().await.unwrap(), from_ms).await.unwrap();
+        let all = place.generations().await.unwrap();
+        assert_eq!(all.iter().map(|it| it.number).collect::<Vec<_>>(), left);
+    }
+    assert!(place.has("1-2/foreign").await.unwrap());
+}
+
+#[tokio::test]
+async fn a_file_is_not_replaced_if_another_process_has_written_it() {
+    let (_folder, local, _) = backed_up().await;
+    let store = std::sync::Arc::new(object_store::memory::InMemory::new());
+    for place in [Place { store, folder: None, ..local.clone() }, local] {
+        let first = place.replace("keys", None, "a".into()).await.unwrap();
+        place.replace("keys", Some(first.clone()), "ab".into()).await.unwrap();
+        for stale in [None, Some(first)] {
+            assert!(matches!(
+                place.replace("keys", stale, "c".into()).await,
+                Err(Error::Overtaken)
+            ));
+        }
+        assert_eq!(place.get("keys", 2).await.unwrap(), "ab");
+    }
+}

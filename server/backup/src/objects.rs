@@ -1,0 +1,152 @@
+//! Single files of a [`Place`]. A store may be slow, but one that stops making progress is given up.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{GetResult, ObjectMeta, ObjectStoreExt, PutMode, UpdateVersion};
+use tokio::time::timeout;
+
+use crate::{Error, Place};
+
+/// Slowest upload that is waited for. The client does not show the progress of one.
+const UPLOAD_BYTES_A_SECOND: u64 = 64 * 1024;
+
+/// Identity of a file's content. It changes when the file is replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Version(UpdateVersion);
+
+impl Place {
+    /// Checks that the store answers, has the bucket, and accepts the credentials. Writes nothing.
+    ///
+    /// # Errors
+    /// [`Error::Store`], [`Error::Denied`] or [`Error::Silent`], as for all calls.
+    pub async fn probe(&self) -> Result<(), Error> {
+        Self::open_briefly(&self.address)?.child("probe").folders().await.map(drop)
+    }
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// [`Error::Missing`]; [`Error::Damaged`] if it is larger than `bytes_max`.
+    pub async fn get(&self, file: &str, bytes_max: u64) -> Result<Bytes, Error> {
+        let file = file.to_owned();
+        match self.wait(0, self.store.get(&self.path(&file))).await? {
+            Err(object_store::Error::NotFound { .. }) => Err(Error::Missing { file }),
+            Ok(found) if found.meta.size > bytes_max => Err(Error::Damaged { file }),
+            found => self.download(found?).await,
+        }
+    }
+
+    async fn download(&self, found: GetResult) -> Result<Bytes, Error> {
+        if self.folder.is_some() {
+            return Ok(found.bytes().await?);
+        }
+        let mut bytes = Vec::with_capacity(found.meta.size as usize);
+        let mut parts = found.into_stream();
+        while let Some(part) = self.wait(0, parts.try_next()).await?? {
+            bytes.extend_from_slice(&part);
+        }
+        Ok(bytes.into())
+    }
+
+    /// Returns the version of a file, if it exists.
+    pub async fn version(&self, file: &str) -> Result<Option<Version>, Error> {
+        match self.wait(0, self.store.head(&self.path(file))).await? {
+            Ok(ObjectMeta { e_tag, version, .. }) => {
+                Ok(Some(Version(UpdateVersion { e_tag, version })))
+            }
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn has(&self, file: &str) -> Result<bool, Error> {
+        Ok(self.version(file).await?.is_some())
+    }
+
+    /// Writes a file as a whole or not at all. It is durable when this returns.
+    pub(crate) async fn put(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
+        self.write(file, bytes, PutMode::Overwrite).await.map(drop)
+    }
+
+    /// Does as [`put`](Self::put), but leaves a file as it is if it exists.
+    pub(crate) async fn put_if_absent(&self, file: &str, bytes: Bytes) -> Result<(), Error> {
+        match self.write(file, bytes, PutMode::Create).await {
+            // S3 also refuses while another write is under way, and that one may fail.
+            Err(Error::Overtaken) if self.has(file).await? => Ok(()),
+            written => written.map(drop),
+        }
+    }
+
+    /// Writes a file that still has the version `before`. A folder cannot check and write in one step.
+    ///
+    /// # Errors
+    /// [`Error::Overtaken`].
+    pub async fn replace(
+        &self,
+        file: &str,
+        before: Option<Version>,
+        bytes: Bytes,
+    ) -> Result<Version, Error> {
+        let mode = match before {
+            _ if self.folder.is_some() => {
+                let is_same = self.version(file).await? == before;
+                is_same.then_some(PutMode::Overwrite).ok_or(Error::Overtaken)?
+            }
+            Some(Version(version)) => PutMode::Update(version),
+            None => PutMode::Create,
+        };
+        self.write(file, bytes, mode).await
+    }
+
+    async fn write(&self, file: &str, bytes: Bytes, mode: PutMode) -> Result<Version, Error> {
+        use object_store::Error::{AlreadyExists, Precondition};
+        let path = self.path(file);
+        match self.wait(bytes.len(), self.store.put_opts(&path, bytes.into(), mode.into())).await? {
+            Err(AlreadyExists { .. } | Precondition { .. }) => Err(Error::Overtaken),
+            written => Ok(Version(written?.into())),
+        }
+    }
+
+    /// Returns the names of the folders in this place.
+    pub(crate) async fn folders(&self) -> Result<Vec<String>, Error> {
+        let listed = self.wait(0, self.store.list_with_delimiter(Some(&self.path("")))).await??;
+        Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
+    }
+
+    pub(crate) async fn remove(&self, file: &str) -> Result<(), Error> {
+        match self.wait(0, self.store.delete(&self.path(file))).await? {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            removed => Ok(removed?),
+        }
+    }
+
+    /// Removes a folder with all its files.
+    pub(crate) async fn remove_folder(&self, name: &str) -> Result<(), Error> {
+        let path = self.path(name);
+        if let Some(root) = &self.folder {
+            // The store would not list the remains of interrupted writes.
+            let removed = tokio::fs::remove_dir_all(root.join(path.as_ref())).await;
+            return removed.map_err(|error| Error::Folder(path.into(), error));
+        }
+        let files = self.store.list(Some(&path)).map_ok(|file| file.location);
+        let mut removed = self.store.delete_stream(files.boxed());
+        while self.wait(0, removed.try_next()).await??.is_some() {}
+        Ok(())
+    }
+
+    /// Waits for a call that uploads so many bytes. A call to a folder cannot be given up.
+    async fn wait<T>(&self, bytes: usize, call: impl Future<Output = T>) -> Result<T, Error> {
+        if self.folder.is_some() {
+            return Ok(call.await);
+        }
+        let within = self.patience + Duration::from_secs(bytes as u64 / UPLOAD_BYTES_A_SECOND);
+        timeout(within, call).await.map_err(|_| Error::Silent(within))
+    }
+
+    fn path(&self, file: &str) -> Path {
+        format!("{}/{file}", self.prefix).into()
+    }
+}
