@@ -1,9 +1,9 @@
 //! Objects that were read lately: a few in memory, and more in a folder. A start empties the folder.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -30,6 +30,10 @@ pub(crate) struct Cached {
     decoded: ClockCache<u64, Arc<Vec<Record>>>,
     /// Files with their sizes. The one that was used last is at the back.
     files: Mutex<VecDeque<(u64, u64)>>,
+    /// Locks of the objects that are being loaded. Further readers wait for the first one.
+    loading: Mutex<BTreeMap<u64, Weak<Mutex<()>>>>,
+    /// Objects that were missing, damaged or refused at their last fetch, each with the error.
+    pub lost: Mutex<BTreeMap<u64, (Object, String)>>,
 }
 
 impl Cached {
@@ -51,12 +55,19 @@ impl Cached {
             bytes_max: cache_bytes,
             decoded: ClockCache::new(MEMORY_BYTES),
             files: Mutex::default(),
+            loading: Mutex::default(),
+            lost: Mutex::default(),
         }
     }
 
     /// Returns the records of an object, from the nearest place that has them whole.
     pub fn read(&self, object: &Object) -> Result<Arc<Vec<Record>>, ReadError> {
         let key = object.entries.start;
+        if let Some(records) = self.decoded.find(&key) {
+            return Ok(records);
+        }
+        let turn = self.turn(key);
+        let _turn = turn.lock();
         if let Some(records) = self.decoded.find(&key) {
             return Ok(records);
         }
@@ -76,17 +87,32 @@ impl Cached {
         Ok(records)
     }
 
+    fn turn(&self, key: u64) -> Arc<Mutex<()>> {
+        let mut loading = self.loading.lock();
+        loading.retain(|_, turn| turn.strong_count() > 0);
+        let turn = loading.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+        loading.insert(key, Arc::downgrade(&turn));
+        turn
+    }
+
     /// Returns an object as the store has it now.
     pub fn fetch(&self, object: &Object) -> Result<(Bytes, Vec<Record>), ReadError> {
+        let key = object.entries.start;
+        let lost = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         let fetch = || {
-            let bytes =
-                self.store.get(&object.name)?.ok_or_else(|| io::Error::other("it is missing"))?;
-            let records = object.decode(&bytes).ok_or_else(|| io::Error::other("it is damaged"))?;
+            let bytes = self.store.get(&object.name)?.ok_or_else(|| lost("it is missing"))?;
+            let records = object.decode(&bytes).ok_or_else(|| lost("it is damaged"))?;
+            self.lost.lock().remove(&key);
             Ok((bytes, records))
         };
-        fetch().map_err(|source| ReadError::Archive {
-            object: object.name.clone(),
-            source: Arc::new(source),
+        fetch().map_err(|source: io::Error| {
+            let is_lost = source.kind() == io::ErrorKind::InvalidData;
+            let error =
+                ReadError::Archive { object: object.name.clone(), source: Arc::new(source) };
+            if is_lost {
+                self.lost.lock().insert(key, (object.clone(), error.to_string()));
+            }
+            error
         })
     }
 

@@ -20,6 +20,8 @@ use bytes::Bytes;
 pub use memory::MemoryArchive;
 
 /// An object store. Each call waits for its answer, for a limited time. A write is whole and durable, or absent.
+///
+/// An error of the kind [`io::ErrorKind::InvalidData`] concerns only that object.
 pub trait Archive: Debug + Send + Sync + 'static {
     /// Returns an object, if it exists.
     fn get(&self, name: &str) -> io::Result<Option<Bytes>>;

@@ -18,12 +18,15 @@ use crate::archive::cache::Cached;
 use crate::archive::marker::Marker;
 use crate::archive::object::Object;
 use crate::archive::pointer::Pointer;
+use crate::error::ReadError;
 use crate::record::Record;
 
 /// Bytes of records in an object. A single record may be larger.
 const OBJECT_BYTES: usize = if cfg!(test) { 3_000 } else { 4 * 1024 * 1024 };
 /// Number of names for objects that begin at one entry. The next is used if one holds other records.
 const VARIANTS: u32 = 8;
+/// Number of old objects that one round looks for.
+const PATROL_OBJECTS: usize = 64;
 
 /// Result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +46,8 @@ pub struct Mover {
     pointer: Pointer,
     /// Entry before which all segments are known to be archived.
     moved_end: u64,
+    /// Last entry of the object that was looked for last.
+    patrolled: u64,
 }
 
 impl Store {
@@ -51,12 +56,26 @@ impl Store {
         let log = &self.shared.live.log;
         log.archive().is_some_and(|archive| archive.marker.is_written() || log.is_archived(1))
     }
+
+    /// Reads the object with an entry from the archive, past the cache. Returns the entry after the object, and the
+    /// outcome; `None` if the entry is not archived.
+    pub fn verify_archived(&self, entry: u64) -> Option<(u64, Result<(), ReadError>)> {
+        let log = &self.shared.live.log;
+        let pointer = log.pointer(entry)?;
+        let object = pointer.object_of(entry);
+        Some((object.entries.end, log.archive()?.fetch(object).map(drop)))
+    }
+
+    /// Returns the error of the oldest object that is known to be missing, damaged or refused.
+    pub fn lost_object(&self) -> Option<String> {
+        self.shared.live.log.archive()?.lost.lock().values().next().map(|(_, why)| why.clone())
+    }
 }
 
 impl Mover {
     /// Returns a mover that begins with the oldest segment on the disk.
     pub fn new(store: Store) -> Self {
-        Self { store, pointer: Pointer::default(), moved_end: 0 }
+        Self { store, pointer: Pointer::default(), moved_end: 0, patrolled: 0 }
     }
 
     /// Returns true if the next [`step`](Self::step) would take the place for a new archive of this region.
@@ -92,7 +111,10 @@ impl Mover {
             .marker
             .write_once(&*archive.store, &life.region)
             .map_err(RewriteError::Unreachable)?;
-        let Some(segment) = self.next_segment(before_ms)? else { return Ok(Moved::Nothing) };
+        let Some(segment) = self.next_segment(before_ms)? else {
+            self.patrolled = self.patrol(archive).map_err(RewriteError::Unreachable)?;
+            return Ok(Moved::Nothing);
+        };
         let next = self.pointer.end.max(segment.start);
         let before = next.checked_sub(1).and_then(|index| log.pointer(index));
         let (object, records) = match before.as_ref().map(|pointer| pointer.object_of(next - 1)) {
@@ -115,6 +137,23 @@ impl Mover {
         require(archive, &known)?;
         log.rewrite(segment.start)?.finish_as(pointer)?;
         Ok(Moved::Segment(segment))
+    }
+
+    /// Looks for the next few objects, so that a loss shows before a reader meets it. Returns the last entry covered.
+    fn patrol(&self, archive: &Cached) -> io::Result<u64> {
+        // A fetch notes that an object is lost, or back.
+        let lost: Vec<_> = archive.lost.lock().values().take(PATROL_OBJECTS).cloned().collect();
+        let _ = lost.iter().try_for_each(|(object, _)| archive.fetch(object).map(drop));
+        let mut last = self.patrolled;
+        for _ in 0..PATROL_OBJECTS {
+            let Some(pointer) = self.store.shared.live.log.pointer(last + 1) else { return Ok(0) };
+            let object = pointer.object_of(last + 1);
+            if !archive.store.has(&object.name)? {
+                let _ = archive.fetch(object);
+            }
+            last = object.entries.end - 1;
+        }
+        Ok(last)
     }
 
     /// Returns the name of the newest object that this log relies on, or else that of its marker.
