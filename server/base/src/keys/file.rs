@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -41,10 +42,9 @@ impl KeyFile {
         let mut bytes = content(&*file)?;
         // A file without records is not bound to a master key yet.
         if bytes.len() as u64 <= HEADER_BYTES {
-            let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
-            bytes = [&[VERSION][..], &known_by, &HEADER_BYTES.to_le_bytes()].concat();
+            bytes = encode(std::iter::empty(), master);
         }
-        let (table, end) = parse(&bytes, master)?;
+        let (table, end) = parse(&bytes, master, |_| true)?;
         // After a failed sync, the system may show keys or zeroes that it will never write by itself.
         file.write_all_at(0, &[&bytes[..end as usize]])?;
         let mut file = Self { file, end, failure: None };
@@ -122,9 +122,19 @@ pub(super) fn has_records(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Reads a file without changing it. If a node destroys a key in it at that moment, it may look damaged.
-pub(super) fn read(disk: &dyn Disk, path: &Path, master: &Master) -> Result<Table, KeyError> {
-    Ok(parse(&content(&*disk.open(path, OpenMode::Read)?)?, master)?.0)
+/// Returns the content of a file with these records.
+pub(super) fn encode(records: impl Iterator<Item = Record>, master: &Master) -> Vec<u8> {
+    let known_by: [u8; 16] = master.derive(Purpose::Recognise, &[]);
+    let mut bytes = [&[VERSION][..], &known_by, &[0; 8]].concat();
+    records.for_each(|record| record.encode(master, &mut bytes));
+    let mark = (bytes.len() as u64).to_le_bytes();
+    bytes[MARK_AT as usize..HEADER_BYTES as usize].copy_from_slice(&mark);
+    bytes
+}
+
+/// Decodes the content of a file. If a node was destroying a key in it, it may look damaged.
+pub(super) fn read(bytes: &[u8], master: &Master) -> Result<Table, KeyError> {
+    Ok(parse(bytes, master, |_| true)?.0)
 }
 
 pub(super) fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
@@ -137,8 +147,12 @@ pub(super) fn content(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the records, and the end of the last one.
-fn parse(bytes: &[u8], master: &Master) -> Result<(Table, u64), KeyError> {
+/// Returns the graves and the wanted keys, and the end of the last record.
+pub(super) fn parse(
+    bytes: &[u8],
+    master: &Master,
+    is_wanted: impl Fn(&Record) -> bool,
+) -> Result<(Table, u64), KeyError> {
     let mut reader = SliceReader::new(bytes);
     if reader.byte("version")? != VERSION {
         return Err(KeyError::Damaged { at: 0 });
@@ -148,8 +162,13 @@ fn parse(bytes: &[u8], master: &Master) -> Result<(Table, u64), KeyError> {
     }
     let mark = u64::from_le_bytes(reader.array("mark")?);
     let mut found = Vec::new();
+    let mut at = HEADER_BYTES;
     while let Ok(decoded) = Record::decode(&mut reader, master) {
-        found.push((decoded, (bytes.len() - reader.rest().len()) as u64));
+        let start = std::mem::replace(&mut at, (bytes.len() - reader.rest().len()) as u64);
+        match decoded {
+            Decoded::Whole(key) if key.secret.is_some() && !is_wanted(&key) => {}
+            _ => found.push((decoded, start..at)),
+        }
     }
     let buried: BTreeSet<_> = found
         .iter()
@@ -159,15 +178,16 @@ fn parse(bytes: &[u8], master: &Master) -> Result<(Table, u64), KeyError> {
         })
         .collect();
     let mut table = Table::default();
-    let mut at = HEADER_BYTES;
-    for (decoded, end) in found {
+    for (decoded, Range { start, end }) in found {
         match decoded {
             Decoded::Whole(record) => table.insert(record, end),
             Decoded::Erased(name) if buried.contains(&name.id) => {}
             Decoded::Torn(name) if buried.contains(&name.id) => table.doom(name, end),
-            Decoded::Erased(_) | Decoded::Torn(_) => break,
+            Decoded::Erased(_) | Decoded::Torn(_) => {
+                at = start;
+                break;
+            }
         }
-        at = end;
     }
     if at < mark { Err(KeyError::Damaged { at }) } else { Ok((table, at)) }
 }

@@ -1,12 +1,10 @@
 //! Keys that events need, and that are not at hand. That happens if a log is restored with older keys, or with none.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_core::{Command, DecodeError};
-use anabranch_log::disk::Disk;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -43,12 +41,12 @@ impl Lacking {
         self.names.lock().iter().map(|name| Arc::clone(&name.subject)).collect()
     }
 
-    /// Removes the keys that a file has. The file is not changed.
+    /// Removes the keys that the content of a file has.
     ///
     /// # Errors
     /// As [`Keys::open`].
-    pub fn find_in(&self, disk: &dyn Disk, path: &Path, master: &Master) -> Result<(), KeyError> {
-        file::read(disk, path, master).map(|table| self.prune(Some(&table)))
+    pub fn find_in(&self, saved: &[u8], master: &Master) -> Result<(), KeyError> {
+        file::read(saved, master).map(|table| self.prune(Some(&table)))
     }
 
     pub(super) fn add(&self, names: impl IntoIterator<Item = Name>) {

@@ -14,6 +14,7 @@ mod lacking;
 mod master;
 mod payload;
 mod record;
+mod saved;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use lacking::Lacking;
 pub use master::{Master, MasterSource};
 pub use payload::{Plain, may_be_encrypted, names_in, plain};
 pub use record::Name;
+pub use saved::{Saved, SavedError, SavedObject};
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,7 +33,7 @@ use std::time::Duration;
 
 use anabranch_core::subject::STREAM_PREFIX;
 use anabranch_core::{Bundle, Command, DecodeError};
-use anabranch_log::disk::Disk;
+use anabranch_log::disk::{Disk, OpenMode};
 use bytes::Bytes;
 use memchr::memmem;
 use parking_lot::{Mutex, RwLock};
@@ -169,7 +171,17 @@ impl Keys {
         master: Master,
         seeds: Arc<dyn Seeds>,
     ) -> Result<usize, KeyError> {
-        let records = file::read(from.0, from.1, &master)?.records().collect();
+        Self::restore(&file::content(&*from.0.open(from.1, OpenMode::Read)?)?, to, master, seeds)
+    }
+
+    /// Does as [`copy`](Self::copy), from the content of a file.
+    pub fn restore(
+        from: &[u8],
+        to: (&dyn Disk, &Path),
+        master: Master,
+        seeds: Arc<dyn Seeds>,
+    ) -> Result<usize, KeyError> {
+        let records = file::read(from, &master)?.records().collect();
         let keys = Self::open(to.0, to.1, master, seeds)?;
         keys.store(&mut keys.file.lock(), records)?;
         keys.destroy()?;

@@ -25,8 +25,19 @@ impl Table {
     pub(super) fn records(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(|(record, _)| record.clone())
     }
+    pub(super) fn count(&self) -> usize {
+        self.records.len()
+    }
+    /// Returns one of the records. They never move.
+    pub(super) fn record(&self, nth: usize) -> Record {
+        self.records[nth].0.clone()
+    }
     pub(super) fn live(&self) -> usize {
         self.live
+    }
+    /// Returns a number that rises with each new record and each forgotten subject.
+    pub(super) fn changes(&self) -> usize {
+        self.records.len() + self.forgotten.len()
     }
     pub(super) fn has(&self, id: KeyId) -> bool {
         self.by_id.contains_key(&id)
