@@ -1,14 +1,15 @@
 //! The service that gives out the log for backups. The log holds everything, so only the Raft port serves it.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_log::{Record, RecordKind};
+use anabranch_log::{ReadError, Record, RecordKind};
 use anabranch_proto::internal::backup_server::Backup;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
     BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest,
-    EntriesResponse, Entry,
+    EntriesResponse, Entry, VerifyArchivedRequest, VerifyArchivedResponse,
 };
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -79,6 +80,26 @@ impl Backup for Operator {
             })
         });
         Ok(Response::new(chunks.boxed()))
+    }
+
+    async fn verify_archived(
+        &self,
+        request: Request<VerifyArchivedRequest>,
+    ) -> Result<Response<VerifyArchivedResponse>, Status> {
+        let VerifyArchivedRequest { shard, entry } = request.into_inner();
+        let shard = self.api()?.shard_at(shard)?.clone();
+        let verified = blocking(move || shard.state().store().verify_archived(entry)).await;
+        let (next, outcome) = verified.unwrap_or((0, Ok(())));
+        let problem = match &outcome {
+            Ok(()) => String::new(),
+            Err(error @ ReadError::Archive { source, .. })
+                if source.kind() == ErrorKind::InvalidData =>
+            {
+                error.to_string()
+            }
+            Err(error) => return Err(unavailable(error)),
+        };
+        Ok(Response::new(VerifyArchivedResponse { next, problem }))
     }
 }
 
