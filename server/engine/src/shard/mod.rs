@@ -49,7 +49,7 @@ pub use memory::ShardMemory;
 pub use open::{OpenError, ShardConfig, ShardParts};
 pub use rules::{GroupStep, GroupSteps, converge_rules, group_place};
 pub use siblings::Siblings;
-pub use state::{Applied, ShardState};
+pub use state::{Applied, BackupStatus, ShardState};
 pub use tally::{Tally, Written};
 pub(crate) use throttle::Report;
 pub use throttle::Throttle;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_base::keys::{Keys, Lacking};
 use anabranch_core::order::{Finality, Mark, blocked_by};
@@ -12,7 +13,7 @@ use anabranch_core::{Command, Context, RegionName, planted, subject};
 use anabranch_log::derived::heads::{HeadCounts, HeadFiles};
 use anabranch_log::store::{Sealing, Store};
 use anabranch_views::read::{Listeners, View};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,6 +21,19 @@ use super::Base;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
 use super::siblings::Siblings;
 use super::tally::Tally;
+
+/// State of the scheduled backups, as this node knows it. The default stands for no schedule.
+#[derive(Debug, Clone, Default)]
+pub struct BackupStatus {
+    /// Pause between two runs.
+    pub every: Duration,
+    /// Time at which the schedule began on this node.
+    pub started_ms: Option<u64>,
+    /// Time up to which the newest backup reaches.
+    pub until_ms: Option<u64>,
+    /// Reason why the last run has failed.
+    pub problem: Option<String>,
+}
 
 /// Position up to which this node has applied the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,6 +62,7 @@ pub struct ShardState {
     lacking: Arc<Lacking>,
     /// Reason why the last try to use the archive has failed, if it has.
     archive_problem: Mutex<Option<String>>,
+    backup: Mutex<BackupStatus>,
     siblings: Siblings,
 }
 
@@ -74,6 +89,7 @@ impl ShardState {
             keys: None,
             lacking: Arc::default(),
             archive_problem: Mutex::default(),
+            backup: Mutex::default(),
             siblings: Siblings::default(),
         }
     }
@@ -200,6 +216,16 @@ impl ShardState {
     }
     pub(super) fn set_archive_problem(&self, why: Option<String>) {
         *self.archive_problem.lock() = why;
+    }
+    /// Returns the state of the backups. The first shard holds it for all.
+    pub fn backup(&self) -> MutexGuard<'_, BackupStatus> {
+        self.backup.lock()
+    }
+    /// Describes a failed backup and a lost object of the archive, if there is either.
+    pub fn copies_problem(&self) -> Option<String> {
+        let backup = self.backup().problem.as_ref().map(|why| format!("backups fail: {why}"));
+        let all: Vec<_> = backup.into_iter().chain(self.store().lost_object()).collect();
+        (!all.is_empty()).then(|| format!("{} (docs/runbooks/backups.md)", all.join("; ")))
     }
 
     /// Gives `look` the region under a read lock, so keep it short. Every event that the region shows can be
