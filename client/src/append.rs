@@ -25,7 +25,7 @@ use crate::failure::Failure;
 use crate::groups::Delivery;
 use crate::nodes::Node;
 use crate::producer::{Line, Slot};
-use crate::retry::{AppendRetry, Policy, Step, Whom};
+use crate::retry::{ATTEMPT_MIN, AppendRetry, Policy, Step, Whom};
 
 /// Number of regions that must store an append durably before it is acknowledged, including its own
 /// region.
@@ -402,6 +402,10 @@ impl Sending {
             if !failure.is_of_the_leader() {
                 self.region().not_leader(self.stream(), &node);
             }
+            if self.was_detour(&node, &failure) {
+                node = self.region().node(self.at);
+                continue;
+            }
             if matches!(failure, Failure::Final(AppendError::Forgotten { .. }))
                 && self.message.first_sent_ms_ago == 0
                 && self.take_new_sequence().await
@@ -429,6 +433,14 @@ impl Sending {
                 }
             }
         }
+    }
+
+    /// Gives up a learned address that has failed. Returns true if the attempt does not count: it wrote nothing, and
+    /// says nothing about the nodes that the client was given.
+    fn was_detour(&self, node: &Node, failure: &Failure) -> bool {
+        let is_unsent = matches!(failure, Failure::NotSent(_) | Failure::Misfit(_));
+        let is_learned = (is_unsent || matches!(failure, Failure::NoAnswer(_))) && node.distrust();
+        is_learned && is_unsent && Instant::now() + ATTEMPT_MIN < self.deadline
     }
 
     /// Takes a new sequence for the append.
@@ -476,8 +488,7 @@ impl Sending {
         match whom {
             Whom::Same => return node,
             Whom::Leader(address) => {
-                let dialer = self.client.dialer();
-                if let Some(leader) = self.region().learn_leader(self.stream(), &address, dialer) {
+                if let Some(leader) = self.learn(&address, &node) {
                     return leader;
                 }
                 self.at += 1;
@@ -503,7 +514,7 @@ impl Sending {
         let response = match timeout(limit, self.ask(node, limit)).await {
             Ok(Ok(response)) => response,
             Ok(Err(status)) => {
-                self.learn(status.metadata());
+                self.learn(leader_in(status.metadata()), node);
                 return Err(Failure::of(status, &self.retry_key));
             }
             Err(_) => {
@@ -513,9 +524,7 @@ impl Sending {
             }
         };
         self.region().learn_shards(response.shards);
-        if !response.leader.is_empty() {
-            self.region().learn_leader(self.stream(), &response.leader, self.client.dialer());
-        }
+        self.learn(&response.leader, node);
         Appended::from_wire(response, self.retry_key.clone())
             .map_err(|error| Failure::NoAnswer(Status::internal(error.to_string())))
     }
@@ -535,7 +544,9 @@ impl Sending {
         };
         let response =
             node.call(self.client.dialer(), &self.message, Some(within), by_grpc).await?;
-        self.learn(response.metadata());
+        if response.get_ref().leader.is_empty() {
+            self.learn(leader_in(response.metadata()), node);
+        }
         Ok(response.into_inner())
     }
 
@@ -548,11 +559,16 @@ impl Sending {
         }
     }
 
-    fn learn(&self, metadata: &tonic::metadata::MetadataMap) {
-        if let Some(Ok(address)) = metadata.get(LEADER).map(|value| value.to_str()) {
-            self.region().learn_leader(self.stream(), address, self.client.dialer());
+    fn learn(&self, leader: &str, witness: &Node) -> Option<Arc<Node>> {
+        if leader.is_empty() {
+            return None;
         }
+        self.region().learn_leader(self.stream(), leader, witness, self.client.dialer())
     }
+}
+
+fn leader_in(metadata: &tonic::metadata::MetadataMap) -> &str {
+    metadata.get(LEADER).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Returns the longest possible time between an earlier attempt and `now`, or `None` if there was no

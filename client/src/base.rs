@@ -69,7 +69,7 @@ impl Client {
         let Ok(mut status) = self.status().await else { return };
         // Only the leader knows if its disk is full, or its clock is wrong.
         if ![0, status.node].contains(&status.leader) {
-            status = self.status_at(&status.leader_address).await.unwrap_or(status);
+            status = self.status_of_leaders(&status.region).await.unwrap_or(status);
         }
         if is_healthy(status, &seen) {
             *self.base().present.lock() = self.base().home;

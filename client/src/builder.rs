@@ -16,7 +16,7 @@ use crate::login::Login;
 use crate::nodes::{Dialer, Node, Region};
 use crate::producer::Line;
 use crate::session::Session;
-use crate::tls::Tls;
+use crate::tls::{Tls, system_roots};
 
 /// Reason why a client could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -39,9 +39,9 @@ pub enum BuildError {
         /// Name of the region.
         region: String,
     },
-    /// An address begins with https, but no authority to trust was given.
+    /// An address begins with https, but no authority to trust was given, and the system has none.
     #[error(
-        "address {address} of region {region} is https, but no certificate authority was given"
+        "address {address} of region {region} is https, but no certificate authority was given, and the system has none"
     )]
     NoAuthority {
         /// Name of the region.
@@ -82,6 +82,7 @@ pub struct Builder {
     connector: Option<Connector>,
     connect_timeout: Duration,
     keep_alive: Duration,
+    discovers: bool,
     seed: Option<u64>,
     session: Session,
     options: Options,
@@ -97,6 +98,7 @@ impl Builder {
             connector: None,
             connect_timeout: Duration::from_secs(2),
             keep_alive: Duration::from_secs(5),
+            discovers: true,
             seed: None,
             session: Session::new(),
             options: Options::DEFAULT,
@@ -127,7 +129,8 @@ impl Builder {
         self.fallback.push(given(name, addresses));
         self
     }
-    /// Uses TLS, and trusts only certificates of this authority (PEM).
+    /// Uses TLS, and trusts only certificates of this authority (PEM). Without it, https addresses are checked
+    /// against the system's authorities.
     pub fn ca_pem(mut self, pem: impl AsRef<[u8]>) -> Self {
         self.tls.get_or_insert_default().authorities.push(pem.as_ref().to_vec());
         self
@@ -149,6 +152,13 @@ impl Builder {
         self
     }
 
+    /// Never connects to an address that the client was not given. Nodes then forward appends to their leader.
+    ///
+    /// By default, the client probes the leader's address in the background, and uses it if it leads to the same region.
+    pub fn given_addresses_only(mut self) -> Self {
+        self.discovers = false;
+        self
+    }
     /// Uses the function `dial` to open connections instead of TCP. Useful for simulations and tunnels.
     pub fn connector<F, Fut, C>(mut self, dial: F) -> Self
     where
@@ -220,8 +230,17 @@ impl Builder {
         };
         let connector = self.connector.unwrap_or_else(|| Connector::tcp(self.connect_timeout));
         let connector = connector.with_patience(self.connect_timeout);
-        let dialer =
-            Dialer { connector, tls: self.tls, login: self.login, keep_alive: self.keep_alive };
+        let mut addresses =
+            self.own.iter().chain(&self.fallback).flat_map(|given| &given.addresses);
+        let has_https = addresses.any(|address| address.starts_with("https://"));
+        let tls = self.tls.or_else(|| (has_https && !system_roots().is_empty()).then(Tls::default));
+        let dialer = Dialer {
+            connector,
+            tls,
+            login: self.login,
+            keep_alive: self.keep_alive,
+            discovers: self.discovers,
+        };
         let mut regions: Vec<Region> = Vec::new();
         for given in self.own.into_iter().chain(self.fallback) {
             if regions.iter().any(|region| region.name == given.name) {
@@ -281,9 +300,10 @@ mod tests {
         assert!(matches!(build(twice), BuildError::SameName { .. }));
         let odd = Builder::new().region("eu", ["http://exa mple"]);
         assert!(matches!(build(odd), BuildError::Address { .. }));
-        let untrusting = Builder::new().region("eu", ["a:1", "https://b:1"]);
-        assert!(
-            matches!(build(untrusting), BuildError::NoAuthority { address, .. } if address == "https://b:1")
+        let public = Builder::new().region("eu", ["a:1", "https://b:1"]).build();
+        assert_eq!(
+            matches!(public, Err(BuildError::NoAuthority { .. })),
+            system_roots().is_empty()
         );
         assert!(Builder::new().region("eu", ["127.0.0.1:7101"]).build().is_ok());
     }

@@ -56,6 +56,7 @@ mod feed;
 mod groups;
 mod health;
 mod lane;
+mod learned;
 mod login;
 mod nodes;
 mod plain;
@@ -111,6 +112,8 @@ pub use retention::Purged;
 pub use session::{BadToken, Session};
 pub use streams::{ListedStream, StreamPage, Streams};
 pub use subscribe::{Message, Subscribe, Subscription};
+#[doc(hidden)]
+pub use tls::system_roots;
 /// Status codes of refusals.
 pub use tonic::Code;
 pub use update::{Update, UpdateError};

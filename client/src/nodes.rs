@@ -10,6 +10,7 @@ use anabranch_proto::convert::shard_count;
 use anabranch_proto::lane::{Call, REQUEST_BYTES_MAX, Wire};
 use http::Uri;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::time::Instant;
 use tonic::codegen::Service;
 use tonic::transport::Endpoint;
 use tonic::{Response, Status};
@@ -17,6 +18,7 @@ use tonic::{Response, Status};
 use crate::client::MESSAGE_BYTES_MAX;
 use crate::connect::{Connection, Connector, host_of};
 use crate::lane::Lane;
+use crate::learned::Trust;
 use crate::login::{Channel, Login};
 use crate::tls::Tls;
 
@@ -41,6 +43,8 @@ pub(crate) struct Dialer {
     pub(crate) tls: Option<Tls>,
     pub(crate) login: Login,
     pub(crate) keep_alive: Duration,
+    /// False if only the addresses that the client was given may be dialled.
+    pub(crate) discovers: bool,
 }
 
 impl Dialer {
@@ -89,6 +93,7 @@ impl Dialer {
 /// Node with its connection.
 pub(crate) struct Node {
     pub(crate) address: String,
+    pub(crate) trust: Mutex<Trust>,
     way: Mutex<Way>,
 }
 
@@ -109,7 +114,8 @@ impl Way {
 impl Node {
     pub(crate) fn new(address: &str, dialer: &Dialer) -> Result<Self, tonic::transport::Error> {
         let address = dialer.with_scheme(address).trim_end_matches('/').to_owned();
-        Ok(Self { way: Mutex::new(Way::over(dialer.channel(&address)?)), address })
+        let way = Mutex::new(Way::over(dialer.channel(&address)?));
+        Ok(Self { address, trust: Mutex::new(Trust::Given), way })
     }
     pub(crate) fn channel(&self) -> Channel {
         self.way.lock().channel.clone()
@@ -188,11 +194,12 @@ impl Region {
     pub(crate) fn not_leader(&self, stream: &str, node: &Node) {
         self.leader_of(stream).take_if(|known| known.address == node.address);
     }
-    /// Remembers the leader of a stream's shard. Ignores an address that is not valid.
+    /// Remembers the leader of a stream's shard, which `witness` has named. Ignores an address that is not proven.
     pub(crate) fn learn_leader(
         &self,
         stream: &str,
         address: &str,
+        witness: &Node,
         dialer: &Dialer,
     ) -> Option<Arc<Node>> {
         let (scheme, rest) = (dialer.scheme_for(address), address.trim_end_matches('/'));
@@ -201,6 +208,9 @@ impl Region {
             return Some(known);
         }
         let node = self.find_or_add(&dialer.with_scheme(rest), dialer)?;
+        if !node.check_trust(witness, dialer) {
+            return None;
+        }
         *self.leader_of(stream) = Some(node.clone());
         Some(node)
     }
@@ -216,16 +226,21 @@ impl Region {
         })
     }
 
+    /// Returns `None` for a new address. So a program that appends once probes nothing.
     fn find_or_add(&self, address: &str, dialer: &Dialer) -> Option<Arc<Node>> {
         let mut nodes = self.nodes.lock();
         if let Some(node) = nodes.iter().find(|node| node.address == address) {
             return Some(node.clone());
         }
-        let node = Arc::new(Node::new(address, dialer).ok()?);
+        if !dialer.discovers {
+            return None;
+        }
+        let trust = Mutex::new(Trust::Unproven(Instant::now()));
+        let node = Arc::new(Node { trust, ..Node::new(address, dialer).ok()? });
         if nodes.len() == self.configured + LEARNED_MAX {
             nodes.remove(self.configured);
         }
-        nodes.push(node.clone());
-        Some(node)
+        nodes.push(node);
+        None
     }
 }

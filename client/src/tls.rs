@@ -1,15 +1,25 @@
 //! Settings of TLS, for gRPC and for lanes.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, TrustAnchor};
 use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::connect::Connection;
+
+/// Returns the authorities that the system trusts. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace them.
+pub fn system_roots() -> &'static [TrustAnchor<'static>] {
+    static ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        roots
+    });
+    &ROOTS.roots
+}
 
 /// Certificates and keys, as PEM.
 #[derive(Clone, Default)]
@@ -22,8 +32,14 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
+    /// Returns the system's authorities, unless others were given.
+    fn default_roots(&self) -> Vec<TrustAnchor<'static>> {
+        if self.authorities.is_empty() { system_roots().to_vec() } else { Vec::new() }
+    }
+
     pub(crate) fn for_grpc(&self) -> ClientTlsConfig {
         let mut config = ClientTlsConfig::new()
+            .trust_anchors(self.default_roots())
             .ca_certificates(self.authorities.iter().map(Certificate::from_pem));
         if let Some(domain) = &self.domain {
             config = config.domain_name(domain);
@@ -47,7 +63,7 @@ impl Tls {
 
     fn for_lanes(&self) -> Result<ClientConfig, tonic::codegen::StdError> {
         let certificates = |pem| CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-        let mut roots = RootCertStore::empty();
+        let mut roots = RootCertStore { roots: self.default_roots() };
         for pem in &self.authorities {
             roots.add_parsable_certificates(certificates(pem)?);
         }

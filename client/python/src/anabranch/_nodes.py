@@ -1,5 +1,8 @@
 """Connections to the nodes of one region."""
+import os
+import ssl
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import NoReturn
 
 import grpc
@@ -34,7 +37,7 @@ class Node:
         scheme, _, address = endpoint.rstrip("/").partition("://")
         if scheme == "https":
             tls = tls or Tls()
-            credentials = grpc.ssl_channel_credentials(tls.ca, tls.key, tls.cert)
+            credentials = grpc.ssl_channel_credentials(system_roots() if tls.ca is None else tls.ca, tls.key, tls.cert)
             self.channel = grpc.secure_channel(address, credentials, OPTIONS)
         elif scheme == "http" and not tls and not login:
             self.channel = grpc.insecure_channel(address, OPTIONS)
@@ -52,6 +55,12 @@ class Node:
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():
             vars(stub).update({name: logged_in(method, login) for name, method in vars(stub).items()})
+
+
+def system_roots() -> bytes | None:
+    """Returns the authorities that the system trusts. With None, gRPC uses its own list or its variable."""
+    file = ssl.get_default_verify_paths().cafile
+    return Path(file).read_bytes() if file and "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH" not in os.environ else None
 
 
 def logged_in(method: Callable, login: Login) -> Callable:

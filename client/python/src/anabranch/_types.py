@@ -22,7 +22,7 @@ Comparison = Literal["EQUAL", "NOT_EQUAL", "LESS", "LESS_OR_EQUAL", "GREATER", "
 class Tls:
     """Contents of PEM files, for https addresses."""
 
-    ca: bytes | None = None  # authority of the nodes' certificates; None: the public authorities
+    ca: bytes | None = None  # authority of the nodes' certificates; None: the system's authorities
     cert: bytes | None = None  # certificate of the client, if the nodes ask for one
     key: bytes | None = field(default=None, repr=False)
 
