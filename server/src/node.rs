@@ -4,6 +4,7 @@
 //! folder, log and applied state, Raft, gossip, API. Draining goes the other way. A node accesses the outside
 //! world only through [`Environment`].
 
+mod addresses;
 mod certificates;
 mod drain;
 mod error;
@@ -301,6 +302,7 @@ impl Node {
         };
         let node = Self { inner: Arc::new(inner) };
         node.watch_over();
+        node.watch_addresses();
         tokio::spawn(
             node.inner
                 .ended
@@ -726,6 +728,7 @@ fn serve_console(listener: Box<dyn Listener>, parts: console::Parts) -> Serving 
 fn api_settings(config: &ValidConfig) -> gateway::Settings {
     gateway::Settings {
         access: config.access.clone(),
+        advertised: config.advertised.clone(),
         limits: config.limits.clone(),
         held_bytes_max: config.sizes().admission.bytes(),
         membership_on_api: config.membership_on_api,

@@ -4,6 +4,7 @@
 //! the name of the region that it wants, and rustls checks it. The accepting side reads the region from
 //! the certificate of the other side.
 
+mod api;
 mod live;
 mod trust;
 mod withdrawn;
@@ -20,6 +21,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
@@ -121,6 +123,8 @@ pub struct TlsIdentity {
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
     trust: Trust,
+    /// Second chain and key, for clients.
+    api: Option<Arc<CertifiedKey>>,
     time: Arc<dyn TimeProvider>,
 }
 
@@ -246,7 +250,7 @@ impl TlsIdentity {
         let trust = Trust::of_nodes(&roots)?;
         let chain = certificates(&cert.0, &cert.1)?;
         let key = private_key(&key.0, &key.1)?;
-        Ok(Self { chain, key, roots, trust, time: Arc::new(DefaultTimeProvider) })
+        Ok(Self { chain, key, roots, trust, api: None, time: Arc::new(DefaultTimeProvider) })
     }
 }
 

@@ -104,6 +104,10 @@ impl Cluster for Api {
 
 /// Describes a change of the members for the audit log.
 pub(super) fn of_members(request: &v1::ChangeMembershipRequest) -> String {
+    if !request.moved.is_empty() {
+        let to = |one: &v1::Member| format!("node {} to {:.300}", one.node, one.raft_address);
+        return format!("move {}", Vec::from_iter(request.moved.iter().map(to)).join(", "));
+    }
     format!(
         "set the voters to {:?}",
         Vec::from_iter(request.voters.iter().map(|member| member.node))
@@ -241,9 +245,25 @@ async fn change_here(
     message: v1::ChangeMembershipRequest,
     deadline: Instant,
 ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
+    let voters = members_of("voters", message.voters)?;
+    let moved = members_of("moved", message.moved)?;
+    let left = deadline.saturating_duration_since(Instant::now());
+    let raft = shard.raft();
+    let (ids, changed) = if moved.is_empty() {
+        (voters.keys().copied().collect(), raft.change_membership(voters, left).await)
+    } else if voters.is_empty() {
+        (raft.status().voters.into_keys().collect(), raft.move_voters(moved, left).await)
+    } else {
+        return Err(invalid("moved", "cannot be set together with voters", 0, 0));
+    };
+    changed.map_err(of_membership)?;
+    Ok(Response::new(v1::ChangeMembershipResponse { voters: ids }))
+}
+
+fn members_of(list: &str, members: Vec<v1::Member>) -> Result<BTreeMap<u64, Node>, Status> {
     let mut voters = BTreeMap::new();
-    for (nth, member) in message.voters.into_iter().enumerate() {
-        let path = format!("voters[{nth}]");
+    for (nth, member) in members.into_iter().enumerate() {
+        let path = format!("{list}[{nth}]");
         if member.node == 0 {
             return Err(invalid(&format!("{path}.node"), "is 0, node ids begin at 1", 0, 0));
         }
@@ -257,8 +277,5 @@ async fn change_here(
             return Err(invalid(&format!("{path}.node"), "is named twice", 0, node));
         }
     }
-    let left = deadline.saturating_duration_since(Instant::now());
-    let ids = voters.keys().copied().collect();
-    shard.raft().change_membership(voters, left).await.map_err(of_membership)?;
-    Ok(Response::new(v1::ChangeMembershipResponse { voters: ids }))
+    Ok(voters)
 }

@@ -86,13 +86,16 @@ impl Gossip for KurrentDb {
         // Without a leader, the answer names none, and the client asks again.
         let _ = self.gateway().await_leader(super::LEADER_WITHIN).await;
         let own = self.gateway().identity().node().0;
+        let global = self.gateway().settings().advertised.global.of(own);
         let member = |node: Neighbour| {
-            let (host, port) = host_and_port(&node.address);
-            let (state, port) = match self.port {
+            let api = host_and_port(&node.address);
+            let (state, (host, port)) = match self.port {
                 Port::Global(_) if node.id != own => return None,
-                Port::Global(port) => (LEADER, port),
-                Port::Api if node.is_leader => (LEADER, port),
-                Port::Api => (if node.is_voter { FOLLOWER } else { REPLICA }, port),
+                Port::Global(port) => {
+                    (LEADER, global.as_deref().map_or((api.0, port), host_and_port))
+                }
+                Port::Api if node.is_leader => (LEADER, api),
+                Port::Api => (if node.is_voter { FOLLOWER } else { REPLICA }, api),
             };
             Some(Member {
                 id: Uuids::Halves.write(EventId(u128::from(node.id).to_be_bytes())),

@@ -6,6 +6,7 @@ use anabranch_core::Limits;
 use serde::{Deserialize, Serialize};
 
 use super::access::Access;
+use super::advertise::Advertise;
 use super::units::{Size, Span};
 
 /// A configuration as written in the file, not checked yet; see [`validate`](Self::validate).
@@ -70,6 +71,9 @@ pub struct Config {
     pub disk_key_command: Vec<String>,
     /// Addresses to listen on, if they differ from this node's own addresses in `nodes`.
     pub listen: Listen,
+    /// Addresses that clients are told, if they differ from those in `nodes`.
+    #[serde(skip_serializing_if = "Advertise::is_empty")]
+    pub advertise: Advertise,
     /// Certificates.
     pub tls: Tls,
     /// Access control.
@@ -145,6 +149,12 @@ pub struct Tls {
     pub cert: PathBuf,
     /// Private key of that certificate.
     pub key: PathBuf,
+    /// Second certificate chain, for clients that ask for one of its names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_cert: Option<PathBuf>,
+    /// Private key of that certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_key: Option<PathBuf>,
     /// Certificates of the authorities that may sign the certificates of users.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<PathBuf>,
@@ -335,10 +345,13 @@ impl Config {
             kafka: None,
             http: None,
         },
+        advertise: Advertise::DEFAULT,
         tls: Tls {
             ca: PathBuf::new(),
             cert: PathBuf::new(),
             key: PathBuf::new(),
+            api_cert: None,
+            api_key: None,
             client_ca: None,
             withdrawn: None,
             api: false,

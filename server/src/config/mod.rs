@@ -4,6 +4,7 @@
 //! accepts the latter.
 
 mod access;
+mod advertise;
 mod error;
 mod file;
 mod memory;
@@ -17,6 +18,7 @@ mod valid;
 use std::path::{Path, PathBuf};
 
 pub use access::{Access, Issuer};
+pub use advertise::{Advertise, PerNode};
 pub use error::ConfigError;
 pub use file::{
     Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits,
@@ -54,9 +56,11 @@ impl Config {
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let mut config = Self::parse(path, &text)?;
         let folder = path.parent().unwrap_or(Path::new(""));
-        let Tls { ca, cert, key, client_ca, withdrawn, .. } = &mut config.tls;
+        let Tls { ca, cert, key, api_cert, api_key, client_ca, withdrawn, .. } = &mut config.tls;
         for file in [&mut config.data_dir, ca, cert, key]
             .into_iter()
+            .chain(api_cert)
+            .chain(api_key)
             .chain(client_ca)
             .chain(withdrawn)
             .chain(&mut config.master_key_file)

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use super::advertise::PerNode;
 use super::file::{Config, LogFormat};
 use super::units::Size;
 
@@ -43,6 +44,15 @@ pub struct Overrides {
     /// Address to listen on for the HTTP/JSON API, ip:port. It is not served without it
     #[arg(long, env = "ANABRANCH_LISTEN_HTTP", value_name = "IP:PORT")]
     pub listen_http: Option<String>,
+    /// Address to listen on for Kafka's clients, ip:port. They are not served without it
+    #[arg(long, env = "ANABRANCH_LISTEN_KAFKA", value_name = "IP:PORT")]
+    pub listen_kafka: Option<String>,
+    /// Address at which clients reach the API of each node; {node} stands for its id
+    #[arg(long, env = "ANABRANCH_ADVERTISE_API", value_name = "HOST:PORT")]
+    pub advertise_api: Option<String>,
+    /// Address at which Kafka's clients reach each node; {node} stands for its id
+    #[arg(long, env = "ANABRANCH_ADVERTISE_KAFKA", value_name = "HOST:PORT")]
+    pub advertise_kafka: Option<String>,
     /// Joins a region that already exists
     #[arg(long, env = "ANABRANCH_JOIN", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub join: Option<bool>,
@@ -68,12 +78,15 @@ impl Overrides {
         put(&mut config.join, self.join);
         put(&mut config.log_level, self.log_level);
         put(&mut config.log_format, self.log_format);
+        put(&mut config.advertise.api, self.advertise_api.map(PerNode::Pattern).map(Some));
+        put(&mut config.advertise.kafka, self.advertise_kafka.map(PerNode::Pattern).map(Some));
         let listen = &mut config.listen;
         for (held, given) in [
             (&mut listen.api, self.listen_api),
             (&mut listen.raft, self.listen_raft),
             (&mut listen.gossip, self.listen_gossip),
             (&mut listen.console, self.listen_console),
+            (&mut listen.kafka, self.listen_kafka),
             (&mut listen.http, self.listen_http),
             (&mut config.traces_to, self.traces_to),
         ] {

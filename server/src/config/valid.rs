@@ -14,7 +14,7 @@ use super::error::ConfigError;
 use super::file::{Archive, Config, Log, Member, Raft, RequestLimits, Route, Tls};
 use super::units::{Size, Span};
 use crate::env::is_address;
-use crate::gateway::AccessSettings;
+use crate::gateway::{AccessSettings, Advertised};
 use crate::keys::{Master, MasterSource};
 use crate::raft::{Node, Timings};
 use crate::traces::Collector;
@@ -28,6 +28,7 @@ pub struct ValidConfig {
     pub(crate) data_dir: PathBuf,
     pub(crate) listen: Listening,
     pub(crate) api_address: String,
+    pub(crate) advertised: Advertised,
     pub(crate) tls: Tls,
     pub(crate) master_key: Option<MasterSource>,
     pub(crate) disk_key: Option<MasterSource>,
@@ -222,6 +223,7 @@ impl Config {
             node: NodeId(self.node),
             listen,
             api_address,
+            advertised: self.advertise.validate(&self.nodes)?,
             tls: tls_files(&self)?,
             master_key: self.master_key()?,
             disk_key: self.disk_key()?,
@@ -415,6 +417,11 @@ fn tls_files(config: &Config) -> Result<Tls, ConfigError> {
                            `anabranch certs init` creates certificates for development";
             return Err(ConfigError::invalid(key, "\"\"", allowed));
         }
+    }
+    if tls.api_cert.is_some() != tls.api_key.is_some() {
+        let missing = if tls.api_key.is_none() { "tls.api-key" } else { "tls.api-cert" };
+        let allowed = "must name a PEM file: tls.api-cert and tls.api-key need each other";
+        return Err(ConfigError::invalid(missing, "\"\"", allowed));
     }
     if tls.client_certificates && !tls.api {
         let allowed = "needs tls.api = true: clients can only show certificates over TLS";

@@ -30,9 +30,12 @@ impl Certificates {
         let tls = &config.tls;
         let of_file = |error| wrong(tls, &error);
         let identity = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key).map_err(of_file)?;
-        let identity = identity
+        let mut identity = identity
             .trusting(tls.client_ca.as_deref(), tls.withdrawn.as_deref())
             .map_err(of_file)?;
+        if let Some((cert, key)) = tls.api_cert.as_ref().zip(tls.api_key.as_ref()) {
+            identity = identity.with_api_certificate(cert, key).map_err(of_file)?;
+        }
         let server_name = region_server_name(&config.region);
         let region = identity.region().map_err(of_file)?;
         if region != config.region {
@@ -134,9 +137,8 @@ impl Node {
 
 fn hash_of_files(tls: &Tls) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
-    for file in
-        [&tls.ca, &tls.cert, &tls.key].into_iter().chain(&tls.client_ca).chain(&tls.withdrawn)
-    {
+    let optional = [&tls.api_cert, &tls.api_key, &tls.client_ca, &tls.withdrawn];
+    for file in [&tls.ca, &tls.cert, &tls.key].into_iter().chain(optional.into_iter().flatten()) {
         let content = std::fs::read(file);
         hasher.update(&[content.is_ok().into()]).update(&content.unwrap_or_default());
     }
@@ -155,6 +157,8 @@ fn wrong(tls: &Tls, error: &TlsError) -> ConfigError {
     let files = [
         ("tls.ca", Some(&tls.ca)),
         ("tls.key", Some(&tls.key)),
+        ("tls.api-cert", tls.api_cert.as_ref()),
+        ("tls.api-key", tls.api_key.as_ref()),
         ("tls.client-ca", tls.client_ca.as_ref()),
         ("tls.withdrawn", tls.withdrawn.as_ref()),
     ];

@@ -1,5 +1,6 @@
 //! Nodes of one region in one process, on real sockets.
 
+mod addresses;
 mod full;
 mod health;
 mod members;

@@ -13,6 +13,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use webpki::EndEntityCert;
 
+use super::api::ByName;
 use super::withdrawn::{UnlessWithdrawn, Withdrawn, read_withdrawn};
 use super::{
     TlsError, TlsIdentity, authorities, certificate_error, certificates, certified_region,
@@ -112,7 +113,7 @@ impl TlsIdentity {
             if certificates(&name, &text)?.iter().any(|authority| self.vouches_for(authority)) {
                 return Err(certificate_error(
                     &name,
-                    "it holds an authority of the nodes, or one that they have signed; users need one of their own",
+                    "it holds an authority of the nodes, or one that they have signed; users need one of their own. With a shared root, put only the nodes' intermediate into tls.ca",
                 ));
             }
             let clients = authorities(&name, &text)?;
@@ -144,6 +145,7 @@ impl TlsIdentity {
             key: self.key.clone_key(),
             roots: self.roots.clone(),
             trust,
+            api: self.api.clone(),
             time: self.time.clone(),
         }
     }
@@ -197,6 +199,9 @@ impl TlsIdentity {
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier)
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
+        if let Some(api) = self.api.clone().filter(|_| callers != Callers::Nodes) {
+            config.cert_resolver = Arc::new(ByName { api, region: config.cert_resolver });
+        }
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config.alpn_protocols = vec![HTTP2.to_vec()];

@@ -316,7 +316,7 @@ async fn the_members_are_not_changed_at_the_api_unless_that_is_allowed() {
         let leadership = cluster.shards[0].raft().leadership().borrow().clone();
         let (node, Node { raft_address, api_address }) = leadership.leader.expect("it leads");
         let voters = vec![v1::Member { node, raft_address, api_address }];
-        v1::ChangeMembershipRequest { shard: 0, voters }
+        v1::ChangeMembershipRequest { shard: 0, voters, moved: Vec::new() }
     };
     let closed = Cluster::start(1).await;
     let mut client = ClusterClient::new(closed.channel(0).await);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusRequest;
 use anabranch_client::wire::cluster_client::ClusterClient;
-use anabranch_client::{BuildError, Channel, Client, Login, ReadError};
+use anabranch_client::{BuildError, Channel, Client, Login, ReadError, system_roots};
 use anyhow::{Context, Result, bail};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -51,8 +51,8 @@ pub struct Connect {
 /// TLS for connections to nodes
 #[derive(Debug, clap::Args)]
 pub struct TlsOptions {
-    /// Certificate of the authority that signed the nodes' certificates (PEM file); needed for https
-    /// addresses
+    /// Certificate of the authority that signed the nodes' certificates (PEM file). The default is
+    /// the system's authorities
     #[arg(long, env = "ANABRANCH_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Name in the nodes' certificates, if it differs from the host in the address
@@ -87,7 +87,7 @@ impl Connect {
 
     /// Returns a client of another region, with the same settings for TLS and a session of its own.
     pub fn other_client(&self, endpoint: &str) -> Result<Client> {
-        check(endpoint, self.tls.ca.is_some())?;
+        check(endpoint, self.tls.can_verify(endpoint))?;
         self.build(Client::builder().region(HOME, [endpoint]))
     }
 
@@ -108,7 +108,7 @@ impl Connect {
     /// Checks the form of the addresses, without connecting.
     pub fn check(&self) -> Result<()> {
         for endpoint in &self.endpoint {
-            check(endpoint, self.tls.ca.is_some())?;
+            check(endpoint, self.tls.can_verify(endpoint))?;
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Connect {
 
     /// Connects to a node, for calls that may take `within`.
     pub async fn channel(&self, endpoint: &str, within: Duration) -> Result<Channel> {
-        check(endpoint, self.tls.ca.is_some())?;
+        check(endpoint, self.tls.can_verify(endpoint))?;
         let (text, tls) = match endpoint.split_once("://") {
             Some(("https", _)) => (endpoint.to_owned(), Some(self.tls.config()?)),
             Some(_) => (endpoint.to_owned(), None),
@@ -233,7 +233,7 @@ fn check(endpoint: &str, has_authority: bool) -> Result<(), WrongUsage> {
     match endpoint.split_once("://") {
         _ if endpoint.is_empty() => wrong("is empty: write http://host:port"),
         Some(("https", _)) if !has_authority => {
-            wrong("is https, so the nodes' authority is needed: add --ca FILE")
+            wrong("is https, and the system has no root certificates: add --ca FILE")
         }
         Some(("http" | "https", rest)) if !rest.trim_matches('/').is_empty() => Ok(()),
         None if has_port(endpoint) => Ok(()),
@@ -277,11 +277,14 @@ fn one_region(answers: &[(String, Option<String>)]) -> Result<(), WrongUsage> {
 }
 
 impl TlsOptions {
+    fn can_verify(&self, endpoint: &str) -> bool {
+        self.ca.is_some() || (endpoint.starts_with("https:") && !system_roots().is_empty())
+    }
     fn config(&self) -> Result<ClientTlsConfig> {
-        let mut tls = ClientTlsConfig::new();
-        if let Some(ca) = &self.ca {
-            tls = tls.ca_certificate(Certificate::from_pem(read(ca)?));
-        }
+        let mut tls = match &self.ca {
+            Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca)?)),
+            None => ClientTlsConfig::new().trust_anchors(system_roots().to_vec()),
+        };
         if let Some(domain) = &self.tls_domain {
             tls = tls.domain_name(domain);
         }

@@ -26,13 +26,18 @@ use super::status;
 ///
 /// To add a node, start it with `join = true` first, then name it in --voters. It catches up and then
 /// votes. A node that is no longer named leaves the region. The region accepts writes during the change.
-/// Never use the id of a node again.
+///
+/// To give a node new addresses, write them into `nodes`, restart the node, and name it in --move.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Ids of all nodes that are to vote, separated by commas; without it, the command only shows the
     /// members
     #[arg(long, value_name = "IDS", value_delimiter = ',', requires = "config")]
     voters: Vec<u64>,
+    /// Ids of voters that now run at the addresses in the configuration file, separated by commas
+    #[arg(long = "move", value_name = "IDS", value_delimiter = ',')]
+    #[arg(requires = "config", conflicts_with = "voters")]
+    moved: Vec<u64>,
     /// Configuration file of a node of the region; it has the addresses of the nodes and the certificate
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
@@ -124,19 +129,38 @@ impl Region {
     }
 
     async fn members(&self, args: &Args) -> Result<Vec<StatusResponse>> {
-        if !args.voters.is_empty() {
-            let voters: Vec<_> =
-                args.voters.iter().map(|id| member(*id, &self.nodes)).collect::<Result<_>>()?;
+        if !(args.voters.is_empty() && args.moved.is_empty()) {
+            let named = |ids: &[u64]| {
+                ids.iter().map(|id| member(*id, &self.nodes)).collect::<Result<Vec<_>>>()
+            };
+            let change = ChangeMembershipRequest {
+                shard: 0,
+                voters: named(&args.voters)?,
+                moved: named(&args.moved)?,
+            };
+            for id in &args.moved {
+                self.check_arrived(*id)
+                    .await
+                    .with_context(|| format!("node {id} must run at its new address first"))?;
+            }
             let within = Duration::from_secs(args.within);
             self.at_each_leader(within, async |mut cluster, shard| {
                 let mut request =
-                    tonic::Request::new(ChangeMembershipRequest { shard, voters: voters.clone() });
+                    tonic::Request::new(ChangeMembershipRequest { shard, ..change.clone() });
                 request.set_timeout(within);
                 cluster.change_membership(request).await
             })
             .await?;
         }
         self.statuses().await
+    }
+
+    /// Checks that a node answers at its Raft address. A mistyped one could cost the region its majority.
+    async fn check_arrived(&self, id: u64) -> Result<()> {
+        let at = self.address_of(id)?;
+        let shards = status::ask(&at, self.connect(&at, LEADER_WITHIN)).await?;
+        ensure!(shards.iter().all(|status| status.node == id), "another node answers at {at}");
+        Ok(())
     }
 
     /// Makes a change at the leaders of all shards at the same time. A shard that fails does not stop the others.

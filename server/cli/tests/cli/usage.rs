@@ -227,7 +227,7 @@ fn gather_runbooks(folder: &Path, named: &mut BTreeSet<String>) {
 
 #[test]
 fn a_wrong_address_ends_every_command_with_code_2() {
-    for endpoint in ["", "nonsense", "https://127.0.0.1:1"] {
+    for endpoint in ["", "nonsense", "ftp://127.0.0.1:1"] {
         for command in
             [&["append", "s", "t"][..], &["read", "--all"], &["status"], &["export", "-"]]
         {

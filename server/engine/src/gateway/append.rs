@@ -220,7 +220,7 @@ impl Gateway {
             let other = leadership.leader.as_ref().filter(|_| !leadership.mine);
             (leadership.mine, other.map(|(_, node)| node.api_address.clone()))
         };
-        let result = match leader {
+        let mut result = match leader {
             _ if is_leader => {
                 let as_leader = async {
                     let _in_flight = call
@@ -245,14 +245,19 @@ impl Gateway {
                 Err(Refusal::no_leader("this node is not the leader, and knows of none").into())
             }
         };
-        if let Err(failed) = &result {
+        if let Err(failed) = &mut result {
+            if let AppendError::Refused(Refusal::NotLeader { leader }) = &mut failed.error
+                && let Some(advertised) = self.for_clients(shard, leader)
+            {
+                *leader = advertised;
+            }
             audited.iter().for_each(|action| {
                 self.note_failure(&call.pass, action, &failed.error.to_string())
             });
         }
         result.map_err(|failed| Failed {
             // The leader that was asked may have been replaced since.
-            leader: failed.leader.or_else(|| leader_of(shard)),
+            leader: failed.leader.or_else(|| self.leader_of(shard)),
             error: failed.error,
         })
     }
@@ -359,7 +364,7 @@ impl Gateway {
         let for_regions = left.saturating_sub(left / 10);
         let for_regions = regions_within.map_or(for_regions, |asked| asked.min(for_regions));
         submission.grow_older(began.elapsed());
-        let leader = leader_of(shard).unwrap_or_default();
+        let leader = self.leader_of(shard).unwrap_or_default();
         let describe = |mut appended: shard::Appended| {
             let token = &mut appended.token.context;
             token.merge(&seen);
@@ -416,11 +421,6 @@ pub fn in_some_shards(shard: ShardId, why: &str) -> String {
     format!(
         "the change is made in the shards before shard {shard}, but not yet in all. The others follow by themselves; only a replay or drop of parked events must be repeated. Shard {shard}: {why}"
     )
-}
-
-/// Returns the address of the shard's leader, as the shard's members know it.
-pub(super) fn leader_of(shard: &Shard) -> Option<String> {
-    shard.raft().leadership().borrow().leader.as_ref().map(|(_, node)| node.api_address.clone())
 }
 
 fn trace_outcome(span: &Span, result: &Result<Appended, Failed>) {

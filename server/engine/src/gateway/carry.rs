@@ -28,7 +28,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::append::leader_of;
 #[cfg(doc)]
 use super::forward;
 use super::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
@@ -121,7 +120,7 @@ impl Gateway {
         let question = CarriedAppend { hops: hops + 1, request: wire::append(append) }.encode();
         let answer = gossip.ask(to, shard.id(), question, within).await;
         let answer = answer.map_err(|error| of_ask(&error, stream, home, own, began.elapsed()))?;
-        let leader = leader_of(shard).unwrap_or_default();
+        let leader = self.leader_of(shard).unwrap_or_default();
         outcome(answer, stream, home, own, &leader, began.elapsed())
     }
 

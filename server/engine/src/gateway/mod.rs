@@ -26,6 +26,7 @@
 //! Those conversions are in `wire`; nothing here knows the words of another protocol.
 
 mod access;
+mod advertised;
 mod append;
 pub mod carry;
 mod counted;
@@ -35,6 +36,7 @@ pub mod forward;
 mod groups;
 mod hand_over;
 mod health;
+mod kafka_groups;
 mod neighbours;
 pub mod read;
 mod rights;
@@ -49,12 +51,14 @@ pub mod validate;
 pub mod wire;
 
 pub use access::{AccessSettings, Credentials, Pass, Taken, Usage, check_password};
+pub use advertised::{Addresses, Advertised};
 pub use append::{Append, Appended, Call};
 pub use append::{in_some_shards, with_margin};
 pub use carry::{AnswerCall, Coordinate};
 pub use counted::{Counted, outcome_of};
 pub use failure::{AppendError, Doubt, Failed};
 pub use groups::ClaimError;
+pub use kafka_groups::KafkaGroups;
 pub use neighbours::{Leader, Neighbour};
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
@@ -125,6 +129,7 @@ struct Inner {
     carried: Tally,
     dispatches: BTreeMap<ShardId, parking_lot::Mutex<groups::Dispatches>>,
     coordinator: OnceLock<Arc<dyn Coordinate>>,
+    kafka_groups: OnceLock<Weak<dyn KafkaGroups>>,
     schemas: Schemas,
     /// Time at which the other regions last named no node of release 0.1.
     no_old_node_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
@@ -159,6 +164,7 @@ impl Gateway {
             carried: Tally::default(),
             dispatches: shards.keys().map(|shard| (*shard, Default::default())).collect(),
             coordinator: OnceLock::new(),
+            kafka_groups: OnceLock::new(),
             schemas: Schemas::default(),
             no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),

@@ -7,6 +7,7 @@ use anabranch_raft::Leadership;
 use tokio::time::timeout;
 
 use super::Gateway;
+use crate::shard::Shard;
 
 /// Silence after which the leader calls another node dead.
 const ALIVE_WITHIN: Duration = Duration::from_secs(2);
@@ -18,6 +19,8 @@ pub struct Neighbour {
     pub id: u64,
     /// Address for clients.
     pub address: String,
+    /// Address for Kafka's clients, if one is advertised.
+    pub kafka: Option<String>,
     /// True for the leader.
     pub is_leader: bool,
     /// True if it has a vote.
@@ -39,9 +42,11 @@ impl Gateway {
     /// Returns all nodes of the region, with this one.
     pub fn neighbours(&self) -> Vec<Neighbour> {
         let status = self.shard_of_access().raft().status();
+        let advertised = &self.settings().advertised;
         let neighbour = |(id, node): (&u64, &anabranch_raft::Node)| Neighbour {
             id: *id,
-            address: node.api_address.clone(),
+            address: advertised.api_of(*id, node),
+            kafka: advertised.kafka.of(*id),
             is_leader: status.leader == Some(*id),
             is_voter: status.voters.contains_key(id),
             is_alive: status
@@ -50,6 +55,20 @@ impl Gateway {
                 .is_none_or(|one| one.silent.is_some_and(|silent| silent < ALIVE_WITHIN)),
         };
         status.voters.iter().chain(&status.learners).map(neighbour).collect()
+    }
+
+    /// Returns the address at which clients reach the shard's leader.
+    pub(super) fn leader_of(&self, shard: &Shard) -> Option<String> {
+        let leadership = shard.raft().leadership();
+        let leadership = leadership.borrow();
+        leadership.leader.as_ref().map(|(id, node)| self.settings().advertised.api_of(*id, node))
+    }
+
+    /// Returns the address for clients of the node that other nodes reach at `address`.
+    pub(super) fn for_clients(&self, shard: &Shard, address: &str) -> Option<String> {
+        let voters = shard.raft().status().voters;
+        let (id, _) = voters.iter().find(|(_, node)| node.api_address == address)?;
+        self.settings().advertised.api.of(*id)
     }
 
     /// Waits until this node is not the leader.
@@ -64,9 +83,10 @@ impl Gateway {
     /// This node knows of none `within` that time, or is cut off from the others.
     pub async fn await_leader(&self, within: Duration) -> Result<Leader, Refusal> {
         let raft = self.shard_of_access().raft();
+        let advertised = &self.settings().advertised;
         let place = |now: &Leadership| match &now.leader {
             _ if now.mine => now.ready.then_some(Leader::Here),
-            leader => leader.as_ref().map(|(_, node)| Leader::At(node.api_address.clone())),
+            leader => leader.as_ref().map(|(id, node)| Leader::At(advertised.api_of(*id, node))),
         };
         let mut leadership = raft.leadership();
         let found = timeout(within, leadership.wait_for(|now| place(now).is_some())).await;

@@ -12,6 +12,8 @@ use anabranch_views::read::Tuning;
 pub struct Settings {
     /// Access control; `None` lets every caller do everything.
     pub access: Option<super::AccessSettings>,
+    /// Addresses that clients are told.
+    pub advertised: super::Advertised,
     /// Limits on one append.
     pub limits: Limits,
     /// Number of bytes that all callers together may make this node hold. One caller may take a quarter.
@@ -41,6 +43,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             access: None,
+            advertised: super::Advertised::default(),
             limits: Limits::DEFAULT,
             held_bytes_max: 256 * 1024 * 1024,
             append_within: Duration::from_secs(10),
