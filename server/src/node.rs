@@ -5,6 +5,7 @@
 //! world only through [`Environment`].
 
 mod addresses;
+mod backups;
 mod certificates;
 mod drain;
 mod error;
@@ -252,7 +253,7 @@ impl Node {
                 identity,
                 gossip: gossip.clone(),
                 api: api.clone(),
-                clock: environment.clock,
+                clock: Arc::clone(&environment.clock),
                 data_dir: config.data_dir.clone(),
                 memory_bytes: config.sizes().total.0,
                 tls: tls.clone(),
@@ -321,6 +322,7 @@ impl Node {
             );
         }
         node.bootstrap();
+        node.schedule_backups(&environment);
         let region = node.inner.config.region();
         let id = node.inner.config.node();
         tracing::info!(%region, node = %id, "the node has started and accepts requests");

@@ -87,6 +87,9 @@ pub struct Config {
     /// Object store for old segments. Without it, they stay on the disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<Archive>,
+    /// Schedule of backups. Without it, the node makes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<super::Backup>,
     /// Limits on requests. They can only be lowered.
     pub limits: RequestLimits,
     /// Limits on the memory that callers can use.
@@ -377,6 +380,7 @@ impl Config {
             purge_after: Log::PURGE_AFTER,
         },
         archive: None,
+        backup: None,
         limits: RequestLimits {
             payload_size: Size(Limits::DEFAULT.payload_bytes as u64),
             name_size: Size(Limits::DEFAULT.name_bytes as u64),

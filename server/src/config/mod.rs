@@ -5,6 +5,7 @@
 
 mod access;
 mod advertise;
+mod backup;
 mod error;
 mod file;
 mod memory;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 pub use access::{Access, Issuer};
 pub use advertise::{Advertise, PerNode};
+pub use backup::Backup;
 pub use error::ConfigError;
 pub use file::{
     Admission, Archive, Clock, Config, Listen, Log, LogFormat, Member, Peer, Raft, RequestLimits,

@@ -54,6 +54,7 @@ pub struct ValidConfig {
     pub(crate) drift_max: Duration,
     pub(crate) log: Log,
     pub(crate) archive: Option<Archive>,
+    pub(crate) backup: Option<super::Backup>,
     pub(crate) limits: Limits,
     pub(super) memory: Option<Size>,
     pub(super) admission: Option<Size>,
@@ -250,6 +251,7 @@ impl Config {
             remembered: REMEMBERED_BYTES,
             log_level: log_level(&self.log_level)?,
             collector: self.traces_to.as_deref().map(collector).transpose()?,
+            backup: super::backup::checked(&self)?,
             log: log(self.log)?,
             archive: self.archive.map(archive).transpose()?,
             data_dir: self.data_dir,
@@ -586,14 +588,8 @@ fn admission(config: &Config) -> Result<Option<Size>, ConfigError> {
 }
 
 fn archive(archive: Archive) -> Result<Archive, ConfigError> {
-    if archive.to.starts_with('/') || archive.to.contains("://") {
-        return Ok(archive);
-    }
-    Err(ConfigError::invalid(
-        "archive.to",
-        format!("{:?}", archive.to),
-        "must be an absolute path, or an address such as s3://bucket/prefix",
-    ))
+    super::backup::check_address("archive.to", &archive.to)?;
+    Ok(archive)
 }
 
 fn log(log: Log) -> Result<Log, ConfigError> {

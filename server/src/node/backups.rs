@@ -1,0 +1,214 @@
+//! Backups on a schedule (docs/adr/0025-backups.md).
+//!
+//! The leader of the first shard copies all shards. All progress is in the store, so the next leader goes on from
+//! there. The other nodes only look: they learn the backup's age, and show early that they cannot reach it.
+
+mod source;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_backup::{Error, Generation, Place, copy};
+use anabranch_core::Incarnation;
+use anyhow::{Context, Result, ensure};
+use futures_util::TryStreamExt;
+use tokio::runtime::Builder;
+use tokio::time::{sleep, timeout};
+
+use super::{Environment, Node, fail};
+use crate::config::Backup;
+use crate::env::Clock;
+use crate::shard::{BackupStatus, Shard};
+use source::Sources;
+
+/// Pause after a run that has failed. It doubles up to `backup.every`.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+struct Schedule {
+    settings: Backup,
+    sources: Sources,
+    /// The first shard.
+    shard: Shard,
+    clock: Arc<dyn Clock>,
+}
+
+impl Node {
+    /// Starts the schedule, if there is one. It has its own threads, so that no append waits while it hashes.
+    pub(super) fn schedule_backups(&self, environment: &Environment) {
+        let Some(settings) = self.config().backup.clone() else { return };
+        let sources = Sources::of(self, environment, settings.keys_to.clone());
+        let shard = sources.shards[0].clone();
+        let clock = Arc::clone(&environment.clock);
+        *shard.state().backup() = BackupStatus {
+            every: settings.every.0,
+            started_ms: Some(clock.unix_ms()),
+            ..BackupStatus::default()
+        };
+        let schedule = Schedule { settings, sources, shard, clock };
+        let ended = self.inner.ended.clone();
+        let failed = self.inner.failed.clone();
+        std::thread::spawn(move || {
+            match Builder::new_multi_thread()
+                .worker_threads(1)
+                .thread_name("backup")
+                .enable_all()
+                .build()
+            {
+                Ok(runtime) => {
+                    runtime.block_on(ended.run_until_cancelled(Box::pin(schedule.run())));
+                }
+                Err(error) => fail(&failed, format!("failed to start the backups: {error}")),
+            }
+        });
+    }
+}
+
+impl Schedule {
+    async fn run(self) {
+        let every = self.settings.every.0;
+        let mut leadership = self.shard.raft().leadership();
+        let mut retry_after = RETRY_AFTER;
+        loop {
+            let leads = leadership.borrow().ready;
+            let outcome = tokio::select! {
+                outcome = self.round(leads) => outcome,
+                Ok(_) = leadership.wait_for(|now| now.ready != leads) => continue,
+            };
+            let pause = if outcome.is_ok() { every } else { every.min(retry_after) };
+            retry_after = if outcome.is_ok() { RETRY_AFTER } else { pause.saturating_mul(2) };
+            self.report(outcome);
+            if let Ok(Err(_)) = timeout(pause, leadership.wait_for(|now| now.ready != leads)).await
+            {
+                return;
+            }
+        }
+    }
+
+    fn report(&self, outcome: Result<()>) {
+        let problem = outcome.err().map(|error| format!("{error:#}"));
+        if let Some(error) = &problem {
+            tracing::warn!(error, "the scheduled backup has failed; it is tried again");
+        }
+        self.shard.state().backup().problem = problem;
+    }
+
+    async fn round(&self, leads: bool) -> Result<()> {
+        let to = &self.settings.to;
+        let region = self.sources.owner.region.as_str();
+        let place = Place::open(to)?.child(region);
+        // A restore would take that backup, and not the generations beside it.
+        ensure!(
+            !place.has_manifest().await?,
+            "{to}/{region} holds a backup of `anabranch backup create`; name another place"
+        );
+        let all = place.generations().await?;
+        let newest = all.iter().rev().find_map(|it| Some((it, it.whole?)));
+        if let Some((_, whole)) = newest {
+            self.shard.state().backup().until_ms = Some(whole.until_ms);
+        } else {
+            ensure!(
+                self.shard.state().backup().until_ms.is_none(),
+                "{to} no longer has a backup; is it mounted? To begin a new one, restart the nodes"
+            );
+        }
+        if !leads {
+            return Ok(());
+        }
+        self.sources.catch_up().await?;
+        let life = self.sources.life()?;
+        let current = newest.filter(|(generation, _)| generation.life == life);
+        if let Some((generation, whole)) = current {
+            self.update(&place, generation).await?;
+            let keep_ms = u64::try_from(self.settings.keep.0.as_millis()).unwrap_or(u64::MAX);
+            let from_ms = self.clock.unix_ms().saturating_sub(keep_ms);
+            place.prune(&all, from_ms).await.context("failed to remove an old generation")?;
+            if whole.since_ms > from_ms {
+                return Ok(());
+            }
+        } else {
+            ensure!(
+                newest.is_none() || may_follow(life, &all),
+                "{to} has the backups of another log of this region; restore them, or name another place"
+            );
+            self.sources.create_in(to)?;
+        }
+        let number = all.last().map_or(1, |last| last.number.saturating_add(1));
+        let unfinished = all.last().filter(|last| last.life == life && last.whole.is_none());
+        let next = unfinished.copied().unwrap_or(Generation { number, life, whole: None });
+        self.begin(&place, &next, current.map(|(generation, _)| generation)).await
+    }
+
+    /// Makes a whole generation. That can take hours, so the current one is kept up to date meanwhile.
+    async fn begin(
+        &self,
+        place: &Place,
+        next: &Generation,
+        current: Option<&Generation>,
+    ) -> Result<()> {
+        let update_current = async || {
+            if let Some(current) = current {
+                self.report(self.update(place, current).await);
+            }
+        };
+        let meanwhile = async {
+            loop {
+                sleep(self.settings.every.0).await;
+                update_current().await;
+            }
+        };
+        let backup = place.child(&next.name());
+        let filled = tokio::select! {
+            filled = self.fill(&backup) => filled,
+            never = meanwhile => never,
+        };
+        if let Err(error) = &filled
+            && let Some(Error::Missing { .. } | Error::Damaged { .. }) = error.downcast_ref()
+        {
+            place.discard(next).await?;
+        }
+        filled?;
+        // The new generation may begin with a snapshot. The current one has to cover all times before that.
+        update_current().await;
+        self.update(place, next).await?;
+        tracing::info!(generation = next.name(), "a new generation of backups is whole");
+        Ok(())
+    }
+
+    /// Copies everything, and reads it back: older generations are going to be removed in its favour.
+    async fn fill(&self, backup: &Place) -> Result<()> {
+        self.copy_to(backup).await?;
+        for shard in &self.sources.shards {
+            let backup = backup.of_shard(shard.id().0);
+            let manifest = backup.manifest().await?;
+            let mut files = backup.read_files(&manifest.chunks);
+            while files.try_next().await?.is_some() {}
+        }
+        Ok(())
+    }
+
+    /// Adds the new entries to a generation.
+    async fn update(&self, place: &Place, generation: &Generation) -> Result<()> {
+        let began_ms = self.clock.unix_ms();
+        let name = generation.name();
+        let backup = place.child(&name);
+        ensure!(backup.has_manifest().await?, "generation {name} has lost its manifest");
+        self.copy_to(&backup).await?;
+        place.mark_whole(generation, began_ms).await?;
+        self.shard.state().backup().until_ms = Some(began_ms);
+        Ok(())
+    }
+
+    async fn copy_to(&self, backup: &Place) -> Result<()> {
+        for (shard, log) in (0..).zip(self.sources.logs().await?) {
+            Box::pin(copy(&log, &backup.of_shard(shard))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns true if a log may add to the generations of other logs, and later prune them. A region that was born
+/// again on empty disks may not. Nor may one whose successor has a backup.
+fn may_follow(life: Incarnation, all: &[Generation]) -> bool {
+    (life.is_of_guest() || life.is_of_restorer())
+        && !all.iter().any(|it| it.life == life && it.whole.is_some())
+}

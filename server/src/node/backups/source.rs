@@ -1,0 +1,189 @@
+//! This node's logs and keys, as the source of a backup. Keys are saved before the entries that need them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anabranch_backup::{Error, Offered, Owner, Place, Source};
+use anabranch_core::Incarnation;
+use anabranch_gossip::LiveTls;
+use anabranch_log::Record;
+use anabranch_proto::internal::BeginRequest;
+use anabranch_proto::internal::backup_client::BackupClient;
+use anyhow::{Context, Result, anyhow, ensure};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tonic::transport::Endpoint;
+
+use crate::env::{Net, blocking, dial_node};
+use crate::keys::{FILE, Saved, SavedObject};
+use crate::node::{Environment, Node};
+use crate::shard::Shard;
+
+/// Time in which this node has to catch up with the leader of a shard.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) struct Sources {
+    pub owner: Owner,
+    pub shards: Vec<Shard>,
+    net: Arc<dyn Net>,
+    tls: LiveTls,
+    keys_to: Option<String>,
+    saved: Mutex<Option<Saved>>,
+}
+
+/// The log of one shard, as far as its keys are saved.
+pub(super) struct LocalLog<'a> {
+    of: &'a Sources,
+    shard: Shard,
+    life: Incarnation,
+    first: u64,
+    end: u64,
+}
+
+impl Sources {
+    pub fn of(node: &Node, environment: &Environment, keys_to: Option<String>) -> Self {
+        let config = node.config();
+        Self {
+            owner: Owner { cluster: config.cluster.clone(), region: config.region.clone() },
+            shards: node.shards().values().cloned().collect(),
+            net: Arc::clone(&environment.net),
+            tls: node.inner.tls.clone(),
+            keys_to,
+            saved: Mutex::default(),
+        }
+    }
+
+    /// Returns the incarnation of the first shard.
+    pub fn life(&self) -> Result<Incarnation> {
+        life_of(&self.shards[0])
+    }
+
+    /// Makes the region's place within an address. That folder itself is never created: it may be an absent share.
+    pub fn create_in(&self, address: &str) -> Result<Place, Error> {
+        Place::open(address)?;
+        Place::create(&format!("{address}/{}", self.owner.region))
+    }
+
+    /// Waits until this node has applied every append that the region has acknowledged.
+    pub async fn catch_up(&self) -> Result<()> {
+        let shards = self.shards.iter().map(|shard| async move {
+            let caught_up = async { timeout(CATCH_UP_WITHIN, self.catch_up_in(shard)).await? };
+            caught_up.await.with_context(|| format!("failed to catch up in shard {}", shard.id()))
+        });
+        try_join_all(shards).await.map(drop)
+    }
+
+    async fn catch_up_in(&self, shard: &Shard) -> Result<()> {
+        let leadership =
+            shard.raft().leadership().wait_for(|now| now.leader.is_some()).await?.clone();
+        let end = match leadership.leader.filter(|_| !leadership.mine) {
+            None => shard.raft().read_index(CATCH_UP_WITHIN).await? + 1,
+            Some((id, leader)) => {
+                let at = &leader.raft_address;
+                let endpoint = Endpoint::from_shared(format!("http://{at}"))?;
+                let channel = dial_node(&endpoint, &self.net, at, Some(self.tls.clone()));
+                let request = BeginRequest { shard: shard.id().0.into(), confirmed: true };
+                let begun = BackupClient::new(channel).begin(request).await;
+                begun.map_err(|status| anyhow!("node {id}: {}", status.message()))?.into_inner().end
+            }
+        };
+        let mut applied = shard.state().applied();
+        while applied.borrow_and_update().index + 1 < end
+            || shard.state().region(|region| region.origin().is_none())
+        {
+            applied.changed().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the logs of all shards, with every append that was acknowledged before the call.
+    pub async fn logs(&self) -> Result<Vec<LocalLog<'_>>> {
+        self.catch_up().await?;
+        let mut logs = Vec::new();
+        for shard in &self.shards {
+            let end = shard.state().applied().borrow().index + 1;
+            logs.push(LocalLog {
+                of: self,
+                shard: shard.clone(),
+                life: life_of(shard)?,
+                first: shard.first_index(),
+                end,
+            });
+        }
+        self.save_keys().await?;
+        Ok(logs)
+    }
+
+    async fn save_keys(&self) -> Result<()> {
+        let Some((to, keys)) = self.keys_to.as_ref().zip(self.shards[0].state().keys()) else {
+            return Ok(());
+        };
+        let mut saved = self.saved.lock().await;
+        let save = async {
+            let place = Place::open(to)?.child(self.owner.region.as_str());
+            if place.version(FILE).await?.is_none() {
+                ensure!(
+                    saved.is_none(),
+                    "their file is gone; is it mounted? To begin a new one, restart the nodes"
+                );
+                self.create_in(to)?;
+            }
+            Ok(SavedObject { place, name: FILE.into() }.save(keys, saved.as_ref()).await?)
+        };
+        *saved = Some(save.await.with_context(|| format!("failed to save the keys to {to}"))?);
+        Ok(())
+    }
+}
+
+/// Returns the incarnation of a log that is admitted. Until then, it may hold less than the last backup.
+fn life_of(shard: &Shard) -> Result<Incarnation> {
+    let life = shard.state().region(|region| {
+        let own = region.origin().filter(|own| region.membership().is_present(own));
+        own.map(|own| own.incarnation)
+    });
+    life.context("the region is not a member yet")
+}
+
+fn unreadable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Source(error.into())
+}
+
+impl Source for LocalLog<'_> {
+    fn owner(&self) -> &Owner {
+        &self.of.owner
+    }
+    fn life(&self) -> Incarnation {
+        self.life
+    }
+    fn first(&self) -> u64 {
+        self.first
+    }
+    fn end(&self) -> u64 {
+        self.end
+    }
+
+    async fn snapshot(&self) -> Result<Offered, Error> {
+        let shard = self.shard.clone();
+        let source = blocking(move || shard.snapshot()).await.map_err(unreadable)?;
+        // The snapshot may reach beyond `end`.
+        self.of.save_keys().await.map_err(unreadable)?;
+        let entry = source.index();
+        let newest = source.newest_stamp();
+        let chunks = stream::try_unfold(source, |mut source| {
+            blocking(move || {
+                Ok(source.next().transpose().map_err(unreadable)?.map(|chunk| (chunk, source)))
+            })
+        });
+        Ok(Offered { entry, newest, chunks: chunks.boxed() })
+    }
+
+    async fn read(&self, first: u64, max_bytes: usize) -> Result<Vec<Record>, Error> {
+        let shard = self.shard.clone();
+        let mut records =
+            blocking(move || shard.read_applied(first, max_bytes)).await.map_err(unreadable)?;
+        records.retain(|record| record.index < self.end);
+        Ok(records)
+    }
+}
