@@ -8,9 +8,9 @@ groups:
   - name: anabranch-calls
     rules:
       - record: region:anabranch_calls:rate5m
-        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service="Events"}[5m]))
+        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka"}[5m]))
       - record: region:anabranch_calls_failed:rate5m
-        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service="Events", outcome=~"unavailable|unknown"}[5m]))
+        expr: sum by (region, method) (rate(anabranch_rpc_duration_seconds_count{service=~"Events|Kafka", outcome=~"unavailable|unknown"}[5m]))
 
   # Problems that clients notice.
   - name: anabranch-clients
@@ -206,6 +206,22 @@ groups:
         annotations:
           summary: "{{ $labels.region }}: node {{ $labels.node }} is cut off, and serves users for {{ $value | humanizeDuration }} more"
           runbook_url: docs/runbooks/region-silent.md
+
+      # The oldest view counts, so that a node which has just started hides nothing.
+      - alert: AnabranchBackupOld
+        expr: max by (region) (anabranch_backup_age_seconds > 2 * anabranch_backup_interval_seconds + 3600)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: a node has seen no new backup for {{ $value | humanizeDuration }}"
+          runbook_url: docs/runbooks/backups.md
+      - alert: AnabranchArchiveFails
+        expr: max by (region) (anabranch_archive_failing) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.region }}: the archive or one of its objects is unusable"
+          runbook_url: docs/runbooks/backups.md
 
       - alert: AnabranchOpenFiles
         expr: |

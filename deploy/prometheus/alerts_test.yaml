@@ -63,6 +63,17 @@ tests:
       - {eval_time: 130m, expr: 'ALERTS{alertstate="firing", severity="page"}'}
       - {eval_time: 8h, expr: 'ALERTS{alertstate="firing"}'}
 
+  - name: Kafka's consumers cannot reach the home of their group
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_rpc_duration_seconds_count{region="us", node="1", service="Kafka", method="Groups", outcome="unavailable"}', values: 0+60x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AnabranchCallsFail
+        exp_alerts:
+          - exp_labels: {severity: page, region: us, method: Groups}
+            exp_annotations: {summary: "us: 100% of the Groups calls fail", runbook_url: docs/runbooks/calls-fail.md}
+
   - name: The slower calls fail, the more time there is
     interval: 1m
     input_series:
@@ -289,6 +300,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, region: eu, group: billing}
             exp_annotations: {summary: "eu: group billing has 3 parked events", runbook_url: docs/runbooks/groups.md}
+
+  - name: The store of eu is away; us backs up daily, and asia never
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_backup_age_seconds{region="eu", node="1"}', values: 7200x30}
+      - {series: 'anabranch_backup_interval_seconds{region="eu", node="1"}', values: 300x30}
+      - {series: 'anabranch_backup_age_seconds{region="us", node="1"}', values: 90000x30}
+      - {series: 'anabranch_backup_interval_seconds{region="us", node="1"}', values: 86400x30}
+      - {series: 'anabranch_backup_age_seconds{region="asia", node="1"}', values: 0x30}
+      - {series: 'anabranch_backup_interval_seconds{region="asia", node="1"}', values: 0x30}
+      - {series: 'anabranch_archive_failing{region="eu", node="1"}', values: 1x30}
+      - {series: 'anabranch_archive_failing{region="us", node="1"}', values: 0x10 1x10 0x10}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AnabranchBackupOld
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu}
+            exp_annotations: {summary: "eu: a node has seen no new backup for 2h 0m 0s", runbook_url: docs/runbooks/backups.md}
+      - eval_time: 20m
+        alertname: AnabranchArchiveFails
+        exp_alerts:
+          - exp_labels: {severity: ticket, region: eu}
+            exp_annotations: {summary: "eu: the archive or one of its objects is unusable", runbook_url: docs/runbooks/backups.md}
 
   - name: One wrong signature
     interval: 1m

@@ -182,6 +182,14 @@ impl Page {
         self.counter("log_purges", "Times that this node has purged its log", [([], tally.purges())]);
         self.counter("snapshots_installed", "Snapshots that have replaced the state of this node while it ran", [([], tally.snapshots_installed())])
     }
+    pub(super) fn backup(&mut self, age: Duration, every: Duration) {
+        self.gauge("backup_age_seconds", "Age of the newest scheduled backup, or uptime if none is known; 0 without a schedule", [([], age.as_secs_f64())]);
+        self.gauge("backup_interval_seconds", "`backup.every`; 0 without a schedule", [([], every.as_secs_f64())])
+    }
+    pub(super) fn archive(&mut self, bytes: u64, fails: bool) {
+        self.gauge("archive_bytes", "Size of the archived part of the log", [([], bytes)]);
+        self.gauge("archive_failing", "1 if the archive or one of its objects is unusable; otherwise 0", [([], u64::from(fails))])
+    }
     pub(super) fn disk_free(&mut self, bytes: Option<u64>) {
         self.gauge("disk_free_bytes", "Free space on the disk with the data folder of this node", bytes.map(|bytes| ([], bytes)))
     }

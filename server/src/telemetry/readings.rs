@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Stamp;
+use anabranch_core::kafka::group::SHOWN_PREFIX;
 use anabranch_gossip::{Gossip, LinkStatus, LiveTls};
 use anabranch_proto::v1::StatusResponse;
 use prometheus_client::collector::Collector;
@@ -145,6 +146,11 @@ impl Collector for Readings {
         page.access_refused(gateway.access_refused());
         page.access_time_left(gateway.time_left_for_users());
         page.quotas(&gateway.quotas());
+        if let Some(backup) = shards.iter().next().map(|first| first.state().backup().clone()) {
+            let since_ms = backup.until_ms.or(backup.started_ms);
+            let age_ms = since_ms.map_or(0, |since| self.0.clock.unix_ms().saturating_sub(since));
+            page.backup(Duration::from_millis(age_ms), backup.every);
+        }
         page.disk_free(RealStorage.free_bytes(&self.0.data_dir));
         for shard in shards.iter() {
             page.shard = (shards.count() > 1).then(|| shard.id());
@@ -180,6 +186,8 @@ impl Readings {
         page.follower_behind(
             followers.filter_map(|node| Some((node.node.to_string(), node.lag_entries?))),
         );
+        let problem = shard.state().archive_problem().or(shard.state().store().lost_object());
+        page.archive(status.archived_bytes, problem.is_some());
         page.log_bytes(status.log_bytes);
         page.deleted_bytes(status.deleted_bytes);
         page.purges(tally);
@@ -205,11 +213,17 @@ impl Readings {
             .filter_map(|(name, group)| Some((name, Lag::of(state, group, LAG_STEPS).ok()?)))
             .collect();
         let lags = || lags.iter().map(|(name, lag)| ((*name).clone(), lag));
-        page.group_lag_events(lags().map(|(name, lag)| (name, lag.events)));
+        let kafka = self.0.api.gateway().kafka_groups().filter(|_| leads);
+        let kafka = kafka.map(|kafka| kafka.at_home(GROUPS_SHOWN)).unwrap_or_default();
+        let kafka = || kafka.iter().map(|one| (format!("{SHOWN_PREFIX}{}", one.group), one));
+        let events = lags().map(|(name, lag)| (name, lag.events));
+        page.group_lag_events(events.chain(kafka().map(|(name, one)| (name, one.lag_events))));
         page.group_lag_bytes(lags().map(|(name, lag)| (name, lag.bytes)));
-        page.group_lag(lags().map(|(name, lag)| {
-            (name, lag.oldest.map_or(Duration::ZERO, |oldest| self.age(oldest)))
-        }));
+        let ages = lags()
+            .map(|(name, lag)| (name, lag.oldest.map_or(Duration::ZERO, |first| self.age(first))));
+        page.group_lag(
+            ages.chain(kafka().map(|(name, one)| (name, Duration::from_millis(one.lag_ms)))),
+        );
         page.group_parked(
             groups.iter().map(|(name, group)| (name.clone(), group.parked().count() as u64)),
         )
