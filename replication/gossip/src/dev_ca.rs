@@ -1,4 +1,4 @@
-//! Certificate authority for development and tests: ECDSA on P-256, valid until 2044.
+//! Certificate authority of `anabranch init`, of development and of tests: ECDSA on P-256, valid until 2044.
 //!
 //! Earlier releases made Ed25519 keys. BoringSSL does not accept them for TLS, and so gRPC in most
 //! languages does not, either. Authorities with such keys still work, and their certificates can be used
@@ -7,16 +7,18 @@
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anabranch_core::RegionName;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
-use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName};
 
 use crate::tls::{TlsError, TlsIdentity, certificate_error, read, region_server_name};
 
@@ -29,6 +31,7 @@ struct Kind {
 
 const OF_NODES: Kind =
     Kind { name: "Anabranch development CA", cert_file: "ca.pem", key_file: "ca-key.pem" };
+const OF_INSTALLATION: Kind = Kind { name: "Anabranch installation CA", ..OF_NODES };
 const OF_USERS: Kind = Kind {
     name: "Anabranch development CA for users",
     cert_file: "client-ca.pem",
@@ -44,6 +47,8 @@ pub struct DevCa {
     cert_pem: String,
     key_pem: String,
     pub(crate) issuer: Issuer<'static, KeyPair>,
+    /// Validity of the certificates that it issues, since 1970. Without it, they last as long as the authority.
+    validity: Option<Range<Duration>>,
 }
 
 /// Certificate and its key, as PEM.
@@ -70,6 +75,7 @@ impl DevCa {
             cert_pem,
             key_pem: key.serialize_pem(),
             issuer: Issuer::new(ca_params(kind), key),
+            validity: None,
         })
     }
 
@@ -94,9 +100,12 @@ impl DevCa {
         if !anchor.subject_public_key_info.ends_with(key.public_key_raw()) {
             return Err(certificate_error("CA certificate", "belongs to another key"));
         }
+        // Two kinds share the names of their files. A certificate must name its issuer exactly.
+        let is_named = |kind: &&Kind| anchor.subject.ends_with(kind.name.as_bytes());
+        let kind = [&OF_NODES, &OF_INSTALLATION].into_iter().find(is_named).unwrap_or(kind);
         let cert_pem = cert_pem.to_owned();
         let key_pem = key_pem.to_owned();
-        Ok(Self { cert_pem, key_pem, issuer: Issuer::new(ca_params(kind), key) })
+        Ok(Self { cert_pem, key_pem, issuer: Issuer::new(ca_params(kind), key), validity: None })
     }
 
     /// Reads the authority in `folder`, or makes one there if there is none.
@@ -113,6 +122,14 @@ impl DevCa {
     /// The same.
     pub fn of_users(folder: &Path) -> Result<Self, TlsError> {
         Self::in_folder(&OF_USERS, folder)
+    }
+
+    /// Does the same for a real installation. Its certificates are valid only between these times since 1970.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn of_installation(folder: &Path, validity: Range<Duration>) -> Result<Self, TlsError> {
+        Ok(Self { validity: Some(validity), ..Self::in_folder(&OF_INSTALLATION, folder)? })
     }
 
     fn in_folder(kind: &Kind, folder: &Path) -> Result<Self, TlsError> {
@@ -185,6 +202,10 @@ impl DevCa {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params);
+        if let Some(validity) = &self.validity {
+            params.not_before = date_time_ymd(1970, 1, 1) + validity.start;
+            params.not_after = date_time_ymd(1970, 1, 1) + validity.end;
+        }
         let cert_pem = params.signed_by(key, &self.issuer)?.pem();
         Ok(IssuedCert { cert_pem, key_pem: key.serialize_pem() })
     }
@@ -208,6 +229,19 @@ impl IssuedCert {
         write(key, &self.key_pem, SECRET)?;
         write(cert, &self.cert_pem, PUBLIC)
     }
+}
+
+/// Returns true if a certificate can carry this text: a DNS name or an IP address.
+pub fn is_host(host: &str) -> bool {
+    ServerName::try_from(host).is_ok()
+}
+
+/// Returns true if the first certificate in `pem` is valid for `host`.
+pub fn names_host(pem: &str, host: &str) -> bool {
+    let Ok(cert) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return false };
+    let Ok(name) = ServerName::try_from(host) else { return false };
+    let cert = webpki::EndEntityCert::try_from(&cert);
+    cert.is_ok_and(|cert| cert.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
 /// Returns the parameters of the authority's certificate. They are always the same, so a stored key is
@@ -238,7 +272,10 @@ fn named(name: &str) -> DistinguishedName {
 
 /// Writes `text` to a new file and renames it to `file`. This replaces an existing file or link, so no
 /// one who can read the old file can read the new one. Creates missing folders for their owner only.
-fn write(file: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
+///
+/// # Errors
+/// [`TlsError::File`], which names the file.
+pub fn write(file: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
     if let Some(folder) = file.parent() {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
         made.map_err(|source| write_error(folder, source))?;

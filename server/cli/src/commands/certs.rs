@@ -20,7 +20,7 @@ pub enum Command {
     /// authority is used again.
     ///
     /// The certificates are valid until 2044, and the keys are stored without encryption. Use them for
-    /// development, not in production.
+    /// development; `anabranch init` sets up production.
     Init(Init),
     /// Make a certificate with which a user logs in
     ///
@@ -117,7 +117,7 @@ fn gather(config: &Config, named: &mut Hosts) -> Result<()> {
 }
 
 /// Returns the host of `host:port`.
-fn host(address: &str) -> String {
+pub(super) fn host(address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']']).to_owned()
 }

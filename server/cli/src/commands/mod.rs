@@ -16,6 +16,7 @@ mod forget;
 mod groups;
 mod health;
 mod import;
+mod init;
 mod kafka;
 mod kept;
 mod keys;
@@ -75,6 +76,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     Dev(crate::demo::dev::Args),
+    Init(init::Args),
     Serve(serve::Args),
     Append(append::Args),
     Read(read::Args),
@@ -197,6 +199,7 @@ fn workers() -> usize {
 
 async fn run(command: Command) -> anyhow::Result<ExitCode> {
     let exit = match command {
+        Command::Init(args) => init::run(args),
         Command::Serve(args) => serve::run(args).await,
         Command::Append(args) => append::run(args).await,
         Command::Read(args) => read::run(args).await,

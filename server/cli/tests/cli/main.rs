@@ -17,6 +17,7 @@ mod groups;
 mod heads;
 mod health;
 mod http;
+mod init;
 mod input;
 mod kurrentdb;
 mod lifecycle;

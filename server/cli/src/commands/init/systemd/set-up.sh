@@ -1,0 +1,64 @@
+#!/bin/sh
+# Installs this folder, with a binary in it, on this machine and starts the node. Needs root.
+# The node and its files stay as they are if a check fails.
+set -eu
+from=$(dirname "$0")
+root=${DESTDIR:-}
+etc=$root/etc/anabranch
+
+refuse() {
+    echo "error: $1" >&2
+    exit 1
+}
+
+identity() {
+    sed '/^\[/q' "$1/node.toml" | grep -E '^(cluster|region|node) =' | sort
+}
+
+for key in disk.key master.key; do
+    if [ -e "$etc/$key" ] && [ -e "$from/$key" ] && ! head -n 1 "$etc/$key" | grep -qxFf - "$from/$key"; then
+        refuse "the new $key lacks the key in $etc/$key, which the data needs"
+    fi
+done
+if [ -e @DATA@/identity.toml ] && [ -e "$etc/node.toml" ] && [ "$(identity "$etc")" != "$(identity "$from")" ]; then
+    refuse "this machine has the data of another node; has the order of hosts changed?"
+fi
+
+id anabranch >/dev/null 2>&1 || useradd --system --user-group --home-dir @DATA@ --shell /usr/sbin/nologin anabranch
+mkdir -p @DATA@ "$etc" "$root/etc/sysctl.d" "$root/etc/systemd/system" "$root/usr/local/bin"
+chown anabranch:anabranch @DATA@
+chmod 700 @DATA@
+if [ "$(sysctl -n net.core.rmem_max || echo 0)" -lt 4194304 ]; then
+    echo 'net.core.rmem_max = 4194304' >"$root/etc/sysctl.d/60-anabranch.conf"
+    # A container cannot set it. The check then warns.
+    sysctl -q -p "$root/etc/sysctl.d/60-anabranch.conf" || true
+fi
+
+new=$(mktemp -d "$etc.XXXXXX")
+trap 'rm -rf "$new"' EXIT
+cp "$from"/* "$new"
+chown -R root:anabranch "$new" "$etc"
+chmod -R g+rX,g-w,o= "$new" "$etc"
+"$new/run" serve --check >/dev/null
+
+served=false
+if "$etc/run" health >/dev/null 2>&1; then served=true; fi
+install -m 755 "$new/anabranch" "$root/usr/local/bin/anabranch"
+install -m 644 "$new/anabranch.service" "$root/etc/systemd/system/anabranch.service"
+rm "$new/anabranch" "$new/anabranch.service" "$new/set-up"
+mv "$new"/* "$etc"
+systemctl daemon-reload
+systemctl enable --quiet anabranch
+if [ "${1:-}" = --stopped ]; then
+    systemctl stop anabranch
+    exit
+fi
+systemctl restart anabranch
+
+# The next node must not stop before this one serves again. A new node cannot serve until the others run.
+$served || exit 0
+for _ in $(seq 600); do
+    "$etc/run" health >/dev/null 2>&1 && exit
+    sleep 1
+done
+"$etc/run" health

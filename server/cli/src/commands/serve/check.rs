@@ -1,0 +1,163 @@
+//! Checks of everything around a valid configuration that can hurt later.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anabranch_backup::Place;
+use anabranch_gossip::TlsIdentity;
+use anabranch_gossip::dev_ca::names_host;
+use anabranch_server::config::{Config, ConfigError, ValidConfig};
+use anabranch_server::env::raise_open_files;
+use anabranch_server::keys::MasterSource;
+use anabranch_server::node::Certificates;
+use futures_util::future::join_all;
+
+use crate::commands::certs::host;
+use crate::input::read;
+
+/// Number of open files that a busy node needs. With fewer, it accepts fewer connections than it could.
+const OPEN_FILES: u64 = 8192;
+/// Size of the receive buffer that gossip asks for.
+const RECEIVE_BYTES: u64 = 4 << 20;
+const MONTH: Duration = Duration::from_secs(30 * 86_400);
+
+/// Reads the files without which a node does not start. Commands that print keys are not run, because they may have effects.
+pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigError> {
+    Certificates::read(valid)?.check(valid)?;
+    for (key, file, most) in [
+        ("master-key-file", &config.master_key_file, 1),
+        ("disk-key-file", &config.disk_key_file, usize::MAX),
+    ] {
+        let Some(file) = file else { continue };
+        let allowed = match MasterSource::File(file.clone()).read_all().await {
+            Ok(keys) if keys.len() <= most => continue,
+            Ok(_) => "must hold only one key".to_owned(),
+            Err(error) => format!("cannot be read: {error}"),
+        };
+        return Err(ConfigError::Invalid {
+            key: key.to_owned(),
+            value: file.display().to_string(),
+            allowed,
+        });
+    }
+    Ok(())
+}
+
+/// Returns the warnings of every start. First raises the limit on open files as far as the system allows.
+pub fn machine(config: &Config, valid: &ValidConfig) -> Vec<String> {
+    let mut warnings = Vec::from_iter(valid.memory_warning());
+    match raise_open_files() {
+        Ok(OPEN_FILES..) => {}
+        Ok(files) => warnings.push(format!(
+            "the limit on open files is low, which also limits connections: {files}; see \
+             docs/runbooks/open-files.md"
+        )),
+        Err(error) => warnings.push(format!("cannot raise the limit on open files: {error}")),
+    }
+    let keys = [&config.tls.api_key, &config.master_key_file, &config.disk_key_file];
+    let keys = keys.into_iter().flatten().map(|key| (key, 600));
+    for (path, mode) in [(&config.tls.key, 600), (&config.data_dir, 700)].into_iter().chain(keys) {
+        // Access for a group is allowed, since it is given on purpose.
+        if path.metadata().is_ok_and(|found| found.permissions().mode() & 0o007 != 0) {
+            let path = path.display();
+            warnings.push(format!(
+                "every user of this machine can read {path}; run: chmod {mode} {path}"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Returns the further warnings of `--check`. Leaves nothing on the disk or in a store.
+pub async fn surroundings(config: &Config, valid: &ValidConfig) -> Vec<String> {
+    let mut warnings = certificate(config, valid);
+    warnings.extend(data_dir(&config.data_dir));
+    if !config.regions.is_empty()
+        && let Ok(limit) = std::fs::read_to_string("/proc/sys/net/core/rmem_max")
+    {
+        warnings.extend(receive_buffer(&limit));
+    }
+    for (key, command) in [
+        ("master-key-command", &config.master_key_command),
+        ("disk-key-command", &config.disk_key_command),
+    ] {
+        if let Some(program) = command.first().filter(|program| !is_installed(program)) {
+            warnings.push(format!("{key}: the program {program} is not found"));
+        }
+    }
+    // A node starts without these files, and looks for them again later.
+    for (name, issuer) in &config.access.issuers {
+        if let Some(Err(error)) = issuer.keys_file.as_deref().map(read) {
+            warnings.push(format!("access.issuers.{name}.keys-file: {error:#}"));
+        }
+    }
+    let stores = [
+        store("archive.to", config.archive.as_ref().map(|archive| &archive.to)),
+        store("backup.to", config.backup.as_ref().map(|backup| &backup.to)),
+        store("backup.keys-to", config.backup.as_ref().and_then(|backup| backup.keys_to.as_ref())),
+    ];
+    warnings.extend(join_all(stores).await.into_iter().flatten());
+    warnings
+}
+
+fn certificate(config: &Config, valid: &ValidConfig) -> Vec<String> {
+    let tls = &config.tls;
+    let mut warnings = Vec::new();
+    let identity = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key);
+    if let Err(error) = identity.and_then(|identity| identity.check(MONTH)) {
+        warnings.push(format!("tls.cert expires within 30 days: {error}"));
+    }
+    if !tls.api {
+        return warnings;
+    }
+    let own: Vec<_> = config.nodes.iter().filter(|node| node.id == config.node).cloned().collect();
+    let mut hosts = BTreeSet::from([host(valid.api_address())]);
+    hosts.extend(config.advertise.all(&own).iter().map(|address| host(address)));
+    let shown: Vec<_> =
+        tls.api_cert.iter().chain([&tls.cert]).flat_map(|file| read(file)).collect();
+    for host in hosts.iter().filter(|host| !shown.iter().any(|pem| names_host(pem, host))) {
+        warnings.push(format!("tls.cert does not name {host}, which this node tells its clients"));
+    }
+    warnings
+}
+
+fn data_dir(folder: &Path) -> Option<String> {
+    let folder = std::path::absolute(folder).ok()?;
+    let error = tempfile::tempfile_in(folder.ancestors().find(|above| above.exists())?).err()?;
+    Some(format!("data-dir = {}: cannot be written: {}", folder.display(), error.kind()))
+}
+
+fn receive_buffer(limit: &str) -> Option<String> {
+    let limit = limit.trim().parse::<u64>().ok().filter(|bytes| *bytes < RECEIVE_BYTES)?;
+    Some(format!(
+        "net.core.rmem_max is {limit}, so a busy node drops packets of other regions; run: \
+         sysctl net.core.rmem_max={RECEIVE_BYTES}"
+    ))
+}
+
+fn is_installed(program: &str) -> bool {
+    if program.contains('/') {
+        return Path::new(program).is_file();
+    }
+    let folders = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&folders).any(|folder| folder.join(program).is_file())
+}
+
+async fn store(key: &str, address: Option<&String>) -> Option<String> {
+    let address = address?;
+    let error = async { Place::open(address)?.probe().await }.await.err()?;
+    Some(format!("{key} = {address}: {:#}", anyhow::Error::from(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_small_receive_buffer_is_reported() {
+        assert!(receive_buffer("212992\n").unwrap().starts_with("net.core.rmem_max is 212992,"));
+        assert_eq!(receive_buffer("4194304\n"), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! `init`, and `serve --check` on its output. scripts/production-drill.py and scripts/helm.sh run the nodes.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use anabranch_gossip::dev_ca::names_host;
+use anabranch_server::config::Config;
+use tempfile::tempdir;
+
+use crate::{anabranch, text};
+
+const REGIONS: &str = "
+regions.eu.hosts = ['eu-1.example', '', '::1']
+regions.us = { hosts = ['us-1.example'], listen.gossip = '0.0.0.0:9000' }
+";
+
+/// Runs a command that must end with `code`, and returns its errors and warnings.
+fn ends(dir: &Path, command: &str, code: i32) -> String {
+    let output = anabranch(command.split(' ')).current_dir(dir).output().unwrap();
+    assert_eq!(output.status.code(), Some(code), "{command}: {}", text(&output.stderr));
+    text(&output.stderr)
+}
+
+fn init(dir: &Path, more: &str, code: i32) -> String {
+    fs::write(dir.join("plan.toml"), format!("cluster = 'shop'{REGIONS}{more}")).unwrap();
+    ends(dir, "init plan.toml", code)
+}
+
+#[test]
+fn each_node_gets_its_addresses_its_variables_and_only_its_own_keys() {
+    let dir = tempdir().unwrap();
+    init(dir.path(), r#"environment.ODD = '{region} "$HOME" `id` \'"#, 0);
+    let site = dir.path().join("site");
+    let config = Config::read(&site.join("eu-3/node.toml")).unwrap();
+    assert_eq!((config.node, &*config.nodes[1].raft), (3, "[::1]:7102"));
+    assert_eq!(config.regions[0].gossip, ["us-1.example:9000"]);
+    assert!(config.access.enabled && config.disk_key_file.is_some());
+    let read = |file: &str| fs::read(site.join(file)).unwrap();
+    assert_eq!(read("eu-3/master.key"), read("us-1/master.key"));
+    let foreign = ["keys/ca-key.pem", "us-1/tls.key", "us-1/disk.key"].map(read);
+    for file in fs::read_dir(site.join("eu-3")).unwrap().map(Result::unwrap) {
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0, "{file:?}");
+        assert!(!foreign.contains(&fs::read(file.path()).unwrap()), "{file:?}");
+    }
+    let script = r#". eu-3/environment; printf %s "$ODD""#;
+    let shell = Command::new("sh").args(["-c", script]).current_dir(site).output().unwrap();
+    assert_eq!(text(&shell.stdout), r#"eu "$HOME" `id` \"#);
+}
+
+#[test]
+fn a_second_run_never_replaces_a_key() {
+    let dir = tempdir().unwrap();
+    let dir = dir.path();
+    let read = |file: &str| fs::read_to_string(dir.join("site").join(file)).unwrap();
+    let kept = || ["eu-1/master.key", "eu-1/disk.key", "eu-1/ca.crt", "us-1/tls.crt"].map(read);
+    init(dir, "", 0);
+    let before = kept();
+    init(dir, "regions.eu.names = ['*.shop.example']", 0);
+    assert!(names_host(&read("eu-1/tls.crt"), "events.shop.example"));
+    fs::remove_file(dir.join("site/keys/ca-key.pem")).unwrap();
+    init(dir, "", 0);
+    assert!(init(dir, "names = ['new.example']", 1).contains("does not name new.example"));
+    for key in ["eu/disk.key", "master.key"] {
+        fs::remove_file(dir.join("site/keys").join(key)).unwrap();
+        assert!(init(dir, "", 1).contains(&format!("{key} is missing")));
+    }
+    assert_eq!(kept(), before);
+}
+
+#[test]
+fn a_wrong_plan_is_refused_with_its_cause_and_leaves_no_files() {
+    let dir = tempdir().unwrap();
+    for (more, cause) in [
+        ("shards =", "line 4"),
+        ("log.compres = true", "unknown field `compres`"),
+        ("raft.heartbeat = '1ms'", "raft.heartbeat"),
+        ("tls.key = 'mine'", "cannot set tls.key"),
+        ("data-dir = 'data'", "absolute"),
+        ("environment.'A B' = ''", "not the name of a variable"),
+        ("regions.eu.shards = 2", "the same in all regions"),
+        ("regions.asia.hosts = []", "at least one host"),
+        ("regions.asia.hosts = ['EU-1.example']", "listed twice"),
+        ("regions.asia.hosts = ['asia:7101']", "without a port"),
+        ("regions.asia.hosts = ['-v']", "DNS name"),
+        ("regions.'../asia'.hosts = ['asia']", "region ../asia"),
+    ] {
+        let said = init(dir.path(), more, 2);
+        assert!(said.contains(cause), "{more}: {said}");
+        assert!(!dir.path().join("site").exists(), "{more}");
+    }
+}
+
+#[test]
+fn check_names_what_will_hurt_later() {
+    let dir = tempdir().unwrap();
+    let dir = dir.path();
+    let plan = format!(
+        "cluster = 'shop'\nregions.eu.hosts = ['eu.example']\nmaster-key-command = ['sh']\n\
+         archive.to = '{0}/a'\nbackup = {{ to = '{0}/b', keys-to = '{0}/k' }}",
+        dir.display()
+    );
+    fs::write(dir.join("plan.toml"), plan).unwrap();
+    let stores = ["a", "b", "k"].map(|store| dir.join(store));
+    stores.iter().try_for_each(fs::create_dir).unwrap();
+    ends(dir, "init plan.toml", 0);
+    let check = "serve --check --config site/eu-1/node.toml --data-dir data";
+    let before = ends(dir, check, 0);
+
+    stores.iter().try_for_each(fs::remove_dir).unwrap();
+    let [file, key] = ["node.toml", "disk.key"].map(|file| dir.join("site/eu-1").join(file));
+    let moved = fs::read_to_string(&file).unwrap().replace("eu.example", "moved.example");
+    fs::write(file, moved.replace("\"sh\"", "\"no-vault\"")).unwrap();
+    fs::write(dir.join("data"), "").unwrap();
+    let after = ends(dir, &format!("{check} --strict"), 1);
+    for warning in
+        ["archive.to", "backup.to", "backup.keys-to", "does not name", "key-command", "data-dir"]
+    {
+        assert!(after.contains(warning) && !before.contains(warning), "{warning}: {before}{after}");
+    }
+    fs::remove_file(key).unwrap();
+    assert!(ends(dir, check, 2).contains("disk-key-file"));
+}
