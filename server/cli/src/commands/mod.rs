@@ -3,6 +3,7 @@
 mod access;
 mod aggregate;
 mod append;
+mod archive;
 mod audit;
 mod backup;
 mod certs;
@@ -113,6 +114,8 @@ enum Command {
     Verify(verify::Args),
     #[command(subcommand)]
     Backup(backup::Command),
+    #[command(subcommand)]
+    Archive(archive::Command),
     Restore(restore::Args),
     Recover(recover::Args),
     Members(members::Args),
@@ -225,6 +228,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Health(args) => health::run(args).await,
         Command::Verify(args) => verify::run(args).await,
         Command::Backup(command) => backup::run(command).await,
+        Command::Archive(command) => archive::run(command).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Recover(args) => recover::run(args).await,
         Command::Members(args) => members::run(args).await,

@@ -25,6 +25,7 @@ fn help_names_every_command_and_the_exit_codes() {
         "load",
         "status",
         "backup",
+        "archive",
         "restore",
         "health",
         "verify",

@@ -9,6 +9,7 @@ use anabranch_proto::internal::backup_client::BackupClient;
 use anabranch_proto::internal::entry::Kind;
 use anabranch_proto::internal::{
     BeginRequest, BeginResponse, CopySnapshotRequest, CopySnapshotResponse, EntriesRequest, Entry,
+    VerifyArchivedRequest, VerifyArchivedResponse,
 };
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -58,6 +59,13 @@ impl RemoteLog {
         // A node of release 0.2.0 does not tell it, and never purges.
         let life = Incarnation(incarnation[..].try_into().map_or(0, u128::from_be_bytes));
         Ok(Self { at, shard, client, owner, life, first: purged + 1, end })
+    }
+
+    /// Lets the node check the object of its archive that holds an entry.
+    pub async fn verify_archived(&self, entry: u64) -> Result<VerifyArchivedResponse> {
+        let request = VerifyArchivedRequest { shard: self.shard.into(), entry };
+        let verified = timeout(ANSWER_WITHIN, self.client.clone().verify_archived(request)).await?;
+        Ok(verified.map_err(|status| answered(&self.at, status))?.into_inner())
     }
 
     async fn ask(&self, request: EntriesRequest) -> Result<Vec<Record>> {
