@@ -21,6 +21,20 @@ x-node: &node
     timeout: 5s
     retries: 12
 
+# The clients of Kafka and KurrentDB choose a node, so each node has ports of its own on this machine.
+x-eu: &eu
+  ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"
+  ANABRANCH_ADVERTISE_API: "127.0.0.1:${ANABRANCH_PORTS:-7}1{node}1"
+  ANABRANCH_ADVERTISE_KAFKA: "127.0.0.1:${ANABRANCH_PORTS:-7}1{node}5"
+x-us: &us
+  ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"
+  ANABRANCH_ADVERTISE_API: "127.0.0.1:${ANABRANCH_PORTS:-7}2{node}1"
+  ANABRANCH_ADVERTISE_KAFKA: "127.0.0.1:${ANABRANCH_PORTS:-7}2{node}5"
+x-asia: &asia
+  ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"
+  ANABRANCH_ADVERTISE_API: "127.0.0.1:${ANABRANCH_PORTS:-7}3{node}1"
+  ANABRANCH_ADVERTISE_KAFKA: "127.0.0.1:${ANABRANCH_PORTS:-7}3{node}5"
+
 x-load: &load
   image: ${ANABRANCH_IMAGE:-anabranch:dev}
   restart: unless-stopped
@@ -38,12 +52,14 @@ services:
 
   eu-1:
     <<: *node
-    environment: {ANABRANCH_NODE: "1", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *eu, ANABRANCH_NODE: "1"}
     volumes: ["certs:/certs:ro", "eu-1:/data", "./regions/eu.toml:/region.toml:ro"]
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}101:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}104:7104"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}106:7106"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}111:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}115:7105"
     networks:
       eu: {aliases: [eu-1.lan]}
       eu-us: {aliases: [eu-1.wan]}
@@ -51,8 +67,11 @@ services:
 
   eu-2:
     <<: *node
-    environment: {ANABRANCH_NODE: "2", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *eu, ANABRANCH_NODE: "2"}
     volumes: ["certs:/certs:ro", "eu-2:/data", "./regions/eu.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}121:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}125:7105"
     networks:
       eu: {aliases: [eu-2.lan]}
       eu-us: {aliases: [eu-2.wan]}
@@ -60,8 +79,11 @@ services:
 
   eu-3:
     <<: *node
-    environment: {ANABRANCH_NODE: "3", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *eu, ANABRANCH_NODE: "3"}
     volumes: ["certs:/certs:ro", "eu-3:/data", "./regions/eu.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}131:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}135:7105"
     networks:
       eu: {aliases: [eu-3.lan]}
       eu-us: {aliases: [eu-3.wan]}
@@ -69,12 +91,14 @@ services:
 
   us-1:
     <<: *node
-    environment: {ANABRANCH_NODE: "1", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *us, ANABRANCH_NODE: "1"}
     volumes: ["certs:/certs:ro", "us-1:/data", "./regions/us.toml:/region.toml:ro"]
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}201:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}204:7104"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}206:7106"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}211:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}215:7105"
     networks:
       us: {aliases: [us-1.lan]}
       eu-us: {aliases: [us-1.wan]}
@@ -82,8 +106,11 @@ services:
 
   us-2:
     <<: *node
-    environment: {ANABRANCH_NODE: "2", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *us, ANABRANCH_NODE: "2"}
     volumes: ["certs:/certs:ro", "us-2:/data", "./regions/us.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}221:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}225:7105"
     networks:
       us: {aliases: [us-2.lan]}
       eu-us: {aliases: [us-2.wan]}
@@ -91,8 +118,11 @@ services:
 
   us-3:
     <<: *node
-    environment: {ANABRANCH_NODE: "3", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *us, ANABRANCH_NODE: "3"}
     volumes: ["certs:/certs:ro", "us-3:/data", "./regions/us.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}231:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}235:7105"
     networks:
       us: {aliases: [us-3.lan]}
       eu-us: {aliases: [us-3.wan]}
@@ -100,12 +130,14 @@ services:
 
   asia-1:
     <<: *node
-    environment: {ANABRANCH_NODE: "1", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *asia, ANABRANCH_NODE: "1"}
     volumes: ["certs:/certs:ro", "asia-1:/data", "./regions/asia.toml:/region.toml:ro"]
     ports:
       - "127.0.0.1:${ANABRANCH_PORTS:-7}301:7101"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}304:7104"
       - "127.0.0.1:${ANABRANCH_PORTS:-7}306:7106"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}311:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}315:7105"
     networks:
       asia: {aliases: [asia-1.lan]}
       eu-asia: {aliases: [asia-1.wan]}
@@ -113,8 +145,11 @@ services:
 
   asia-2:
     <<: *node
-    environment: {ANABRANCH_NODE: "2", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *asia, ANABRANCH_NODE: "2"}
     volumes: ["certs:/certs:ro", "asia-2:/data", "./regions/asia.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}321:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}325:7105"
     networks:
       asia: {aliases: [asia-2.lan]}
       eu-asia: {aliases: [asia-2.wan]}
@@ -122,8 +157,11 @@ services:
 
   asia-3:
     <<: *node
-    environment: {ANABRANCH_NODE: "3", ANABRANCH_LISTEN_CONSOLE: "0.0.0.0:7104"}
+    environment: {<<: *asia, ANABRANCH_NODE: "3"}
     volumes: ["certs:/certs:ro", "asia-3:/data", "./regions/asia.toml:/region.toml:ro"]
+    ports:
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}331:7101"
+      - "127.0.0.1:${ANABRANCH_PORTS:-7}335:7105"
     networks:
       asia: {aliases: [asia-3.lan]}
       eu-asia: {aliases: [asia-3.wan]}

@@ -105,9 +105,6 @@ quietly docker build -f deploy/Dockerfile --build-arg SOURCE=local -t "$ANABRANC
 deploy/gather.sh /usr/bin/prometheus target/image
 printf '%s\n' 'FROM scratch' 'COPY root/ /' 'ENTRYPOINT ["/usr/bin/prometheus"]' >"$run/Dockerfile"
 quietly docker build --file "$run/Dockerfile" --tag "$(awk '/image: prom/ { print $2 }' deploy/compose.yaml)" target/image
-deploy/gather.sh /usr/bin/kcat target/image
-sed -i s/prometheus/kcat/ "$run/Dockerfile"
-quietly docker build --file "$run/Dockerfile" --tag kcat:drill target/image
 
 services=$(compose config --services | grep -v grafana)
 quietly compose up --no-build --detach $services
@@ -126,10 +123,10 @@ echo "All nine nodes are healthy, and Prometheus reads their metrics."
 eventually inside curl --max-time 10 --fail --noproxy '*' http://127.0.0.1:7106/v1/streams/tried-1 \
     --data '{"events": [{"type": "Tried", "data": 1}]}'
 consumed() {
-    timeout 60 docker run --rm --network anabranch_eu kcat:drill -b eu-1.lan:7105 -C -t tried -c 1 -f %k | grep -x tried-1
+    inside timeout 60 kcat -b 127.0.0.1:7115 -C -t tried -c 1 -f %k | grep -x tried-1
 }
 quietly consumed
-echo "Kafka's client has read an event that was appended over HTTP."
+echo "Kafka's client on the host has read an event that was appended over HTTP."
 
 quietly compose exec -T load-eu /usr/bin/anabranch groups create watched --from end
 python3 scripts/check-monitoring.py "$run/queries.json"
