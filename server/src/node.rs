@@ -730,6 +730,7 @@ fn serve_console(listener: Box<dyn Listener>, parts: console::Parts) -> Serving 
 fn api_settings(config: &ValidConfig) -> gateway::Settings {
     gateway::Settings {
         access: config.access.clone(),
+        nodes: config.voters.clone(),
         advertised: config.advertised.clone(),
         limits: config.limits.clone(),
         held_bytes_max: config.sizes().admission.bytes(),

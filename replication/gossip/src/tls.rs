@@ -5,10 +5,12 @@
 //! the certificate of the other side.
 
 mod api;
+mod expiry;
 mod live;
 mod trust;
 mod withdrawn;
 
+pub use expiry::Expiry;
 pub use live::LiveTls;
 pub use trust::{Callers, Certified};
 
@@ -39,9 +41,6 @@ pub const ALPN: &[u8] = b"anabranch-gossip/1";
 /// rises with each new kind. Everything else is the same as with [`ALPN`].
 /// Nodes of earlier versions do not know this name.
 pub const ALPN_VOTES: &[u8] = b"anabranch-gossip/1+votes3";
-
-/// First second of the year 10,000. X.509 has no later time, so every certificate has expired by then.
-const AFTER_ALL: Duration = Duration::from_secs(253_402_300_800);
 
 const REGION_SUFFIX: &str = ".region.anabranch";
 
@@ -122,6 +121,8 @@ pub struct TlsIdentity {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
+    /// The same authorities as whole certificates, with their dates.
+    root_certificates: Vec<CertificateDer<'static>>,
     trust: Trust,
     /// Second chain and key, for clients.
     api: Option<Arc<CertifiedKey>>,
@@ -222,21 +223,18 @@ impl TlsIdentity {
         Ok(config)
     }
 
-    /// Returns the time at which the node's own certificate expires, in Unix seconds. `None` if other nodes
-    /// refuse it for another reason.
+    /// Returns the ends of the node's certificates, of their intermediates and of their authorities.
+    pub fn expiries(&self) -> impl Iterator<Item = Expiry> {
+        let api = self.api.as_ref().map(|api| ("tls.api-cert", &api.cert));
+        [("tls.cert", &self.chain)]
+            .into_iter()
+            .chain(api)
+            .flat_map(|(key, chain)| expiry::on_path(key, chain, &self.root_certificates))
+    }
+
+    /// Returns the earliest of these ends, in Unix seconds.
     pub fn expires_unix_s(&self) -> Option<u64> {
-        let (own, others) = self.chain.split_first()?;
-        let roots = Arc::clone(&self.roots);
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(roots, provider()).build().ok()?;
-        let never = UnixTime::since_unix_epoch(AFTER_ALL);
-        match verifier.verify_client_cert(own, others, never) {
-            Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
-                not_after,
-                ..
-            })) => Some(not_after.as_secs()),
-            _ => None,
-        }
+        self.expiries().map(|end| end.unix_s).min()
     }
 
     fn now(&self) -> Result<UnixTime, TlsError> {
@@ -250,7 +248,16 @@ impl TlsIdentity {
         let trust = Trust::of_nodes(&roots)?;
         let chain = certificates(&cert.0, &cert.1)?;
         let key = private_key(&key.0, &key.1)?;
-        Ok(Self { chain, key, roots, trust, api: None, time: Arc::new(DefaultTimeProvider) })
+        let root_certificates = certificates(&ca.0, &ca.1)?;
+        Ok(Self {
+            chain,
+            key,
+            roots,
+            root_certificates,
+            trust,
+            api: None,
+            time: Arc::new(DefaultTimeProvider),
+        })
     }
 }
 

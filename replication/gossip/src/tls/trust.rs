@@ -144,6 +144,7 @@ impl TlsIdentity {
             chain: self.chain.clone(),
             key: self.key.clone_key(),
             roots: self.roots.clone(),
+            root_certificates: self.root_certificates.clone(),
             trust,
             api: self.api.clone(),
             time: self.time.clone(),

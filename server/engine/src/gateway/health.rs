@@ -14,7 +14,7 @@ impl Gateway {
     pub fn why_not_ready(&self) -> Option<String> {
         // An expired certificate also cuts a node off, so it comes first.
         self.why_no_handshake()
-            .or_else(|| self.shards().iter().find_map(Shard::why_not_healthy).map(Into::into))
+            .or_else(|| self.shards().iter().find_map(|shard| self.why_not_healthy(shard)))
             .or_else(|| self.why_no_users())
     }
 
@@ -22,6 +22,14 @@ impl Gateway {
     pub fn certificate_problem(&self) -> Option<String> {
         let soon_s = self.clock().unix_ms() / 1_000 + EXPIRES_SOON_S;
         self.first_expiry(|end| end.unix_s < soon_s)
+    }
+
+    fn why_not_healthy(&self, shard: &Shard) -> Option<String> {
+        let why = shard.why_not_healthy()?;
+        Some(match shard.raft().status().misplaced(&self.settings().nodes) {
+            Some(misplaced) => format!("{why}; {misplaced}"),
+            None => why.to_owned(),
+        })
     }
 
     fn why_no_handshake(&self) -> Option<String> {

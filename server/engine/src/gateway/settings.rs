@@ -1,5 +1,6 @@
 //! Settings of the gateway, and of the interface that is served over it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_base::env::{Dialled, Secured};
@@ -14,6 +15,8 @@ pub struct Settings {
     pub access: Option<super::AccessSettings>,
     /// Addresses that clients are told.
     pub advertised: super::Advertised,
+    /// First members of the region, with their addresses in the configuration.
+    pub nodes: BTreeMap<u64, anabranch_raft::Node>,
     /// Limits on one append.
     pub limits: Limits,
     /// Number of bytes that all callers together may make this node hold. One caller may take a quarter.
@@ -44,6 +47,7 @@ impl Default for Settings {
         Self {
             access: None,
             advertised: super::Advertised::default(),
+            nodes: BTreeMap::new(),
             limits: Limits::DEFAULT,
             held_bytes_max: 256 * 1024 * 1024,
             append_within: Duration::from_secs(10),
