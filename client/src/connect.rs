@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tonic::codegen::Service;
+use tonic::transport::{self, Channel, Endpoint};
 
 use crate::plain::Plain;
 
@@ -66,6 +67,15 @@ impl Connector {
     pub(crate) fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
+}
+
+/// Connects as the client does, so that errors say when the node expects TLS. For the command line.
+#[doc(hidden)]
+pub async fn connect_endpoint(
+    to: Endpoint,
+    patience: Duration,
+) -> Result<Channel, transport::Error> {
+    to.connect_with_connector(Connector::tcp(patience)).await
 }
 
 pub(crate) fn host_of(uri: &Uri) -> io::Result<&str> {

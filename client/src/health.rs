@@ -34,7 +34,10 @@ async fn status_of_leader(channel: Channel) -> Result<Response<v1::StatusRespons
         status = cluster.status(request).await?.into_inner();
     }
     if status.leader != status.node {
-        return Err(Status::unavailable(format!("region {} has no leader", status.region)));
+        return Err(Status::unavailable(format!(
+            "node {} reaches no leader of region {}",
+            status.node, status.region
+        )));
     }
     Ok(Response::new(status))
 }

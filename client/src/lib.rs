@@ -100,6 +100,8 @@ pub use conflicts::{
     Concurrency, ConflictFeed, ConflictNews, ConflictPage, Conflicts, Counted, DeclaredPolicy,
     FoundConflict, PoliciesKnown, PolicySet, SetPolicyError,
 };
+#[doc(hidden)]
+pub use connect::connect_endpoint;
 #[allow(deprecated)]
 pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};

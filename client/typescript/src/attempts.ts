@@ -51,6 +51,7 @@ export class Attempts {
   private started = 0;
   private entered = 0;
   private failures = 0;
+  private unable?: Unavailable;
   private hopelessInRow = 0;
   private untriedRegions = 0;
 
@@ -67,7 +68,7 @@ export class Attempts {
     this.started = this.entered = performance.now();
     this.failures = this.hopelessInRow = 0;
     this.untriedRegions = this.regions.all.length - 1;
-    this.behind = undefined;
+    this.behind = this.unable = undefined;
   }
 
   /** Lets later calls begin in the region that this call has moved to. */
@@ -104,14 +105,15 @@ export class Attempts {
 
   /** Chooses the next node and waits. Throws the error of the whole call if no time is left. */
   async moveOn(failure: Unavailable, { hopeless = false } = {}): Promise<void> {
-    const { overload, notCaughtUp } = failure.refusal;
+    const { overload, notCaughtUp, notLeader } = failure.refusal;
     const nodes = this.region.all;
     this.node = this.region.current = nodes[(nodes.indexOf(this.node) + 1) % nodes.length];
     this.failures += 1;
     this.hopelessInRow = hopeless ? this.hopelessInRow + 1 : 0;
     if (notCaughtUp) this.behind = failure;
-    // A region that is behind explains more than one that is away.
-    this.failure = hopeless ? (this.behind ?? failure) : failure;
+    if (!hopeless || this.hopelessInRow >= nodes.length) this.unable = notLeader ? failure : undefined;
+    // A node that is behind, or names a cause, explains more than one that is away.
+    this.failure = hopeless ? (this.behind ?? this.unable ?? failure) : failure;
     const failing = !overload && performance.now() - this.entered >= this.regions.patienceMs;
     if (this.mayMove && (failing || this.hopelessInRow >= nodes.length)) this.leaveRegion();
     const backoff = Math.min(5 * 2 ** Math.min(this.failures, 7), this.policy.pauseMsMax ?? Infinity);

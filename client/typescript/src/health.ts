@@ -15,7 +15,7 @@ async function statusOf(node: Node, timeoutMs: number): Promise<Status> {
     toLeader.set("anabranch-region", status.region);
     status = await unary(node, Cluster.Status, {}, timeoutMs, toLeader);
   }
-  if (status.leader !== status.node) throw new Error(`region ${status.region} has no leader`);
+  if (status.leader !== status.node) throw new Error(`node ${status.node} reaches no leader of ${status.region}`);
   return status;
 }
 

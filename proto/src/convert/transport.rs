@@ -19,9 +19,19 @@ pub fn never_sent(status: &Status) -> bool {
 /// side.
 pub fn cause(status: &Status) -> String {
     match sources(status).last() {
-        Some(innermost) => innermost.to_string(),
+        Some(innermost) => with_remedy(innermost),
         None if status.message().is_empty() => status.code().description().to_owned(),
         None => status.message().to_owned(),
+    }
+}
+
+/// Returns the text of an error. Explains those of TLS that a wrong setting causes.
+pub fn with_remedy(error: &dyn Error) -> String {
+    let text = error.to_string();
+    if text.ends_with("UnknownIssuer") {
+        text + "; the CA of the node is not trusted here (commands take --ca FILE)"
+    } else {
+        text
     }
 }
 

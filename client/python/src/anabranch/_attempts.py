@@ -70,6 +70,7 @@ class Attempts:
         self._hopeless_in_row = 0
         self._untried_regions = len(self._regions.all) - 1
         self._behind: Unavailable | None = None
+        self._unable: Unavailable | None = None
 
     def answered(self) -> None:
         """Lets later calls begin in the region that this call has moved to."""
@@ -106,8 +107,10 @@ class Attempts:
         self._hopeless_in_row = self._hopeless_in_row + 1 if hopeless else 0
         if failure.reason == "not_caught_up":
             self._behind = failure
-        # A region that is behind explains more than one that is away.
-        self.failure = (self._behind or failure) if hopeless else failure
+        if not hopeless or self._hopeless_in_row >= len(nodes):
+            self._unable = failure if failure.reason == "not_leader" else None
+        # A node that is behind, or names a cause, explains more than one that is away.
+        self.failure = (self._behind or self._unable or failure) if hopeless else failure
         failing = failure.reason != "overload" and time.monotonic() - self._entered >= self._regions.patience
         if self.may_move and (failing or self._hopeless_in_row >= len(nodes)):
             self._leave_region()

@@ -22,7 +22,7 @@ def _status(node: Node, timeout: float) -> StatusResponse:
     except grpc.RpcError as error:
         raise Unavailable(error.details() or error.code().name) from None
     if status.leader != status.node:
-        raise Unavailable(f"region {status.region} has no leader")
+        raise Unavailable(f"node {status.node} reaches no leader of region {status.region}")
     return status
 
 

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusRequest;
 use anabranch_client::wire::cluster_client::ClusterClient;
-use anabranch_client::{BuildError, Channel, Client, Login, ReadError, system_roots};
+use anabranch_client::{
+    BuildError, Channel, Client, Login, ReadError, connect_endpoint, system_roots,
+};
+use anabranch_proto::convert::{cause, sources, with_remedy};
 use anyhow::{Context, Result, bail};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -210,7 +213,7 @@ pub async fn channel_with(
     let address = secure(address.timeout(within + ANSWER_MARGIN))?;
     // tonic's own connect timeout does not cover TLS. A node that hangs accepts the connection and then
     // stays silent.
-    let connected = timeout(CONNECT_TIMEOUT, address.connect()).await;
+    let connected = timeout(CONNECT_TIMEOUT, connect_endpoint(address, Duration::MAX)).await;
     let connected = connected
         .map_err(|_| anyhow::anyhow!("no answer within {CONNECT_TIMEOUT:?}"))
         .and_then(|connected| connected.map_err(|error| innermost(&error)));
@@ -220,7 +223,7 @@ pub async fn channel_with(
 /// Returns the innermost cause. The outer errors only repeat it in other words.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> anyhow::Error {
     let mut chain = std::iter::successors(Some(error), |error| error.source());
-    anyhow::anyhow!("{}", chain.by_ref().last().map(ToString::to_string).unwrap_or_default())
+    anyhow::anyhow!("{}", chain.by_ref().last().map(|last| with_remedy(last)).unwrap_or_default())
 }
 
 /// Refuses an endpoint that cannot be the address of a node.
@@ -307,6 +310,9 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// Returns a node's refusal as an error, with the address of the node.
 pub fn answered(endpoint: &str, status: tonic::Status) -> anyhow::Error {
+    if sources(&status).next().is_some() {
+        return anyhow::anyhow!("{endpoint}: the call got no answer: {}", cause(&status));
+    }
     let message = match (status.code(), status.message()) {
         (tonic::Code::Unimplemented, "") => {
             "this port does not know the call; the node may be too old"

@@ -172,7 +172,7 @@ impl Region {
         let at_leader = async |shard: u16| {
             let (at, _) = self.leader(shard).await?;
             let changed = change(self.connect(&at, within).await?, shard.into()).await;
-            Ok(changed.map_err(|status| answered(&at, status))?.into_inner())
+            Ok(changed.map_err(|status| not_changed(&at, status))?.into_inner())
         };
         let answers: Vec<Result<T>> = join_all((0..self.shards).map(at_leader)).await;
         let is_partial = answers.iter().any(Result::is_ok);
@@ -280,6 +280,16 @@ impl Region {
         let route = self.routes.iter().find(|route| route.to == node.raft);
         format!("https://{}", route.map_or(&node.raft, |route| &route.via))
     }
+}
+
+/// Returns the error of a change. Without an answer, nobody knows how far the change got.
+fn not_changed(at: &str, status: tonic::Status) -> anyhow::Error {
+    if anabranch_proto::convert::sources(&status).next().is_none() {
+        return answered(at, status);
+    }
+    answered(at, status).context(
+        "the leader was lost during the change, which may be partly made; run the command again",
+    )
 }
 
 fn member(id: u64, nodes: &[config::Member]) -> Result<Member> {
