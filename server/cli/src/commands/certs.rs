@@ -107,7 +107,8 @@ fn for_regions(Init { dir, config, regions, hosts }: Init) -> Result<Exit> {
 /// Adds the regions that a configuration names, with the hosts of their nodes.
 fn gather(config: &Config, named: &mut Hosts) -> Result<()> {
     let of_node = |node: &Member| [&node.api, &node.raft, &node.gossip].map(String::clone);
-    let own = (&config.region, config.nodes.iter().flat_map(of_node).collect());
+    let advertised = config.advertise.all(&config.nodes);
+    let own = (&config.region, config.nodes.iter().flat_map(of_node).chain(advertised).collect());
     let others = config.regions.iter().map(|peer| (&peer.name, peer.gossip.clone()));
     for (region, addresses) in others.chain([own]) {
         let region = RegionName::new(region).with_context(|| format!("region {region:?}"))?;

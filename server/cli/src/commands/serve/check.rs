@@ -113,8 +113,9 @@ fn certificate(config: &Config, valid: &ValidConfig) -> Vec<String> {
         return warnings;
     }
     let own: Vec<_> = config.nodes.iter().filter(|node| node.id == config.node).cloned().collect();
-    let mut hosts = BTreeSet::from([host(valid.api_address())]);
-    hosts.extend(config.advertise.all(&own).iter().map(|address| host(address)));
+    let mut told = config.advertise.all(&own);
+    told.extend(config.advertise.api.is_none().then(|| valid.api_address().to_owned()));
+    let hosts: BTreeSet<_> = told.iter().map(|address| host(address)).collect();
     let shown: Vec<_> =
         tls.api_cert.iter().chain([&tls.cert]).flat_map(|file| read(file)).collect();
     for host in hosts.iter().filter(|host| !shown.iter().any(|pem| names_host(pem, host))) {
