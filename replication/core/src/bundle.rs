@@ -12,8 +12,10 @@
 //! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
 
 mod gap;
+mod outline;
 mod tally;
 
+pub use outline::Outline;
 pub use tally::{Counts, Tally};
 
 use std::sync::Arc;

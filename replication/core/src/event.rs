@@ -135,6 +135,9 @@ impl Request {
     }
 }
 
+/// Type of the events that Kafka's producers write.
+pub(crate) const KAFKA_RECORD: &str = "KafkaRecord";
+
 /// Reason why reading these bytes again cannot fail.
 const READ_BEFORE: &str = "read once when the event was decoded";
 
@@ -255,7 +258,11 @@ impl<'a> EventRef<'a> {
     }
 
     #[inline]
-    fn read_like(encoded: &'a [u8], seq: Seq, before: Option<&Self>) -> Result<Self, DecodeError> {
+    pub(crate) fn read_like(
+        encoded: &'a [u8],
+        seq: Seq,
+        before: Option<&Self>,
+    ) -> Result<Self, DecodeError> {
         let mut fields = SliceReader::new(encoded);
         let id = match fields.byte("event flags")? & !IS_STUB {
             0 => None,
@@ -302,12 +309,12 @@ impl<'a> EventRef<'a> {
         Fingerprint(xxh3_128_with_seed(self.encoded, seed))
     }
 
-    /// Returns true if the event has an id, and its own time was in the future at `stamp`. Its stub tells the same.
+    /// Returns true if the event has an id or is a Kafka record, and its own time was in the future at `stamp`. Its stub tells the same.
     pub(crate) fn is_postdated(&self, stamp: Stamp) -> bool {
         if self.is_stub() {
             return self.metadata == POSTDATED;
         }
-        self.id.is_some()
+        (self.id.is_some() || self.kind == KAFKA_RECORD)
             && Happened::read(self.metadata()).unix_ms > Some(stamp.unix_ms() + SKEW_MS)
     }
 
@@ -365,6 +372,18 @@ const EVENTS_AT_ONCE: usize = 1024;
 impl<'a> RequestRef<'a> {
     /// Reads the next request of a bundle's body, whose first event is number `first`.
     pub fn decode(reader: &mut SliceReader<'a>, first: Seq) -> Result<Self, DecodeError> {
+        let (mut request, count) = Self::decode_head(reader)?;
+        let events = &mut request.events;
+        events.reserve_exact(count.min(EVENTS_AT_ONCE));
+        for nth in 0..count as u64 {
+            events.push(EventRef::decode(reader, first.plus(nth), events.last())?);
+        }
+        Ok(request)
+    }
+
+    /// Reads a request up to its events, and returns their number too.
+    #[inline]
+    pub(crate) fn decode_head(reader: &mut SliceReader<'a>) -> Result<(Self, usize), DecodeError> {
         let flags = reader.byte("request flags")?;
         let producer = match flags & !(HAS_CONTENT | HAS_PURGED) {
             0 => None,
@@ -385,11 +404,7 @@ impl<'a> RequestRef<'a> {
         if count == 0 {
             return Err(DecodeError::Invalid { what: "events of a request", value: 0 });
         }
-        let mut events = Vec::with_capacity(count.min(EVENTS_AT_ONCE));
-        for nth in 0..count as u64 {
-            events.push(EventRef::decode(reader, first.plus(nth), events.last())?);
-        }
-        Ok(Self { producer, events, purged, content })
+        Ok((Self { producer, events: Vec::new(), purged, content }, count))
     }
 
     /// Returns the hash over the content of the request.

@@ -55,6 +55,12 @@ impl Feature {
     pub const COMPRESSED_SEGMENTS: Self = Self::new(3, "a compressed segment");
     /// Prepares and staged batches that lose their payload once their transaction is over.
     pub const SPENT_COPIES: Self = Self::new(3, "a transaction without its copies");
+    /// Kafka transactions with long headers, and with offsets in their acknowledgements.
+    pub const PLACED_BATCHES: Self = Self::new(3, "a staged batch with long headers or an offset");
+    /// States of Kafka's groups and transactions that are compressed.
+    pub const PACKED_LEDGERS: Self = Self::new(3, "a compressed Kafka group");
+    /// Log topics with settings, a former life, or more than 256 partitions.
+    pub const TOPICS: Self = Self::new(3, "this change of a topic");
     /// Logs that begin with a snapshot.
     pub const PURGING: Self = Self::new(3, "a purged log");
 

@@ -188,6 +188,11 @@ impl Account {
         self.check_holding(self.held())
     }
 
+    /// Returns the bytes that the caller may hold.
+    pub fn share(&self) -> usize {
+        self.ledger.share()
+    }
+
     /// Returns true while the caller uses less than a quarter of what it may hold.
     pub fn has_plenty(&self) -> bool {
         self.check_holding(self.held().saturating_mul(4)).is_ok()

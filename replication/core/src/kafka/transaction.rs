@@ -67,6 +67,8 @@ pub enum Request {
     Add(Producer, Option<String>),
     /// Stages one batch for each of these streams.
     Stage(Producer, Vec<(String, Sequences)>),
+    /// Does the same, and asks for their offsets.
+    Place(Producer, Vec<(String, Sequences)>),
     /// Commits.
     Commit(Producer),
     /// Aborts.
@@ -84,6 +86,8 @@ pub enum Answer {
     Open(String),
     /// Outcome for each batch: true if it must be stored now, false if it was stored before.
     Staged(Vec<Result<bool, Code>>),
+    /// Outcome for each batch: the offset that it gets, unless others write its stream before the commit.
+    Placed(Vec<Result<Option<u64>, Code>>),
     /// The transaction is decided.
     Over,
 }
@@ -117,6 +121,9 @@ pub struct Transaction {
     changed_ms: u64,
     /// Next sequence for each stream, in this epoch.
     sequences: BTreeMap<String, i32>,
+    /// First sequence for each stream, in the last transaction that was opened.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    firsts: BTreeMap<String, i32>,
     groups: BTreeSet<String>,
     /// Revisions of the staged batches that are not copied yet.
     staged: Range<u64>,
@@ -153,10 +160,22 @@ impl Transaction {
                 if self.status != Status::Open {
                     self.status = Status::Open;
                     self.number += 1;
+                    self.firsts.clear();
                     self.changed_ms = asked_ms;
                 }
                 self.groups.extend(group);
                 Ok(Answer::Open(self.ticket()))
+            }
+            Request::Place(by, batches) => {
+                let next = |(stream, _): &(String, Sequences)| {
+                    (stream.clone(), self.sequences.get(stream).copied().unwrap_or_default())
+                };
+                let nexts: Vec<_> = batches.iter().map(next).collect();
+                let answer = self.handle(asked_ms, Request::Stage(by, batches))?;
+                for (stream, next) in nexts {
+                    self.firsts.entry(stream).or_insert(next);
+                }
+                Ok(answer)
             }
             Request::Stage(by, batches) => {
                 self.check(by, asked_ms)?;
@@ -174,6 +193,12 @@ impl Transaction {
             Request::Expire(_) if self.producer.is_none() => Err(Code::InvalidProducerIdMapping),
             Request::Expire(ticket) => Ok(self.expire(asked_ms, ticket)),
         }
+    }
+
+    /// Returns the number of records that the open transaction has for a stream before a batch, if it has that batch.
+    pub fn records_before(&self, stream: &str, batch: Sequences) -> Option<u64> {
+        let first = *self.firsts.get(stream).filter(|first| !batch.is_before(**first))?;
+        Some((batch.first.wrapping_sub(first) & i32::MAX).cast_unsigned().into())
     }
 
     /// Forgets a time that is still to come. A clock that was wrong has given it, and all requests would look overtaken.

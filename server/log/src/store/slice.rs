@@ -126,18 +126,6 @@ impl BundleSlice {
             .enumerate()
             .map(|(nth, event)| self.source.place(self.range.start + nth, event))
     }
-    /// Returns the events at these positions, up to the first position that is not in the slice's bundle.
-    pub fn pick(&self, positions: &[u64]) -> Vec<PlacedEvent> {
-        let requests = self.bundle().look();
-        let events: Vec<_> = requests.iter().flat_map(|request| &request.events).collect();
-        let pick = |position: &u64| {
-            let nth = usize::try_from(position.checked_sub(self.source.position)?).ok()?;
-            Some(self.source.place(nth, self.bundle().view(events.get(nth)?)))
-        };
-        let mut picked = Vec::with_capacity(positions.len().min(events.len()));
-        picked.extend(positions.iter().map_while(pick));
-        picked
-    }
 }
 
 impl PlacedEvent {

@@ -3,8 +3,11 @@
 use anabranch_core::EventView;
 
 use super::parts::Parts;
-use super::{BundleRef, PAGE, PlacedEvent, Store, StoreError, slice};
+use super::{BundleRef, BundleSlice, PAGE, PlacedEvent, Store, StoreError, slice};
 use crate::index::{Direction, StreamPlace};
+
+/// Number of events that the index is asked for, to find slices.
+const SLICE_PLACES: usize = 128;
 
 impl Store {
     /// Returns events of a stream, starting with `from_revision`, towards newer or older ones. Skips purged revisions.
@@ -47,6 +50,47 @@ impl Store {
             }
         }
         Ok(events)
+    }
+
+    /// Returns slices that probably hold the events of a stream from a revision on. Decodes no event.
+    ///
+    /// Shape: the revisions begin at `revision`, and have no hole. The caller must check the stream of each event.
+    /// An empty result proves nothing: [`read_applied`](Self::read_applied) knows more.
+    /// # Errors
+    /// [`StoreError`] if the log or the index cannot be read.
+    pub fn likely_slices(
+        &self,
+        stream: &str,
+        mut revision: u64,
+    ) -> Result<Vec<BundleSlice>, StoreError> {
+        let parts = self.parts();
+        let places =
+            parts.stream_places_after(stream, revision, None, Direction::Forward, SLICE_PLACES)?;
+        let by_entry = || places.chunk_by(|one, other| one.entry == other.entry);
+        let entries: Vec<_> = by_entry().map(|places| places[0].entry).collect();
+        let mut slices = Vec::new();
+        for (places, command) in by_entry().zip(parts.fetch(&entries)?) {
+            for place in places {
+                if place.revision != revision {
+                    continue;
+                }
+                let Some(mut slice) = slice::bundles_of(&command, place.entry).find_map(|bundle| {
+                    slice::cut(bundle, place.position, Direction::Forward, usize::MAX)
+                }) else {
+                    return Ok(slices);
+                };
+                let events = slice
+                    .revisions()
+                    .iter()
+                    .zip(revision..)
+                    .take_while(|(has, due)| *has == due)
+                    .count();
+                slice.range.end = slice.range.start + events;
+                revision += events as u64;
+                slices.extend((events > 0).then_some(slice));
+            }
+        }
+        Ok(slices)
     }
 
     /// Returns the event with a revision that is known to be applied, or `None` if it is purged.
