@@ -280,6 +280,7 @@ impl Node {
                     states,
                     cluster: config.cluster.clone(),
                     distance,
+                    auto_partitions: config.kafka_auto_partitions,
                 },
             )
         });
@@ -730,7 +731,12 @@ fn serve_console(listener: Box<dyn Listener>, parts: console::Parts) -> Serving 
 fn api_settings(config: &ValidConfig) -> gateway::Settings {
     gateway::Settings {
         access: config.access.clone(),
-        nodes: config.voters.clone(),
+        nodes: config
+            .voters
+            .clone()
+            .into_iter()
+            .chain([(config.node.0, config.addresses.clone())])
+            .collect(),
         advertised: config.advertised.clone(),
         limits: config.limits.clone(),
         held_bytes_max: config.sizes().admission.bytes(),

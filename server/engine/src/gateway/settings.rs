@@ -15,7 +15,7 @@ pub struct Settings {
     pub access: Option<super::AccessSettings>,
     /// Addresses that clients are told.
     pub advertised: super::Advertised,
-    /// First members of the region, with their addresses in the configuration.
+    /// This node and the first members, with their addresses in the configuration.
     pub nodes: BTreeMap<u64, anabranch_raft::Node>,
     /// Limits on one append.
     pub limits: Limits,

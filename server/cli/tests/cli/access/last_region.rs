@@ -1,5 +1,8 @@
 //! The drill of docs/runbooks/last-region.md.
 
+use anabranch_client::wire::FetchRequest;
+use anabranch_client::wire::groups_client::GroupsClient;
+
 use super::*;
 use crate::backup::{destroy, edit_config};
 use crate::page::{blocks, run_block};
@@ -14,7 +17,7 @@ async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone()
     let place = dir.path().join("backup").display().to_string();
     let exports = format!("export ANABRANCH_CONFIG={config} BACKUP={place}");
     let steps = blocks("docs/runbooks/last-region.md");
-    eu.user("alice", &["read orders", "append orders"]).await;
+    eu.user("alice", &["consume orders", "append orders"]).await;
     us.done("append orders-1 Placed");
     us.done("groups create billing --category orders");
     eu.await_done("verify --wait 60");
@@ -36,19 +39,26 @@ async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone()
     edit_config(&eu.process, |text| text.replace("limit = \"5s\"", "limit = \"30d\""));
     eu.process.spawn(anabranch::<&str>([]));
     eu.await_done("health");
-    eu.await_done("append orders-1 Paid --user alice --expect 0");
+    eu.await_done("append orders-2 Probed --user alice");
+    eu.root().append("orders-1", event("Paid")).await.unwrap();
+    let fetch = FetchRequest {
+        group: "billing".into(),
+        member: 1,
+        number: 1,
+        credits: 1,
+        ..Default::default()
+    };
+    let waits = GroupsClient::new(eu.channel(Some("alice"))).fetch(fetch).await.unwrap_err();
+    assert!(waits.message().starts_with("group billing waits for its home us"), "{waits:?}");
 
     run_block(&steps[0], &exports);
     destroy(&mut eu.process);
-    edit_config(&eu.process, |text| {
-        text.replace("node = 1\n", "node = 2\n").replace("id = 1\n", "id = 2\n")
-    });
     edit_config(&eu.process, |text| text.replace("limit = \"30d\"", "limit = \"5s\""));
     eu.done(&format!("restore {place} --as installation --config {config}"));
     eu.process.spawn(anabranch::<&str>([]));
     eu.await_done("append orders-3 Probed --user alice");
     run_block(&steps[1], &exports);
-    eu.done("append orders-1 Sent --expect 1");
+    eu.root().append("orders-1", event("Sent")).await.unwrap();
     eventually("the global order has each event once", || {
         eu.done("read --all --order global").matches("orders-1@").count() == 3
     });
