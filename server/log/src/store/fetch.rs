@@ -23,12 +23,16 @@ impl Parts<'_> {
     pub(super) fn fetch(&self, entries: &[u64]) -> Result<Vec<Arc<Command>>, StoreError> {
         let mut commands: Vec<Arc<Command>> = Vec::with_capacity(entries.len());
         let mut bytes = 0;
-        while commands.len() < entries.len() && bytes < READ_BYTES {
+        while commands.len() < entries.len() {
             let at = commands.len();
             let again = at.checked_sub(1).filter(|last| entries[*last] == entries[at]);
             if let Some(last) = again {
                 commands.push(commands[last].clone());
                 continue;
+            }
+            // Repeats come first: a large command would otherwise cost a look-up in the index for each event.
+            if bytes >= READ_BYTES {
+                break;
             }
             if let Some(command) = self.shared.commands.find(&entries[at]) {
                 bytes += command_bytes(&command);
