@@ -253,7 +253,7 @@ impl Gateway {
     /// Refuses what only members can answer, once the region goes on without this node.
     ///
     /// # Errors
-    /// [`Refusal::NotMember`].
+    /// [`Refusal::NotMember`], or the reason why a member withholds its history.
     pub fn check_member(&self) -> Result<(), Refusal> {
         if *self.inner.has_left.borrow() { Err(self.not_member()) } else { Ok(()) }
     }
@@ -287,7 +287,13 @@ impl Gateway {
     }
 
     fn not_member(&self) -> Refusal {
-        Refusal::NotMember { node: self.identity().node().0 }
+        if self.shards().iter().any(|shard| shard.raft().has_left()) {
+            return Refusal::NotMember { node: self.identity().node().0 };
+        }
+        let why = self.shards().iter().find_map(Shard::why_withheld);
+        Refusal::no_leader(
+            why.unwrap_or("this node was behind its region a moment ago; call again"),
+        )
     }
 }
 

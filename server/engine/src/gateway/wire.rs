@@ -244,6 +244,8 @@ pub(super) fn read_failed(status: &Status) -> Failed {
             }
         }
         Some(Reason::Unknown(refusal::Unknown { waited_ms })) => unknown(waited_ms),
+        // It is about the other node, and only its message has the cause.
+        Some(Reason::NotMember(_)) => Refusal::no_leader(status.message().to_owned()).into(),
         Some(reason) => match read_refusal(status, reason) {
             Some(refusal) => refusal.into(),
             None => unnamed(status).unwrap_or_else(|| unknown(0)),
