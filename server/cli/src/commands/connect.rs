@@ -223,7 +223,7 @@ pub async fn channel_with(
 /// Returns the innermost cause. The outer errors only repeat it in other words.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> anyhow::Error {
     let mut chain = std::iter::successors(Some(error), |error| error.source());
-    anyhow::anyhow!("{}", chain.by_ref().last().map(|last| with_remedy(last)).unwrap_or_default())
+    anyhow::anyhow!("{}", chain.by_ref().last().map(with_remedy).unwrap_or_default())
 }
 
 /// Refuses an endpoint that cannot be the address of a node.
