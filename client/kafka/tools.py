@@ -13,7 +13,7 @@ def topics_are_created_and_grow(world):
     eu.anabranch("kafka", "create", "card-payments", "--partitions", "2")
     topic = world.await_topic("card-payments", 2)
     refused(lambda: us.create(topic), "TOPIC_ALREADY_EXISTS")
-    refused(lambda: us.create("too-wide", 257), "INVALID_PARTITIONS")
+    refused(lambda: us.create("too-wide", 991), "INVALID_PARTITIONS")
     grow = lambda count: result(us.admin.create_partitions([NewPartitions(topic, count)], request_timeout=SOON))
     grow(3)
     world.await_topic(topic, 3)

@@ -63,6 +63,7 @@ pub mod stamp;
 pub mod subject;
 mod submission;
 pub mod system;
+pub mod topic;
 
 pub use bundle::{Bundle, Chain};
 pub use codec::DecodeError;

@@ -292,6 +292,8 @@ bugs! {
     KafkaCommitCopiedTwice = "kafka-commit-copied-twice",
     /// The offsets of a category topic count in regional order (law: one offset in every region).
     KafkaOffsetsByRegion = "kafka-offsets-by-region",
+    /// Compaction by key also removes the record before a replaced one (law: the last record of a key stays).
+    KafkaCompactionTakesNeighbour = "kafka-compaction-takes-neighbour",
 }
 
 impl Bug {
@@ -302,6 +304,7 @@ impl Bug {
         Self::KafkaAbortedIsCopied,
         Self::KafkaCommitCopiedTwice,
         Self::KafkaOffsetsByRegion,
+        Self::KafkaCompactionTakesNeighbour,
     ];
 
     /// Bugs that need faults beyond the fault model. The simulation's test `disasters` finds them.

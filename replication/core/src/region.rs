@@ -519,6 +519,9 @@ impl Region {
                 }
             }
             Some(Retention) => self.retention.take(bundle, event),
+            Some(Topic(of)) if event.stream.starts_with(crate::topic::PREFIX) => {
+                self.retention.take_topic(of, bundle.stamp(), dot, event.payload);
+            }
             Some(Prepared | ProtocolState) => {
                 self.retention.take_of_transaction(bundle, event, self.format);
                 self.take_in_by_type(bundle, event);

@@ -22,7 +22,7 @@ pub enum SystemStream<'a> {
     Home(&'a str),
     /// Schemas of this category.
     Schema(&'a str),
-    /// The kind of Kafka topic that this category is.
+    /// The kind of Kafka topic that this category is, and its state.
     Topic(&'a str),
     /// The number of partitions of a log topic, as an export carries it.
     Partitions,
@@ -61,7 +61,9 @@ impl<'a> SystemStream<'a> {
             ("$conflicts", Some(category)) => Self::Policy(category),
             ("$class", Some(category)) => Self::Home(category),
             ("$schema", Some(category)) => Self::Schema(category),
-            ("$kafka.category" | "$kafka.homed", Some(category)) => Self::Topic(category),
+            ("$kafka.category" | "$kafka.homed" | "$kafka.topic", Some(category)) => {
+                Self::Topic(category)
+            }
             ("$kafka.partitions", Some(_)) => Self::Partitions,
             ("$retention", Some(_)) => Self::Retention,
             ("$forgotten", Some(_)) => Self::Forgotten,
@@ -109,6 +111,7 @@ mod tests {
             ("$schema", "-cart", Schema("cart")),
             (kafka::kind::DECLARED, "-cart", Topic("cart")),
             (kafka::kind::HOMED, "-cart", Topic("cart")),
+            (crate::topic::PREFIX, "cart", Topic("cart")),
             ("$kafka.partitions", "-cart", Partitions),
             (retention::PREFIX, "cart", Retention),
             (retention::SETTINGS_PREFIX, "cart-1", Metadata),

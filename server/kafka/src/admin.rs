@@ -1,53 +1,81 @@
-//! Creating log topics, adding partitions, and the settings that tools ask for.
+//! Creating log topics, adding partitions, and the way of every change to a topic's home.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::env::blocking;
+use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::class::Change;
-use anabranch_core::kafka::kind::{declaring_stream, homed_for_topic, is_part, log_partitions};
-use anabranch_core::kafka::{Code, add_partitions, category_of};
-use anabranch_core::retention::Scope;
+use anabranch_core::class::{Change, ClassRefused};
+use anabranch_core::format::Feature;
+use anabranch_core::kafka::kind::{
+    declaring_stream, homed_for_topic, is_deleted, is_part, log_partitions, partitions_max,
+};
+use anabranch_core::kafka::{Code, Shape, category_of, topic_of};
+use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Refusal};
+use anabranch_core::topic::Configs;
 use anabranch_engine::gateway::{Append, AppendError, Call};
 use tokio::time::{Instant, sleep};
 
+use super::configs::{edited, entries, read_set};
 use super::connection::Session;
+use super::topics::permitted;
 use super::wire::{Fault, In, Out, Read};
 
 /// Longest wait until all regions have confirmed a home, and the pause between two looks.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Kind of resource whose settings are asked for.
-const TOPIC: i8 = 2;
-/// Source of a setting: the topic.
-const OF_TOPIC: i8 = 1;
+/// Longest wait until a new installation has its format.
+const FINALIZED_WITHIN: Duration = Duration::from_secs(3);
+
+/// Function that makes an append from the applied state. It is called again if that state was outdated.
+type Plan<'a> = &'a (dyn Fn(&Region) -> Result<Option<Submission>, Fault> + Sync);
 
 pub(super) async fn create_topics(
     session: &mut Session,
     mut from: In,
     out: &mut Out,
 ) -> Read<bool> {
+    let usual = session.kafka.auto_partitions.max(1);
     let topics = from.structs(|from| {
         let name = from.text()?;
         let partitions = from.i32()?;
-        let _replicas = from.i16()?;
+        let replicas = from.i16()?;
         let placed = from.structs(|from| Ok((from.i32()?, from.list(In::i32)?)))?.len();
-        let configs = from.structs(|from| Ok((from.text()?, from.text()?)))?;
-        let partitions =
-            if partitions == -1 { placed.max(1) as u32 } else { partitions.max(0).cast_unsigned() };
+        let configs = edited(Configs::new(), &from.structs(read_set)?).and_then(|configs| {
+            let wrong = || Fault::new(Code::InvalidReplicationFactor, "it must be -1, or above 0");
+            (replicas == -1 || replicas > 0).then_some(configs).ok_or_else(wrong)
+        });
+        let partitions = match (partitions, placed) {
+            (-1, 0) => usual,
+            (-1, _) => placed as u32,
+            _ => partitions.max(0).cast_unsigned(),
+        };
         Ok((name, partitions, configs))
     })?;
     let _timeout_ms = from.i32()?;
     let only_checks = from.since(1, In::bool)?.unwrap_or_default();
-    let mut created = Vec::new();
+    let replicas = session.gateway().neighbours().len() as i16;
+    session.kafka.catch_up().await;
+    out.throttle(2).length(topics.len());
     for (name, partitions, configs) in topics {
-        created.push((session.create(&name, partitions, &configs, only_checks).await, name));
+        let created = match &configs {
+            Ok(configs) => session.create(&name, partitions, configs, only_checks).await,
+            Err(fault) => Err(fault.clone()),
+        };
+        out.text(&name).since(7, |out| out.uuid(session.kafka.topic_id(&name)));
+        out.fault(1, created.as_ref().err()).since(5, |out| match created.and(configs) {
+            Ok(configs) => out.i32(partitions.cast_signed()).i16(replicas).structs(
+                entries(&configs),
+                // It can be changed, and is not a secret.
+                |out, (key, value, source)| {
+                    out.text(key).text(&value).bool(false).i8(source).bool(false)
+                },
+            ),
+            Err(_) => out.i32(-1).i16(-1).length(0),
+        });
+        out.tags();
     }
-    out.throttle(2)
-        .structs(created, |out, (result, name)| out.text(&name).fault(1, result.as_ref().err()));
     Ok(true)
 }
 
@@ -62,6 +90,7 @@ pub(super) async fn create_partitions(
     })?;
     let _timeout_ms = from.i32()?;
     let only_checks = from.bool()?;
+    session.kafka.catch_up().await;
     let mut grown = Vec::new();
     for (name, partitions) in topics {
         grown.push((session.grow(&name, partitions, only_checks).await, name));
@@ -71,88 +100,82 @@ pub(super) async fn create_partitions(
     Ok(true)
 }
 
-pub(super) async fn describe_configs(
-    session: &mut Session,
-    mut from: In,
-    out: &mut Out,
-) -> Read<bool> {
-    let asked =
-        from.structs(|from| Ok((from.i8()?, from.text()?, from.optional_list(In::text)?)))?;
-    let counted = session.kafka.await_counted().await;
-    out.throttle(0).length(asked.len());
-    for (kind, name, keys) in asked {
-        let mut settings = Vec::new();
-        let mut fault = None;
-        if kind == TOPIC {
-            let (kafka, pass, topic) =
-                (Arc::clone(&session.kafka), Arc::clone(&session.pass), name.clone());
-            fault = blocking(move || kafka.partitions(&pass, &topic, counted))
-                .await
-                .err()
-                .map(Fault::from);
-            settings.extend(session.settings_of(&name).into_iter().filter(|_| fault.is_none()));
-        }
-        settings.retain(|(key, _)| {
-            keys.as_ref().is_none_or(|keys| keys.iter().any(|asked| asked == key))
-        });
-        out.fault(0, fault.as_ref()).i8(kind).text(&name).structs(settings, |out, (key, value)| {
-            // It cannot be changed here, is not a secret, and has no synonyms.
-            out.text(key).text(&value).bool(true);
-            if out.version == 0 { out.bool(false) } else { out.i8(OF_TOPIC) }
-                .bool(false)
-                .since(1, |out| out.length(0))
-        });
+fn exists(category: &str) -> Fault {
+    Fault::new(Code::TopicAlreadyExists, format!("the topic {} exists", topic_of(category)))
+}
+
+fn growth(shape: &Shape, partitions: u32, most: u32) -> Result<Submission, Fault> {
+    let added = shape.growth(partitions).map_err(|why| Fault::new(Code::InvalidPartitions, why))?;
+    let too_new =
+        || Fault::new(Code::InvalidPartitions, Feature::TOPICS.refusal("partitions", &[]));
+    (partitions <= most).then_some(added).ok_or_else(too_new)
+}
+
+/// Returns the append that creates a log topic.
+fn creation(
+    region: &Region,
+    name: &str,
+    partitions: u32,
+    configs: &Configs,
+) -> Result<Submission, Fault> {
+    let shape = Shape::of(region, name);
+    let has = |stream: String| region.stream(&stream).is_some();
+    if shape.partitions() > 0 || has(declaring_stream(name)) {
+        return Err(exists(name));
     }
-    Ok(true)
+    let mut added = growth(&shape, partitions, partitions_max(region))?;
+    if (0..partitions).any(|nth| has(shape.topic.partition_stream(name, nth))) {
+        return Err(exists(name));
+    }
+    if !region.format().allows(Feature::TOPICS) {
+        // Release 0.2.0 ignores the other settings, and its programs must keep working during an upgrade.
+        let mut limits = configs.iter().filter(|(key, _)| key.starts_with("retention."));
+        if let Some((key, _)) = limits.find(|(_, value)| *value != "-1") {
+            return Err(Fault::new(Code::InvalidConfig, Feature::TOPICS.refusal(key, &[])));
+        }
+    } else if *configs != shape.topic.configs {
+        added.request.events.push(shape.topic.with(configs.clone()).event(name));
+    }
+    Ok(added)
 }
 
 impl Session {
-    fn settings_of(&self, topic: &str) -> [(&'static str, String); 3] {
-        let scope = Scope::Category(category_of(topic).unwrap_or_default());
-        let rule = self.kafka.state().region(|region| region.retention().rule(&scope));
-        [
-            ("cleanup.policy", "delete".to_owned()),
-            ("retention.ms", rule.max_age_ms.map_or("-1".to_owned(), |age| age.to_string())),
-            ("max.message.bytes", self.gateway().settings().limits.payload_bytes.to_string()),
-        ]
+    /// Returns the category of a topic, if the caller may do all these things with it.
+    pub(super) fn category_for(&self, verbs: &[Verb], topic: &str) -> Result<String, Fault> {
+        let name = category_of(topic).map_err(|invalid| Fault::new(Code::InvalidTopic, invalid))?;
+        verbs.chunks(1).try_for_each(|verb| permitted(&self.pass, verb, topic).map(drop))?;
+        Ok(name)
     }
 
-    fn category_to_change(&self, topic: &str) -> Result<String, Fault> {
-        category_of(topic).map_err(|invalid| Fault::new(Code::InvalidTopic, invalid))?;
-        super::topics::permitted(&self.pass, &[Verb::Append], topic)?;
-        Ok(super::topics::permitted(&self.pass, &[Verb::Declare], topic)?)
+    pub(super) fn admin_call(&self) -> Call {
+        Call::new(Arc::clone(&self.pass), None)
     }
 
-    async fn create(
+    /// Returns true if a category can become a log topic.
+    pub(super) async fn is_free(&self, name: &str) -> bool {
+        let (is_deleted, is_declared) = self.kafka.state().region(|region| {
+            (is_deleted(region, name), region.stream(&declaring_stream(name)).is_some())
+        });
+        is_deleted || !(is_declared || self.has_stream(name, |_| true).await)
+    }
+
+    pub(super) async fn create(
         &self,
         topic: &str,
         partitions: u32,
-        configs: &[(String, String)],
+        configs: &Configs,
         only_checks: bool,
     ) -> Result<(), Fault> {
-        let name = self.category_to_change(topic)?;
-        if let Some((key, _)) =
-            configs.iter().find(|(key, value)| key.starts_with("retention.") && value != "-1")
-        {
-            return Err(Fault::new(
-                Code::InvalidConfig,
-                format!("{key} is not served; set a rule for {name} with `anabranch retention`"),
-            ));
+        let name = &self.category_for(&[Verb::Append, Verb::Declare], topic)?;
+        let (gateway, state) = (self.gateway(), self.kafka.state());
+        if !self.is_free(name).await {
+            return Err(exists(name));
         }
-        let mut added = add_partitions(&name, 0, partitions)
-            .map_err(|invalid| Fault::new(Code::InvalidPartitions, invalid))?;
-        let (is_declared, is_homed, epoch) = self.kafka.state().region(|region| {
-            (
-                region.stream(&declaring_stream(&name)).is_some(),
-                region.homes().of_category(&name).is_some(),
-                region.homes().next_epoch(&name),
-            )
-        });
-        if is_declared || self.has_stream(&name, |_| true).await {
-            return Err(Fault::new(Code::TopicAlreadyExists, format!("the topic {topic} exists")));
+        if !configs.is_empty() && !self.await_format().await {
+            tracing::warn!(topic, "a topic cannot have settings until the upgrade is finalized");
         }
         // A refusal after the declaration would leave the home behind.
-        let gateway = self.gateway();
+        let added = state.region(|region| creation(region, name, partitions, configs))?;
         let fits = self.pass.check_streams(
             gateway.shards(),
             gateway.shard_of_access(),
@@ -164,30 +187,43 @@ impl Session {
         if only_checks {
             return Ok(());
         }
-        let mut seen = Context::new();
-        if !is_homed {
-            let home = self.gateway().identity().region().clone();
-            seen = self
-                .change(
-                    Change::Declared { category: name.clone(), home, epoch }.event().into(),
-                    seen,
-                )
-                .await?;
-            added.request.events.push(homed_for_topic(&name));
-        }
-        self.change(added, seen).await?;
+        let is_homed = |region: &Region| region.homes().of_category(name).is_some();
+        let was_homed = state.region(is_homed);
+        let declare = |region: &Region| {
+            let home = gateway.identity().region().clone();
+            let epoch = region.homes().next_epoch(name);
+            let declared = Change::Declared { category: name.clone(), home, epoch };
+            Ok((!is_homed(region)).then(|| declared.event().into()))
+        };
+        self.change(self.admin_call(), &declare).await?;
+        let add = |region: &Region| {
+            let mut added = creation(region, name, partitions, configs)?;
+            added.request.events.extend((!was_homed).then(|| homed_for_topic(name)));
+            Ok(Some(added))
+        };
+        // The settings of an empty topic need no permission to delete.
+        self.change(Call { is_checked: !configs.is_empty(), ..self.admin_call() }, &add).await?;
         // Events can have been appended while the regions confirmed the home.
-        if self.has_stream(&name, move |stream| !is_part(stream, partitions)).await {
-            let deadline = Instant::now() + CONFIRMED_WITHIN;
-            let converted = self.gateway().convert_topic(&name, partitions, deadline).await;
+        let shape = state.region(|region| Shape::of(region, name));
+        let (made, count) = (shape.topic.clone(), shape.partitions());
+        if made.life == 0 && self.has_stream(name, move |one| !is_part(&made, one, count)).await {
+            let converted = gateway.convert_topic(&shape, Instant::now() + CONFIRMED_WITHIN).await;
             return Err(match converted {
-                Ok(_) | Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {
-                    Fault::new(Code::TopicAlreadyExists, format!("the topic {topic} exists"))
-                }
+                Ok(_) | Err(AppendError::Refused(Refusal::WrongRevision { .. })) => exists(name),
                 Err(error) => Fault::new(Code::RequestTimedOut, error),
             });
         }
         Ok(())
+    }
+
+    /// Waits a moment until topics can have settings. Returns false if they cannot.
+    async fn await_format(&self) -> bool {
+        let deadline = Instant::now() + FINALIZED_WITHIN;
+        let allows = || self.kafka.state().region(|region| region.format().allows(Feature::TOPICS));
+        while !allows() && Instant::now() < deadline {
+            sleep(LOOK_EVERY).await;
+        }
+        allows()
     }
 
     /// Returns true if a category has such a stream.
@@ -205,37 +241,55 @@ impl Session {
     }
 
     async fn grow(&self, topic: &str, partitions: u32, only_checks: bool) -> Result<(), Fault> {
-        let name = self.category_to_change(topic)?;
-        let known = self.kafka.state().region(|region| log_partitions(region, &name));
-        let known = known.ok_or_else(|| {
-            Fault::new(Code::UnknownTopicOrPartition, format!("{topic} is not a log topic"))
-        })?;
-        let added = add_partitions(&name, known, partitions)
-            .map_err(|invalid| Fault::new(Code::InvalidPartitions, invalid))?;
-        if only_checks { Ok(()) } else { self.change(added, Context::new()).await.map(drop) }
+        let name = self.category_for(&[Verb::Append, Verb::Declare], topic)?;
+        let most = self.kafka.state().region(partitions_max);
+        self.change_log_topic(&name, only_checks, &|shape| growth(shape, partitions, most)).await
+    }
+
+    /// Changes a log topic. An announced topic becomes one first.
+    pub(super) async fn change_log_topic(
+        &self,
+        name: &str,
+        only_checks: bool,
+        plan: &(dyn Fn(&Shape) -> Result<Submission, Fault> + Sync),
+    ) -> Result<(), Fault> {
+        let topic = topic_of(name);
+        if only_checks && self.announced(name).await.is_some() {
+            return plan(&self.kafka.state().region(|region| Shape::of(region, name))).map(drop);
+        }
+        self.create_announced(&topic).await?;
+        self.partitions(&topic, Ok(())).await?;
+        let plan = |region: &Region| match log_partitions(region, name) {
+            Some(_) => Ok(Some(plan(&Shape::of(region, name))?).filter(|_| !only_checks)),
+            None if is_deleted(region, name) => Err(Code::UnknownTopicOrPartition.into()),
+            None => Err(Fault::new(
+                Code::PolicyViolation,
+                format!("{topic} is a category topic, and only Anabranch's own API changes those"),
+            )),
+        };
+        self.change(self.admin_call(), &plan).await
     }
 
     /// Appends, and waits until this node holds the result.
-    async fn change(&self, submission: Submission, seen: Context) -> Result<Context, Fault> {
+    pub(super) async fn change(&self, call: Call, plan: Plan<'_>) -> Result<(), Fault> {
         let deadline = Instant::now() + CONFIRMED_WITHIN;
         loop {
-            let append = Append { seen: seen.clone(), ..submission.clone().into() };
-            let error = match self
-                .gateway()
-                .append(Call::new(Arc::clone(&self.pass), None), append)
-                .await
-            {
+            let Some(submission) = self.kafka.state().region(plan)? else { return Ok(()) };
+            let append = Append { seen: self.kafka.state().frontier(), ..submission.into() };
+            let error = match self.gateway().append(call.clone(), append).await {
                 Ok(appended) => {
                     // The change is made, even if this node is slow to show it.
                     let _ =
                         self.kafka.state().await_context(&appended.token.context, deadline).await;
-                    return Ok(appended.token.context);
+                    return Ok(());
                 }
                 Err(failed) => *failed.error,
             };
             let code = match &error {
                 AppendError::Refused(
                     Refusal::HomeUnconfirmed { .. }
+                    | Refusal::WrongRevision { .. }
+                    | Refusal::Class(ClassRefused::Declared { .. })
                     | Refusal::Overloaded { .. }
                     | Refusal::NoLeader { .. }
                     | Refusal::NotLeader { .. },
@@ -243,7 +297,6 @@ impl Session {
                     sleep(LOOK_EVERY).await;
                     continue;
                 }
-                AppendError::Refused(Refusal::WrongRevision { .. }) => Code::TopicAlreadyExists,
                 AppendError::Refused(Refusal::Denied(_)) => Code::TopicAuthorizationFailed,
                 AppendError::Refused(Refusal::Class(_) | Refusal::Invalid(_)) => {
                     Code::InvalidRequest

@@ -9,12 +9,18 @@
 mod admin;
 mod ahead;
 mod batch;
+mod brokers;
+mod checked;
+mod configs;
 mod connection;
 mod coordinator;
 mod counted;
+mod deletion;
 mod epochs;
 mod fetch;
+mod first_use;
 mod groups;
+mod lag;
 mod list_offsets;
 mod login;
 mod lost;
@@ -23,8 +29,10 @@ mod once;
 mod partition;
 mod produce;
 mod progress;
+mod reading;
 mod record;
 mod restores;
+mod sequences;
 mod stranded;
 #[cfg(test)]
 mod tests;
@@ -58,6 +66,8 @@ pub struct Parts {
     pub cluster: String,
     /// Distance from the port of a node's API to its port for Kafka's clients.
     pub distance: i32,
+    /// Number of partitions of a topic that is created on first use. With 0, none is.
+    pub auto_partitions: u32,
 }
 
 /// Things that all connections share.
@@ -66,6 +76,7 @@ struct Kafka {
     offsets: Arc<Offsets>,
     cluster: String,
     distance: i32,
+    auto_partitions: u32,
     starts: Memo<Partition, partition::Start>,
     /// Ends of runs of deleted events, by the offset from which a consumer has read.
     holes: Memo<(Partition, u64), u64>,
@@ -104,7 +115,7 @@ async fn serve_until(
     parts: Parts,
     stop: &mut (dyn Future<Output = ()> + Send + Unpin),
 ) {
-    let Parts { gateway, states, cluster, distance } = parts;
+    let Parts { gateway, states, cluster, distance, auto_partitions } = parts;
     let stopping = watch::Sender::new(false);
     let (offsets, counting) =
         Offsets::open(Arc::clone(gateway.shard_of_access().state()), states, stopping.subscribe());
@@ -113,11 +124,13 @@ async fn serve_until(
         offsets,
         cluster,
         distance,
+        auto_partitions,
         starts: Memo::default(),
         holes: Memo::default(),
         times: Memo::default(),
         searches: Arc::default(),
     });
+    kafka.gateway().show_kafka_groups(Arc::<Kafka>::downgrade(&kafka));
     let accepting = async {
         let mut incoming =
             kafka.gateway().connections(listener, "kafka").take_until(Box::pin(stop));

@@ -74,7 +74,9 @@ impl Kafka {
             for (nth, offset) in partitions {
                 let nth = nth.cast_unsigned();
                 let cut = if is_log {
-                    self.cut_in_log(&partition_stream(&category, nth), offset)?
+                    let stream =
+                        self.state().region(|region| partition_stream(region, &category, nth));
+                    self.cut_in_log(&stream, offset)?
                 } else {
                     let by_time = || self.state().region(Restores::of).epoch_at(offset.asked_ms);
                     let epoch = offset.epoch.or(offset.asked_epoch).unwrap_or_else(by_time);

@@ -10,8 +10,9 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::event::category;
 use anabranch_core::kafka::kind::{is_part, log_partitions};
-use anabranch_core::kafka::{partition_stream, topic_of};
+use anabranch_core::kafka::{Shape, topic_of};
 use anabranch_core::region::{Listing, Region};
+use anabranch_core::topic::Topic;
 use tokio::time::{Instant, sleep};
 
 use super::Kafka;
@@ -34,9 +35,14 @@ impl Search {
         if topics != self.topics {
             self = Self { topics, ..Self::default() };
         }
+        let first_life = Topic::default();
         let mut check = |stream: String| {
             let name = category(&stream);
-            if self.topics.get(name).is_some_and(|partitions| !is_part(&stream, *partitions)) {
+            if self
+                .topics
+                .get(name)
+                .is_some_and(|partitions| !is_part(&first_life, &stream, *partitions))
+            {
                 self.found.insert(name.to_owned(), stream);
             }
         };
@@ -52,7 +58,8 @@ impl Search {
 }
 
 fn log_topics(region: &Region) -> BTreeMap<String, u32> {
-    let homed = region.homes().categories();
+    let homed =
+        region.homes().categories().filter(|(name, _)| region.retention().topic(name).life == 0);
     homed.filter_map(|(name, _)| Some((name.to_owned(), log_partitions(region, name)?))).collect()
 }
 
@@ -72,12 +79,12 @@ pub(super) async fn keep_converting(kafka: Arc<Kafka>) {
         search = blocking(move || search.advance(topics, &listing)).await;
         for (name, stream) in &search.found {
             let topic = topic_of(name);
-            let partitions = search.topics[name];
+            let shape = kafka.state().region(|region| Shape::of(region, name));
             if kafka.state().region(|region| {
-                (0..partitions).all(|nth| region.stream(&partition_stream(name, nth)).is_none())
+                shape.topic.life == 0 && shape.streams().all(|one| region.stream(&one).is_none())
             }) {
                 let deadline = Instant::now() + CONVERT_WITHIN;
-                if let Err(error) = gateway.convert_topic(name, partitions, deadline).await {
+                if let Err(error) = gateway.convert_topic(&shape, deadline).await {
                     tracing::debug!(topic, %error, "cannot make a category topic yet");
                 }
             } else if warned.insert(name.clone()) {

@@ -1,13 +1,16 @@
 //! Topics and brokers, as clients see them. Each node of the region is a broker, and the region's leader leads everything.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::kafka::kind::{declaring_stream, log_partitions};
+use anabranch_core::event::category;
+use anabranch_core::kafka::kind::{declaring_stream, is_deleted, log_partitions};
 use anabranch_core::kafka::{Code, PARTITIONS_MAX, category_of, partition_stream, topic_of};
+use anabranch_core::region::Region;
+use anabranch_core::topic::Settings;
 use anabranch_engine::gateway::Pass;
 use anabranch_views::offsets::{NotBuilt, PARTITIONS};
 use tokio::time::timeout;
@@ -23,6 +26,8 @@ const LISTED_MAX: usize = 10_000;
 const COUNTED_WITHIN: Duration = Duration::from_secs(1);
 /// Value for permissions that are not told.
 pub(super) const NOT_TOLD: i32 = i32::MIN;
+/// Id of a topic that is named instead.
+pub(super) const NO_ID: [u8; 16] = [0; 16];
 
 /// Place of the records of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +36,13 @@ pub(super) enum Partition {
     Log(String),
     /// This part of a category.
     Category(String, usize),
+}
+
+/// Returns the number of partitions of a log topic. One that is deleted has those that are announced, or 0.
+fn of_log(region: &Region, category: &str) -> Option<u32> {
+    log_partitions(region, category).or_else(|| {
+        is_deleted(region, category).then(|| region.retention().topic(category).announced)
+    })
 }
 
 /// Returns the category of a topic, if the caller may do one of these things with it.
@@ -44,19 +56,58 @@ pub(super) fn permitted(pass: &Pass, verbs: &[Verb], topic: &str) -> Result<Stri
 }
 
 /// A node, as clients call it.
-struct Broker {
-    id: i32,
+pub(super) struct Broker {
+    pub(super) id: i32,
     host: String,
     port: i32,
 }
 
 impl Broker {
-    fn write<'a>(&self, out: &'a mut Out) -> &'a mut Out {
+    pub(super) fn write<'a>(&self, out: &'a mut Out) -> &'a mut Out {
         out.i32(self.id).text(&self.host).i32(self.port)
     }
 }
 
+impl Session {
+    /// Does the same as [`Kafka::partitions`], on a thread that may wait.
+    pub(super) async fn partitions(
+        &self,
+        topic: &str,
+        counted: Result<(), NotBuilt>,
+    ) -> Result<u32, Code> {
+        let (kafka, pass, topic) =
+            (Arc::clone(&self.kafka), Arc::clone(&self.pass), topic.to_owned());
+        blocking(move || kafka.partitions(&pass, &topic, counted)).await
+    }
+
+    /// Returns the topics that the caller may see.
+    pub(super) async fn topics_by_id(&self) -> BTreeMap<[u8; 16], String> {
+        let (kafka, pass) = (Arc::clone(&self.kafka), Arc::clone(&self.pass));
+        blocking(move || {
+            kafka.all_topics(&pass).into_iter().map(|name| (kafka.topic_id(&name), name)).collect()
+        })
+        .await
+    }
+}
+
 impl Kafka {
+    /// Returns the settings for the stream of a partition.
+    pub(super) fn settings_of(&self, stream: &str) -> Settings {
+        self.state().region(|region| region.retention().topic(category(stream)).settings)
+    }
+
+    /// Returns the number of times that a topic was deleted.
+    pub(super) fn life(&self, topic: &str) -> u32 {
+        let category = category_of(topic).unwrap_or_default();
+        self.state().region(|region| region.retention().topic(&category).life)
+    }
+
+    /// Returns the id by which clients tell a topic from a deleted one of the same name.
+    pub(super) fn topic_id(&self, topic: &str) -> [u8; 16] {
+        let hash = blake3::hash(format!("{topic} {}", self.life(topic)).as_bytes());
+        *hash.as_bytes().first_chunk().expect("a hash has 32 bytes")
+    }
+
     /// Finds a partition, if the caller may do one of these things with its topic. A category may have no events.
     pub(super) fn partition(
         &self,
@@ -70,10 +121,11 @@ impl Kafka {
         let is_declared =
             || self.state().region(|region| region.stream(&declaring_stream(&category)).is_some());
         // The record of a new topic can be behind a client that comes from another node.
-        match self.state().region(|region| log_partitions(region, &category)) {
-            Some(count) if partition < count => {
-                Ok(Partition::Log(partition_stream(&category, partition)))
-            }
+        let in_log = self.state().region(|region| {
+            Some((of_log(region, &category)?, partition_stream(region, &category, partition)))
+        });
+        match in_log {
+            Some((count, stream)) if partition < count => Ok(Partition::Log(stream)),
             None if (partition as usize) < PARTITIONS
                 || (partition < PARTITIONS_MAX && is_declared()) =>
             {
@@ -102,14 +154,15 @@ impl Kafka {
         if !pass.sees(&Streams::Category(category.clone())) {
             permitted(pass, &[Verb::Read], topic)?;
         }
-        let of_log = || self.state().region(|region| log_partitions(region, &category));
-        if let Some(count) = of_log() {
-            return Ok(count);
-        }
-        let of_category = self.category_partitions(&category, counted);
-        // The event that makes a log topic also counts as one of its category. It may have come just now.
-        match of_log().map_or(of_category, |count| Ok(Some(count))) {
-            Ok(count) => count.ok_or(Code::UnknownTopicOrPartition),
+        let of_log = || self.state().region(|region| of_log(region, &category)).map(Ok);
+        let count = of_log().unwrap_or_else(|| {
+            let of_category = self.category_partitions(&category, counted);
+            // The event that makes a log topic also counts as one of its category. It may have come just now.
+            of_log().unwrap_or(of_category)
+        });
+        match count {
+            Ok(0) => Err(Code::UnknownTopicOrPartition),
+            Ok(count) => Ok(count),
             Err(NotBuilt) => Err(Code::LeaderNotAvailable),
         }
     }
@@ -118,13 +171,15 @@ impl Kafka {
         &self,
         category: &str,
         counted: Result<(), NotBuilt>,
-    ) -> Result<Option<u32>, NotBuilt> {
+    ) -> Result<u32, NotBuilt> {
         if let Some(count) = self.offsets.partitions(&**self.state(), category)? {
-            return Ok(Some(count));
+            return Ok(count);
         }
         counted?;
         let ends = self.offsets.held_ends(&**self.state(), category)?;
-        Ok(ends.iter().any(|end| *end > 0).then_some(PARTITIONS as u32))
+        let announced =
+            || self.state().region(|region| region.retention().topic(category).announced);
+        Ok(if ends.iter().any(|end| *end > 0) { PARTITIONS as u32 } else { announced() })
     }
 
     fn all_topics(&self, pass: &Pass) -> BTreeSet<String> {
@@ -137,24 +192,29 @@ impl Kafka {
                     .take(LISTED_MAX)
                     .map(str::to_owned),
             );
+            let announced = region.retention().topics().filter(|(_, topic)| topic.announced > 0);
+            categories.extend(announced.map(|(name, _)| name.to_owned()));
+            categories.retain(|name| of_log(region, name) != Some(0));
         });
         categories.retain(|category| pass.sees(&Streams::Category(category.clone())));
         categories.iter().map(|category| topic_of(category)).collect()
     }
 
     /// Returns the nodes of the region, with the leader first. Without a leader, this node stands in.
-    fn brokers(&self) -> Vec<Broker> {
+    pub(super) fn brokers(&self) -> Vec<Broker> {
         let own = self.gateway().identity().node().0;
         let mut nodes = self.gateway().neighbours();
         nodes.retain(|node| node.is_alive);
         nodes.sort_by_key(|node| (!node.is_leader, node.id != own));
         let broker = |node: &anabranch_engine::gateway::Neighbour| {
-            let (host, port) = node.address.rsplit_once(':')?;
+            let (address, distance) =
+                node.kafka.as_ref().map_or((&node.address, self.distance), |at| (at, 0));
+            let (host, port) = address.rsplit_once(':')?;
             let host = host.trim_matches(['[', ']']).to_owned();
             Some(Broker {
                 id: node.id as i32 & i32::MAX,
                 host,
-                port: port.parse::<i32>().ok()? + self.distance,
+                port: port.parse::<i32>().ok()? + distance,
             })
         };
         nodes.iter().filter_map(broker).collect()
@@ -162,17 +222,32 @@ impl Kafka {
 }
 
 pub(super) async fn metadata(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
-    let named =
-        from.optional_list(|from| from.text().and_then(|name| from.tags().map(|()| name)))?;
-    let named = named.filter(|named| from.version > 0 || !named.is_empty());
+    let asked = from.optional_list(|from| {
+        let one = (from.since(10, In::uuid)?.unwrap_or(NO_ID), from.text()?);
+        from.tags().map(|()| one)
+    })?;
+    let asked = asked.filter(|asked| from.version > 0 || !asked.is_empty());
+    let creates = from.since(4, In::bool)?.unwrap_or(true) && asked.is_some();
+    let is_by_id = |(id, name): &([u8; 16], String)| *id != NO_ID && name.is_empty();
+    let has_ids = asked.iter().flatten().any(is_by_id);
+    let by_id = if has_ids { session.topics_by_id().await } else { BTreeMap::new() };
     let kafka = Arc::clone(&session.kafka);
     let pass = Arc::clone(&session.pass);
     let counted = kafka.await_counted().await;
-    let topics: Vec<_> = blocking(move || {
-        let names = named.map_or_else(|| kafka.all_topics(&pass), BTreeSet::from_iter);
-        names.into_iter().map(|topic| (kafka.partitions(&pass, &topic, counted), topic)).collect()
+    let mut topics: Vec<_> = blocking(move || {
+        let all = || kafka.all_topics(&pass).into_iter().map(|name| (NO_ID, name)).collect();
+        let describe = |one| match if is_by_id(&one) { by_id.get(&one.0) } else { Some(&one.1) } {
+            Some(name) => (kafka.partitions(&pass, name, counted), name.clone(), one.0),
+            None => (Err(Code::UnknownTopicId), String::new(), one.0),
+        };
+        asked.map_or_else(all, BTreeSet::from_iter).into_iter().map(describe).collect()
     })
     .await;
+    for (count, topic, _) in &mut topics {
+        if creates && *count == Err(Code::UnknownTopicOrPartition) {
+            *count = session.first_use(topic).await;
+        }
+    }
     let brokers = session.kafka.brokers();
     let leader = brokers.first().map_or(-1, |broker| broker.id);
     out.throttle(3).structs(&brokers, |out, broker| broker.write(out).since(1, Out::null_text));
@@ -180,12 +255,17 @@ pub(super) async fn metadata(session: &mut Session, mut from: In, out: &mut Out)
     let replicas = |out: &mut Out| {
         brokers.iter().fold(out.length(brokers.len()), |out, broker| out.i32(broker.id));
     };
-    out.structs(topics, |out, (count, topic)| {
-        out.code(count.err()).text(&topic).since(1, |out| out.bool(false));
+    out.structs(topics, |out, (count, topic, id)| {
+        let id = if count.is_ok() { session.kafka.topic_id(&topic) } else { id };
+        out.code(count.err())
+            .text(&topic)
+            .since(10, |out| out.uuid(id))
+            .since(1, |out| out.bool(false));
         let category = category_of(&topic).unwrap_or_default();
         out.structs(0..count.unwrap_or_default(), |out, partition| {
-            let stream = partition_stream(&category, partition);
-            let epoch = session.kafka.state().region(|region| epochs::current(region, &stream));
+            let epoch = session.kafka.state().region(|region| {
+                epochs::current(region, &partition_stream(region, &category, partition))
+            });
             out.code(None).i32(partition.cast_signed()).i32(leader).since(7, |out| out.i32(epoch));
             // All nodes hold a partition, and are in sync. None is offline.
             replicas(out);
@@ -194,15 +274,8 @@ pub(super) async fn metadata(session: &mut Session, mut from: In, out: &mut Out)
         })
         .since(8, |out| out.i32(NOT_TOLD))
     });
-    out.since(8, |out| out.i32(NOT_TOLD));
-    Ok(true)
-}
-
-pub(super) async fn find_coordinator(session: &mut Session, _: In, out: &mut Out) -> Read<bool> {
-    out.throttle(1);
-    match session.kafka.brokers().first() {
-        Some(leader) => leader.write(out.fault(1, None)),
-        None => out.fault(1, Some(&Code::CoordinatorNotAvailable.into())).i32(-1).text("").i32(-1),
-    };
+    if (8..=10).contains(&out.version) {
+        out.i32(NOT_TOLD);
+    }
     Ok(true)
 }

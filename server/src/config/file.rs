@@ -44,6 +44,9 @@ pub struct Config {
     /// True if users may append events in the console.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub console_appends: bool,
+    /// Number of partitions of a Kafka topic that is created on first use. Without it, none is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_auto_partitions: Option<u32>,
     /// Origins whose pages may use the HTTP API in a browser (CORS).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub http_origins: Vec<String>,
@@ -330,6 +333,7 @@ impl Config {
         membership_on_api: false,
         kurrentdb_short_positions: false,
         console_appends: false,
+        kafka_auto_partitions: None,
         http_origins: Vec::new(),
         bootstrap: Vec::new(),
         log_level: String::new(),

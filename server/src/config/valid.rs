@@ -47,6 +47,7 @@ pub struct ValidConfig {
     pub(crate) membership_on_api: bool,
     pub(crate) kurrentdb_short_positions: bool,
     pub(crate) console_appends: bool,
+    pub(crate) kafka_auto_partitions: u32,
     pub(crate) http_origins: Vec<String>,
     pub(crate) peers: Vec<PeerRegion>,
     pub(crate) routes: BTreeMap<String, String>,
@@ -240,6 +241,7 @@ impl Config {
             membership_on_api: self.membership_on_api,
             kurrentdb_short_positions: self.kurrentdb_short_positions,
             console_appends: self.console_appends,
+            kafka_auto_partitions: auto_partitions(self.kafka_auto_partitions.unwrap_or(0))?,
             http_origins: origins.collect::<Result<_, _>>()?,
             peers: peers(&self, &region)?,
             routes: routes(&self.routes)?,
@@ -276,6 +278,16 @@ fn key_source(
             format!("cannot be set together with {name}-command"),
         )),
     }
+}
+
+/// Such a topic may become a category topic, and must not lose partitions then.
+fn auto_partitions(count: u32) -> Result<u32, ConfigError> {
+    let most = anabranch_views::offsets::PARTITIONS as u32;
+    if count > most {
+        let allowed = format!("must be 0 to {most}");
+        return Err(ConfigError::invalid("kafka-auto-partitions", count, allowed));
+    }
+    Ok(count)
 }
 
 fn check_shards(config: &Config) -> Result<(), ConfigError> {

@@ -3,6 +3,8 @@
 //! The leaders of all regions do this, each with the events that it holds. That is safe because age and "newest" go by
 //! stamps: an event that is too old in one region is too old in all of them.
 
+mod by_key;
+mod cleaner;
 mod parked;
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,7 @@ use anabranch_log::store::StoreError;
 use super::read::{
     Snapshot, Target, View, cut_at, cut_before, first_kept, first_kept_in, oldest, visit,
 };
+pub use cleaner::{Cleaner, truncation};
 pub use parked::ParkedEvents;
 use winners::Winners;
 

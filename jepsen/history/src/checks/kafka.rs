@@ -6,6 +6,10 @@
 //! It cannot see: forced moves and sealed homes, after which records may be handled twice. It relies on members that
 //! commit only forwards from the offsets that they fetched.
 
+mod compaction;
+
+pub use compaction::Keyed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -33,6 +37,8 @@ pub struct Told {
     pub ends: BTreeMap<String, Table<i64>>,
     /// Clients that have not succeeded since the faults ended, each with its region.
     pub stuck: Vec<(String, &'static str)>,
+    /// Records of the compacted topic, if the run has one.
+    pub keyed: Keyed,
 }
 
 /// Assignment that a member received.
@@ -115,7 +121,8 @@ impl Told {
 /// Checks all laws.
 pub fn check(told: &Told) -> Vec<Verdict> {
     let (offsets, logs) = offsets(told);
-    vec![owners(told), commits(told), offsets, records(told, &logs), recovery(told, &logs)]
+    let keys = compaction::check(&told.keyed, told.ends.keys());
+    vec![owners(told), commits(told), offsets, records(told, &logs), recovery(told, &logs), keys]
 }
 
 fn owners(told: &Told) -> Verdict {
@@ -287,6 +294,7 @@ mod tests {
             reads: vec![read.clone(), read],
             ends: [("eu".to_owned(), at(2))].into(),
             stuck: vec![("gone".to_owned(), "member")],
+            keyed: Keyed::default(),
         };
         change(&mut told);
         check(&told).iter().filter(|verdict| !verdict.holds()).map(|verdict| verdict.name).collect()

@@ -4,17 +4,23 @@
 
 use bytes::Bytes;
 
-use super::{PARTITION_ADDED, PARTITIONS_MAX, has_topic, partition_stream, topic_of, topic_stream};
+use super::{
+    PARTITION_ADDED, PARTITIONS_MAX, Shape, has_topic, partition_stream, topic_of, topic_stream,
+};
 use crate::event::{Event, category};
+use crate::format::Feature;
 use crate::prepared::PREPARED;
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
-use crate::submission::{Expectation, Expected, Submission};
+use crate::submission::Submission;
+use crate::topic::Topic;
 
 /// Category of the streams that declare category topics. The payload is the number of partitions.
 pub const DECLARED: &str = "$kafka.category";
 /// Category of the streams that say that a home was declared only because a client created a topic.
 pub const HOMED: &str = "$kafka.homed";
+/// Largest number of partitions that release 0.2.0 counts.
+const PARTITIONS_OF_BASE: u32 = 256;
 
 /// Returns the stream that declares a category topic.
 pub fn declaring_stream(category: &str) -> String {
@@ -38,36 +44,38 @@ pub fn homed_for_topic(category: &str) -> Event {
     Event::bare(format!("{HOMED}-{category}"), "HomedForTopic", Bytes::new())
 }
 
-/// Returns the append that turns a log topic into a category topic, if it has no records.
-pub fn conversion(category: &str, partitions: u32) -> Submission {
-    let streams = (0..partitions).map(|nth| partition_stream(category, nth));
-    let expectations = streams
-        .chain([declaring_stream(category)])
-        .map(|stream| Expectation { stream, expected: Expected::NoStream })
-        .collect();
-    Submission { expectations, ..declaration(category, partitions).into() }
+/// Returns the largest number of partitions that the format of the log allows.
+pub fn partitions_max(region: &Region) -> u32 {
+    if region.format().allows(Feature::TOPICS) { PARTITIONS_MAX } else { PARTITIONS_OF_BASE }
 }
 
 /// Returns the number of partitions, if the category is a log topic.
 pub fn log_partitions(region: &Region, category: &str) -> Option<u32> {
-    partitions_by(region, category, |stream| applied(region, stream))
+    partitions_by(region, category, |stream| applied(region, stream)).filter(|count| *count > 0)
 }
 
-fn applied(region: &Region, stream: &str) -> u64 {
+/// Returns true if the category was a log topic, and is no topic now.
+pub fn is_deleted(region: &Region, category: &str) -> bool {
+    region.retention().topic(category).life > 0
+        && partitions_by(region, category, |stream| applied(region, stream)) == Some(0)
+}
+
+pub(super) fn applied(region: &Region, stream: &str) -> u64 {
     region.stream(stream).map_or(0, |head| head.next_revision)
 }
 
+/// A deleted log topic has 0 partitions.
 fn partitions_by(region: &Region, category: &str, length: impl Fn(&str) -> u64) -> Option<u32> {
     region.homes().ruling(category)?;
-    let count = length(&topic_stream(category)).min(PARTITIONS_MAX.into()) as u32;
-    (count > 0 && has_topic(category) && length(&declaring_stream(category)) == 0).then_some(count)
+    let added = length(&topic_stream(category));
+    let count = added.checked_sub(region.retention().topic(category).retired)?;
+    (added > 0 && has_topic(category) && length(&declaring_stream(category)) == 0)
+        .then(|| count.min(PARTITIONS_MAX.into()) as u32)
 }
 
 /// Returns true if a stream is a part of the log topic of its category.
-pub fn is_part(stream: &str, partitions: u32) -> bool {
-    let number = stream.split_once('-').and_then(|(_, id)| id.parse().ok());
-    let is_partition = |nth| nth < partitions && partition_stream(category(stream), nth) == stream;
-    number.is_some_and(is_partition) || is_topic_stream(stream)
+pub fn is_part(topic: &Topic, stream: &str, partitions: u32) -> bool {
+    topic.partition_of(stream).is_some_and(|nth| nth < partitions) || is_topic_stream(stream)
 }
 
 /// Returns true if the stream has the name that [`topic_stream`] gives.
@@ -98,17 +106,22 @@ fn stray<'a>(
     let streams = written.map(|event| event.stream.as_str()).chain(prepared);
     streams.filter(|stream| std::mem::replace(&mut last, stream) != *stream).find_map(|stream| {
         let partitions = partitions_by(region, category(stream), &length)?;
-        (!is_part(stream, partitions)).then_some((stream, partitions))
+        let retention = region.retention();
+        // A late record for a former life is refused by its tombstone.
+        let is_stray = !is_part(retention.topic(category(stream)), stream, partitions)
+            && !retention.deleted().is_tombstoned(stream);
+        is_stray.then_some((stream, partitions))
     })
 }
 
-/// Finds an empty log topic that a submission needs as a category topic. Returns its category and number of partitions.
-pub fn to_convert(region: &Region, submission: &Submission) -> Option<(String, u32)> {
-    let (stream, partitions) = stray(region, submission, |stream| applied(region, stream))?;
-    let name = category(stream);
-    (0..partitions)
-        .all(|nth| region.stream(&partition_stream(name, nth)).is_none())
-        .then(|| (name.to_owned(), partitions))
+/// Finds an empty or deleted log topic that a submission needs as a category topic.
+pub fn to_convert(region: &Region, submission: &Submission) -> Option<Shape> {
+    let (stream, _) = stray(region, submission, |stream| applied(region, stream))?;
+    let shape = Shape::of(region, category(stream));
+    // This node may not have heard yet that the topic was created again.
+    let is_record = submission.request.events.iter().any(|event| event.kind == super::RECORD);
+    let is_empty = shape.streams().all(|stream| region.stream(&stream).is_none());
+    (is_empty && !is_record).then_some(shape)
 }
 
 /// Refuses events that would be missing from their topic. `length` returns the number of events in a stream.
@@ -131,13 +144,24 @@ pub(crate) fn forbids(
         );
         return Some(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)));
     }
+    let events = &submission.request.events;
+    if let Some(first) = events.first().filter(|one| adds_partition(&one.stream, &one.kind))
+        && !region.format().allows(Feature::TOPICS)
+        && region.homes().ruling(category(&first.stream)).is_some()
+    {
+        let added = events.iter().filter(|one| one.stream == first.stream).count() as u64;
+        if length(&first.stream) + added > PARTITIONS_OF_BASE.into() {
+            return Some(Feature::TOPICS.refusal("partitions", &[]));
+        }
+    }
     let (stream, partitions) = stray(region, submission, length)?;
     let name = category(stream);
     let problem = format!(
         "{stream} is not a partition of the log topic {}, so no Kafka consumer would get its events; \
-         append to a stream from {name}-0 to {name}-{}, or to another category",
+         append to a stream from {} to {}, or to another category",
         topic_of(name),
-        partitions - 1
+        partition_stream(region, name, 0),
+        partition_stream(region, name, partitions.saturating_sub(1)),
     );
     Some(Refusal::NotNow(Invalid::new("events.stream", problem, 0, 0)))
 }

@@ -6,20 +6,30 @@
 
 pub mod group;
 pub mod kind;
+mod shape;
 #[cfg(test)]
 mod tests;
 pub mod transaction;
 
-use bytes::Bytes;
+pub use shape::{Shape, partition_added};
+
 use serde::{Deserialize, Serialize};
 
-use crate::event::{Event, Request};
+use crate::event::Event;
 pub use crate::prepared::{STAGED_PREFIX, TRANSACTION_PREFIX};
 use crate::refusal::Invalid;
-use crate::submission::{Expectation, Expected, Submission};
+use crate::region::Region;
 
-/// Largest number of partitions of a log topic.
-pub const PARTITIONS_MAX: u32 = 256;
+/// Largest number of partitions of a log topic. One append must be able to name them all.
+pub const PARTITIONS_MAX: u32 = 990;
+/// Type of the events that Kafka's producers write.
+pub const RECORD: &str = crate::event::KAFKA_RECORD;
+/// Name of the metadata with the key of a record.
+pub const KEY: &str = "key";
+/// Name of the metadata with a key that is not text.
+pub const BINARY_KEY: &str = "key-base64";
+/// Name of the metadata that marks a null value.
+pub const NO_VALUE: &str = "null";
 /// Type of the events that count the partitions of a log topic.
 const PARTITION_ADDED: &str = "PartitionAdded";
 /// Bytes of the name of a topic.
@@ -63,10 +73,12 @@ pub enum Code {
     TopicAuthorizationFailed = 29,
     GroupAuthorizationFailed = 30,
     ClusterAuthorizationFailed = 31,
+    InvalidTimestamp = 32,
     UnsupportedSaslMechanism = 33,
     UnsupportedVersion = 35,
     TopicAlreadyExists = 36,
     InvalidPartitions = 37,
+    InvalidReplicationFactor = 38,
     InvalidConfig = 40,
     InvalidRequest = 42,
     PolicyViolation = 44,
@@ -84,8 +96,11 @@ pub enum Code {
     FencedLeaderEpoch = 74,
     MemberIdRequired = 79,
     GroupMaxSizeReached = 81,
+    FencedInstanceId = 82,
+    GroupSubscribedToTopic = 86,
     InvalidRecord = 87,
     UnstableOffsetCommit = 88,
+    UnknownTopicId = 100,
 }
 
 /// Returns the category of a topic. A category ends at the first `-`, so `~` stands for it.
@@ -123,39 +138,13 @@ pub fn is_id(id: &str) -> bool {
 }
 
 /// Returns the stream of a partition of a log topic.
-pub fn partition_stream(category: &str, partition: u32) -> String {
-    format!("{category}-{partition}")
+pub fn partition_stream(region: &Region, category: &str, partition: u32) -> String {
+    region.retention().topic(category).partition_stream(category, partition)
 }
 
-/// Returns the stream that makes a homed category a log topic. It has one event for each partition.
+/// Returns the stream that makes a homed category a log topic. It has one event for each partition of each life.
 pub fn topic_stream(category: &str) -> String {
     format!("{category}-partitions")
-}
-
-/// Returns the append that gives a log topic `wanted` partitions, if it has `known` ones.
-///
-/// # Errors
-/// That is not more than it has, or too many.
-pub fn add_partitions(category: &str, known: u32, wanted: u32) -> Result<Submission, Invalid> {
-    if wanted <= known || wanted > PARTITIONS_MAX {
-        let problem =
-            format!("is {wanted}, but must be above {known}, and at most {PARTITIONS_MAX}");
-        return Err(Invalid::new("partitions", problem, PARTITIONS_MAX.into(), wanted.into()));
-    }
-    let stream = topic_stream(category);
-    let expected =
-        known.checked_sub(1).map_or(Expected::NoStream, |last| Expected::Revision(last.into()));
-    // Events from before the home can have other revisions in each region.
-    let empty = |partition| Expectation {
-        stream: partition_stream(category, partition),
-        expected: Expected::NoStream,
-    };
-    let events = (known..wanted)
-        .map(|_| Event::bare(stream.clone(), PARTITION_ADDED, Bytes::new()))
-        .collect();
-    let expectations =
-        (known..wanted).map(empty).chain([Expectation { stream, expected }]).collect();
-    Ok(Submission { request: Request { producer: None, events }, expectations, first_sent: None })
 }
 
 /// Returns true if the stream is a ledger.

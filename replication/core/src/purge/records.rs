@@ -15,7 +15,7 @@ use crate::groups;
 use crate::kafka::{COMMIT_PREFIX, GROUP_PREFIX, WHOLE_EVERY, is_ledger};
 use crate::prepared::{self, DECIDED_KEPT, STAGED_PREFIX, TRANSACTION_PREFIX};
 use crate::region::Listing;
-use crate::retention::{self, CUTS_RECORDED, SETTINGS_PREFIX};
+use crate::retention::{self, COMPACTED, CUTS_RECORDED, SETTINGS_PREFIX};
 use crate::system::SystemStream;
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Records {
     pub(super) fn is_spent(&self, event: &EventRef<'_>, revision: u64) -> bool {
         let may_be = match SystemStream::of(event.stream) {
             Some(SystemStream::Group(_)) => event.kind == groups::SETTLED,
-            Some(SystemStream::Retention) => event.kind == CUTS_RECORDED,
+            Some(SystemStream::Retention) => [CUTS_RECORDED, COMPACTED].contains(&event.kind),
             // The first prepare keeps its decision.
             Some(SystemStream::Prepared) => revision > 1,
             Some(SystemStream::Heartbeat | SystemStream::ProtocolState) => true,

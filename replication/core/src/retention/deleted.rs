@@ -3,9 +3,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::rows::{Row, Rows, covers, raise};
-use super::{Copies, Scope};
+use super::{Compacted, Copies, Scope};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::category;
@@ -17,6 +18,8 @@ use crate::planted::{self, Bug};
 const CATEGORIES: usize = BUCKETS;
 /// Number of the encoded page with the copies. Its length is `u64::MAX`, so release 0.2.0 refuses the table.
 const COPIES: u16 = u16::MAX;
+/// Number of the encoded pages that have one compacted stream each. They have that length too.
+const COMPACTED: u16 = u16::MAX - 1;
 
 /// Events that are deleted. Clones are cheap, and do not change with the original.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,6 +28,7 @@ pub struct Deleted {
     origins: Vec<Origin>,
     /// No stream has a row that adds nothing to the row of its category.
     pages: BTreeMap<usize, Rows>,
+    compacted: Arc<BTreeMap<String, Arc<Compacted>>>,
     pub(super) copies: Copies,
 }
 
@@ -61,7 +65,7 @@ impl Growth<'_> {
 impl Deleted {
     /// Returns true if nothing was ever deleted.
     pub fn is_empty(&self) -> bool {
-        self.pages.is_empty()
+        self.pages.is_empty() && self.compacted.is_empty()
     }
 
     /// Returns true if compaction has nothing to look for: no deleted event, and no spent copy.
@@ -78,6 +82,39 @@ impl Deleted {
     pub fn has(&self, stream: &str, origin: &Origin, seq: Seq) -> bool {
         let column = self.origins.iter().position(|known| known == origin);
         column.is_some_and(|nth| self.rows(stream).any(|row| Some(&seq) <= row.seqs.get(nth)))
+            || self.compacted(stream).is_some_and(|compacted| compacted.has(origin, seq))
+    }
+
+    /// Returns the progress of compaction by key, if it has begun in a stream. Its holes are not part of any cut.
+    pub fn compacted(&self, stream: &str) -> Option<&Compacted> {
+        self.compacted.get(stream).map(|compacted| &**compacted)
+    }
+
+    /// Returns the streams of a category in which compaction by key has begun.
+    pub(crate) fn compacted_in(&self, category: &str) -> Vec<String> {
+        let streams = self.compacted.range(format!("{category}-")..format!("{category}."));
+        streams.map(|(stream, _)| stream.clone()).collect()
+    }
+
+    /// Adds the part of a step that its writer `held`.
+    pub(super) fn compact(&mut self, stream: &str, step: &Compacted, held: &Context) {
+        let cut = self.of_stream(stream);
+        let all = Arc::make_mut(&mut self.compacted);
+        let compacted = Arc::make_mut(all.entry(stream.to_owned()).or_default());
+        compacted.merge(step, held);
+        compacted.trim(&cut);
+    }
+
+    /// Returns the parts of compacted streams that are beyond `cut`, and that `earlier` lacks.
+    fn compacted_news<'a>(&self, earlier: &Self, cut: &Context) -> Vec<Growth<'a>> {
+        let news = self.compacted.iter().filter_map(|(stream, now)| {
+            if earlier.compacted.get(stream).is_some_and(|known| Arc::ptr_eq(known, now)) {
+                return None;
+            }
+            let (from, to) = now.news(earlier.compacted(stream), cut)?;
+            Some(Growth::between((Scope::Stream(stream.clone()), from, to)))
+        });
+        news.collect()
     }
 
     /// Returns the cut in which all events of a stream are deleted.
@@ -111,6 +148,7 @@ impl Deleted {
             })
         });
         cuts.chain(self.copies.since(&earlier.copies).into_iter().map(Growth::between))
+            .chain(self.compacted_news(earlier, &Context::new()))
     }
 
     /// Returns what compaction can free beyond `cut`. Skips the rows of older deletions.
@@ -122,6 +160,7 @@ impl Deleted {
                 found.extend(self.growth(*page, name, from.clone().into(), row));
             }
         }
+        found.extend(self.compacted_news(&Self::default(), cut));
         found.into_iter()
     }
 
@@ -188,6 +227,12 @@ impl Deleted {
             }
         }
         self.set(page, name, row);
+        if !self.compacted.is_empty() {
+            let streams = self.compacted_in(scope.category());
+            for stream in streams.iter().filter(|stream| page == CATEGORIES || *stream == name) {
+                self.compact(stream, &Compacted::default(), cut);
+            }
+        }
     }
 
     fn set(&mut self, page: usize, name: &str, row: Row) {
@@ -211,7 +256,8 @@ impl Deleted {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.origins.len() as u64);
         self.origins.iter().for_each(|origin| origin.encode(out));
-        out.put_varint(self.pages.len() as u64 + u64::from(!self.copies.is_empty()));
+        let pages = self.pages.len() + self.compacted.len();
+        out.put_varint(pages as u64 + u64::from(!self.copies.is_empty()));
         for (page, rows) in &self.pages {
             let rows = rows.select(&|_| true);
             out.put_u16(*page as u16);
@@ -222,6 +268,12 @@ impl Deleted {
                 out.put_varint(row.seqs.len() as u64);
                 row.seqs.iter().for_each(|seq| out.put_varint(seq.0));
             }
+        }
+        for (stream, compacted) in &*self.compacted {
+            out.put_u16(COMPACTED);
+            out.put_varint(u64::MAX);
+            out.put_slice_with_len(stream.as_bytes());
+            compacted.encode(out);
         }
         if !self.copies.is_empty() {
             out.put_u16(COPIES);
@@ -237,6 +289,13 @@ impl Deleted {
         let mut deleted = Self { origins: origins.collect::<Result<_, _>>()?, ..Self::default() };
         for _ in 0..reader.count("pages of deletions", 3)? {
             let page = reader.u16("page")?;
+            if page == COMPACTED {
+                reader.varint("length of a page")?;
+                let stream = reader.text("compacted stream")?.to_string();
+                Arc::make_mut(&mut deleted.compacted)
+                    .insert(stream, Compacted::decode(reader)?.into());
+                continue;
+            }
             if page == COPIES {
                 reader.varint("length of a page")?;
                 deleted.copies = Copies::decode(reader)?;

@@ -11,8 +11,11 @@
 //!
 //! A [`Rule`] deletes nothing by itself. Leaders look at the rules from time to time, and write such records.
 //!
+//! A partition of a log topic can also lose records outside its cut: see [`Compacted`].
+//!
 //! Source: docs/adr/0024-deleting.md.
 
+mod compacted;
 mod copies;
 mod deleted;
 mod record;
@@ -20,11 +23,12 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
+pub use compacted::Compacted;
 pub use copies::Copies;
 pub use deleted::{Deleted, Growth};
-pub use record::{CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
+pub use record::{COMPACTED, CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crate::bundle::Bundle;
 use crate::codec::{DecodeError, Put, Reader};
@@ -34,6 +38,7 @@ use crate::id::{Dot, Origin, Seq};
 use crate::lww::LwwMap;
 use crate::planted::{self, Bug};
 use crate::stamp::Stamp;
+use crate::topic::{self, Stated, Topic};
 use crate::{conflict, rights};
 
 /// Type of the event that deletes the earlier events of its stream.
@@ -86,6 +91,7 @@ impl Bundle {
 pub struct Retention {
     /// The last rule of each scope by stamp and dot. A rule without limits stays, because an earlier one may still come.
     rules: Arc<LwwMap<Scope, (Stamp, Dot, Rule)>>,
+    topics: Arc<LwwMap<String, Arc<Stated>>>,
     deleted: Deleted,
 }
 
@@ -106,6 +112,25 @@ impl Retention {
     /// Returns the rule that was set for exactly this scope.
     pub fn rule(&self, scope: &Scope) -> Rule {
         self.rules.get(scope).map(|(.., rule)| *rule).unwrap_or_default()
+    }
+
+    /// Returns the state of the topic of a category. One that was never set is the default.
+    pub fn topic(&self, category: &str) -> &Topic {
+        static DEFAULT: LazyLock<Topic> = LazyLock::new(Topic::default);
+        self.topics.get(category).map_or(&*DEFAULT, |stated| &stated.2)
+    }
+
+    /// Returns the states that were set, by category.
+    pub fn topics(&self) -> impl ExactSizeIterator<Item = (&str, &Topic)> {
+        self.topics.iter().map(|(category, stated)| (category.as_str(), &stated.2))
+    }
+
+    /// Takes in the state of a topic, if it is valid.
+    pub(crate) fn take_topic(&mut self, category: &str, stamp: Stamp, dot: Dot, payload: &[u8]) {
+        if let Ok(topic) = Topic::read(payload) {
+            let stated = Arc::new(Stated(stamp, dot, topic));
+            Arc::make_mut(&mut self.topics).merge(category.to_owned(), stated);
+        }
     }
 
     /// Takes in a marker or a record. One that is not valid changes nothing, in every region.
@@ -135,7 +160,13 @@ impl Retention {
                     self.deleted.widen(&scope, &cut.meet(&held), false);
                 }
             }
-            Ok(Record::Deleted { .. }) | Err(_) => {}
+            Ok(Record::Compacted { not_before, scope: Scope::Stream(stream), mut step })
+                if not_before <= bundle.stamp() =>
+            {
+                step.clean.0 = if step.clean.1 > 0 { bundle.stamp() } else { Stamp::ZERO };
+                self.deleted.compact(&stream, &step, &held);
+            }
+            Ok(Record::Deleted { .. } | Record::Compacted { .. }) | Err(_) => {}
         }
     }
 
@@ -156,7 +187,16 @@ impl Retention {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_varint(self.rules.len() as u64);
+        out.put_varint((self.topics.len() + self.rules.len()) as u64);
+        // A topic stands among the rules, under the name of its stream. No rule is about a system stream.
+        for (category, stated) in self.topics.iter() {
+            let Stated(stamp, dot, topic) = &**stated;
+            Scope::Stream(Topic::stream(category)).encode(out);
+            out.put_u64(stamp.0);
+            dot.origin.encode(out);
+            out.put_varint(dot.seq.0);
+            out.put_slice_with_len(&topic.payload());
+        }
         for (scope, (stamp, dot, rule)) in self.rules.iter() {
             scope.encode(out);
             out.put_u64(stamp.0);
@@ -170,12 +210,19 @@ impl Retention {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut retention = Self::default();
         let mut rules = LwwMap::default();
         for _ in 0..reader.count("rules of retention", Origin::ENCODED_MIN)? {
             let scope = Scope::decode(reader)?;
             let stamp = Stamp(reader.u64("stamp of a rule")?);
             let dot =
                 Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq of a rule")?) };
+            if let Scope::Stream(stream) = &scope
+                && let Some(category) = stream.strip_prefix(topic::PREFIX)
+            {
+                retention.take_topic(category, stamp, dot, &reader.slice("topic")?);
+                continue;
+            }
             let max_events = reader.varint("most events")?.try_into().ok();
             let max_age_ms = reader.varint("highest age")?.try_into().ok();
             rules.merge(scope, (stamp, dot, Rule { max_events, max_age_ms }));
@@ -183,6 +230,6 @@ impl Retention {
         let deleted = Deleted::decode(reader)?;
         let deleted =
             if planted::is(Bug::DeletionsNotInCheckpoint) { Deleted::default() } else { deleted };
-        Ok(Self { rules: rules.into(), deleted })
+        Ok(Self { rules: rules.into(), deleted, ..retention })
     }
 }

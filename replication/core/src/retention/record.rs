@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use serde_json::{Map, Value as Json, json};
 
-use super::PREFIX;
+use super::{Compacted, PREFIX};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::event::{Event, category};
@@ -19,6 +19,8 @@ use crate::stamp::Stamp;
 pub const RULE_SET: &str = "RetentionSet";
 /// Type of the event of a [`Record::Deleted`].
 pub const CUTS_RECORDED: &str = "EventsDeleted";
+/// Type of the event of a [`Record::Compacted`].
+pub const COMPACTED: &str = "RecordsCompacted";
 const VERSION: u8 = 1;
 
 /// Streams that a rule or a deletion is about.
@@ -109,13 +111,22 @@ pub enum Record {
         /// At least one cut. All scopes are of one category.
         cuts: Vec<(Scope, Context)>,
     },
+    /// Records of a log topic are removed, because later ones have their keys.
+    Compacted {
+        /// As in [`Record::Deleted`].
+        not_before: Stamp,
+        /// Stream of the partition.
+        scope: Scope,
+        /// Records that go. The time of `clean` is replaced by that of the event.
+        step: Compacted,
+    },
 }
 
 impl Record {
     /// Returns the first scope.
     pub fn scope(&self) -> &Scope {
         match self {
-            Self::Rule(scope, _) => scope,
+            Self::Rule(scope, _) | Self::Compacted { scope, .. } => scope,
             Self::Deleted { cuts, .. } => &cuts[0].0,
         }
     }
@@ -132,6 +143,13 @@ impl Record {
                 (RULE_SET, json.to_string().into())
             }
             Self::Deleted { not_before, cuts } => (CUTS_RECORDED, encode_cuts(*not_before, cuts)),
+            Self::Compacted { not_before, scope, step } => {
+                let mut out = vec![VERSION];
+                out.put_u64(not_before.0);
+                scope.encode(&mut out);
+                step.encode(&mut out);
+                (COMPACTED, out.into())
+            }
         };
         Event {
             stream: self.scope().records(),
@@ -159,10 +177,11 @@ impl Record {
         let record = match kind {
             RULE_SET => read_rule(of, payload)?,
             CUTS_RECORDED => decode_cuts(payload).map_err(invalid)?,
+            COMPACTED => decode_step(payload).map_err(invalid)?,
             _ => return Err(invalid(format!("the type must be {RULE_SET} or {CUTS_RECORDED}"))),
         };
         let belongs = match &record {
-            Self::Rule(scope, _) => scope.category() == of,
+            Self::Rule(scope, _) | Self::Compacted { scope, .. } => scope.category() == of,
             Self::Deleted { cuts, .. } => {
                 !cuts.is_empty() && cuts.iter().all(|(scope, _)| scope.category() == of)
             }
@@ -212,13 +231,26 @@ fn encode_cuts(not_before: Stamp, cuts: &[(Scope, Context)]) -> Bytes {
     out.into()
 }
 
-fn decode_cuts(payload: &[u8]) -> Result<Record, DecodeError> {
+/// Returns the time of a deletion, and the rest.
+fn decode_head(payload: &[u8]) -> Result<(Stamp, Reader), DecodeError> {
     let mut reader = Reader::new(Bytes::copy_from_slice(payload));
     let version = reader.byte("version")?;
     if version != VERSION {
         return Err(DecodeError::Invalid { what: "version", value: version.into() });
     }
-    let not_before = Stamp(reader.u64("time")?);
+    Ok((Stamp(reader.u64("time")?), reader))
+}
+
+fn decode_step(payload: &[u8]) -> Result<Record, DecodeError> {
+    let (not_before, mut reader) = decode_head(payload)?;
+    let scope = Scope::decode(&mut reader)?;
+    let step = Compacted::decode(&mut reader)?;
+    reader.finish("compaction")?;
+    Ok(Record::Compacted { not_before, scope, step })
+}
+
+fn decode_cuts(payload: &[u8]) -> Result<Record, DecodeError> {
+    let (not_before, mut reader) = decode_head(payload)?;
     let all = Context::decode(&mut reader)?;
     let mut cuts = Vec::new();
     while !reader.is_empty() {

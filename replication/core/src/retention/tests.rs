@@ -167,3 +167,34 @@ fn the_cut_of_a_category_replaces_the_cuts_that_it_covers_in_any_order() {
         assert!(deleted.has("cart-1", &origin("eu"), Seq(5)) && deleted.is_tombstoned("cart-3"));
     }
 }
+
+#[test]
+fn topics_and_their_compaction_are_recorded_and_merge_in_any_order() {
+    let step = |first, last| {
+        let mut step = Compacted::starting_at(first);
+        step.remove(&origin("asia"), Seq(first), Seq(last));
+        Record::Compacted { not_before: at(0), scope: Scope::Stream("cart-1".into()), step }.event()
+    };
+    recorded("records-compacted", &step(4, 9).payload);
+    let mut events = [
+        ("eu", 1, step(1, 2)),
+        ("us", 2, step(4, 9)),
+        ("sa", 3, truncation(at(0), &[("asia", 1)])),
+    ];
+    let mut retention = after(&events);
+    events.reverse();
+    assert_eq!(after(&events), retention);
+    let is_gone = |seq: &u64| retention.deleted().has("cart-1", &origin("asia"), Seq(*seq));
+    assert_eq!(Vec::from_iter((1..9).filter(is_gone)), [1, 2, 4, 5], "only what was held");
+
+    let changed = Topic::default().with([("retention.ms".into(), "7".into())].into());
+    for (ms, topic) in [(1, changed), (2, Topic { announced: 1, ..Topic::default() })] {
+        let dot = Dot { origin: origin("eu"), seq: Seq(ms) };
+        retention.take_topic("cart", at(ms), dot, &topic.payload());
+    }
+    assert_eq!(retention.topic("cart").settings.retention_ms, Some(7));
+    let mut bytes = Vec::new();
+    retention.encode(&mut bytes);
+    let bytes = recorded("retention-topics", &bytes);
+    assert_eq!(Retention::decode(&mut Reader::new(bytes)).unwrap(), retention);
+}

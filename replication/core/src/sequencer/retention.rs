@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use super::{Sequencer, Submission};
 use crate::declared::Declare;
 use crate::event::Event;
+use crate::format::Feature;
+use crate::kafka::PARTITIONS_MAX;
+use crate::kafka::kind::log_partitions;
 use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
 use crate::retention::{RULES_MAX, Record, TOMBSTONED, is_marker};
 use crate::system::SystemStream;
-use crate::{aggregate, conflict, prepared, rights};
+use crate::{aggregate, conflict, prepared, rights, topic};
 
 impl Sequencer {
     /// Checks the events of a submission.
@@ -65,6 +68,7 @@ fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result
         Definition(of) if event.kind == aggregate::Definition::EVENT_TYPE => {
             check_definition(region, of)
         }
+        Topic(of) if event.stream.starts_with(topic::PREFIX) => check_topic(region, of, event),
         Retention => check_record(region, event),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_)
         | Partitions | Home(_) | Group(_) | Metadata | Forgotten | Savepoint | Prepared
@@ -82,7 +86,30 @@ fn refuse(problem: String) -> Result<(), Refusal> {
     Err(Refusal::NotNow(Invalid::new("retention", problem, 0, 0)))
 }
 
+fn check_topic(region: &Region, category: &str, event: &Event) -> Result<(), Refusal> {
+    if !region.format().allows(Feature::TOPICS) {
+        return Err(Feature::TOPICS.refusal("events", &[]));
+    }
+    let topic = topic::Topic::read(&event.payload)?;
+    if topic.announced > PARTITIONS_MAX {
+        return refuse(format!("a topic has at most {PARTITIONS_MAX} partitions"));
+    }
+    if topic.settings.removes_records() && region.has_aggregates(category) {
+        return refuse(format!("category {category} has aggregates, which need all events"));
+    }
+    Ok(())
+}
+
 fn check_definition(region: &Region, category: &str) -> Result<(), Refusal> {
+    let retention = region.retention();
+    if !retention.deleted().compacted_in(category).is_empty()
+        || (retention.topic(category).settings.removes_records()
+            && log_partitions(region, category).is_some())
+    {
+        return refuse(format!(
+            "category {category} is a log topic that removes records, and aggregates need all events"
+        ));
+    }
     let Some((scope, _)) =
         region.retention().rules().find(|(scope, _)| scope.category() == category)
     else {
@@ -112,6 +139,12 @@ fn check_record(
                 "at most {RULES_MAX} rules are allowed; set one for a whole category instead"
             ))
         }
-        Record::Rule(..) | Record::Deleted { .. } => Ok(()),
+        Record::Compacted { .. } if !region.format().allows(Feature::TOPICS) => {
+            Err(Feature::TOPICS.refusal("events", &[]))
+        }
+        Record::Compacted { scope, .. } if log_partitions(region, scope.category()).is_none() => {
+            refuse(format!("{scope} is not a partition of a log topic"))
+        }
+        Record::Rule(..) | Record::Deleted { .. } | Record::Compacted { .. } => Ok(()),
     }
 }

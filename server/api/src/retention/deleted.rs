@@ -46,7 +46,10 @@ fn page(
     for name in asked.streams {
         let state = shards.of_stream(&name).state();
         let (is_whole, end) = state.region(|region| {
-            (region.retention().deleted().of_stream(&name).is_empty(), revisions(region, &name))
+            let deleted = region.retention().deleted();
+            let is_whole =
+                deleted.of_stream(&name).is_empty() && deleted.compacted(&name).is_none();
+            (is_whole, revisions(region, &name))
         });
         if !is_whole && page.revision < end && pass.may_on(Verb::Read, &name) {
             let store = state.store();

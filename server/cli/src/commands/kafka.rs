@@ -7,8 +7,9 @@ use std::time::Duration;
 use anabranch_client::{Client, event};
 use anabranch_core::Event;
 use anabranch_core::kafka::kind::{declaration, declaring_stream};
-use anabranch_core::kafka::{Move, PARTITIONS_MAX, add_partitions, category_of, is_id};
+use anabranch_core::kafka::{Move, PARTITIONS_MAX, Shape, category_of, is_id, topic_stream};
 use anabranch_core::sequencer::Submission;
+use anabranch_core::topic::Topic;
 use anabranch_server::views::offsets::PARTITIONS;
 use anyhow::{Context, Result, ensure};
 
@@ -99,15 +100,26 @@ pub async fn run(command: Command) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Refuses a category that has events, or is declared as a topic.
-async fn check_new(client: &Client, category: &str) -> Result<()> {
+/// Refuses a category that has events, or is declared as a topic. A deleted log topic counts as new.
+async fn check_new(client: &Client, category: &str) -> Result<Shape> {
+    let length = async |stream: String| partitions::length(client, &stream).await.map_err(explain);
+    let states = length(Topic::stream(category)).await?;
+    let mut topic = Topic::default();
+    if states > 0 {
+        let events =
+            client.read_stream(Topic::stream(category)).collect().await.map_err(explain)?;
+        let all = events.iter().filter_map(|one| Topic::read(&one.payload).ok());
+        topic = all.max_by_key(|one| one.version).unwrap_or_default();
+    }
+    let added = length(topic_stream(category)).await?;
+    let is_deleted = topic.life > 0
+        && added == topic.retired
+        && client.classes().get(category).await.map_err(explain)?.is_some();
     let first =
         client.streams().categories().prefix(category).limit(1).page("").await.map_err(explain)?;
-    ensure!(first.streams.iter().all(|listed| listed.name != category), "it exists");
-    let stream = declaring_stream(category);
-    let first = client.streams().prefix(&stream).limit(1).page("").await.map_err(explain)?;
-    ensure!(first.streams.iter().all(|listed| listed.name != stream), "it exists");
-    Ok(())
+    ensure!(is_deleted || first.streams.iter().all(|listed| listed.name != category), "it exists");
+    ensure!(length(declaring_stream(category)).await? == 0, "it exists");
+    Ok(Shape { category: category.to_owned(), topic, states, added })
 }
 
 /// Creates a category topic.
@@ -118,7 +130,7 @@ async fn declare(client: &Client, category: &str) -> Result<()> {
 
 /// Creates a log topic, and returns its home.
 async fn create(client: &Client, category: &str, partitions: u32) -> Result<String> {
-    check_new(client, category).await?;
+    let shape = check_new(client, category).await?;
     let classes = client.classes();
     let home = match classes
         .get(category)
@@ -141,7 +153,7 @@ async fn create(client: &Client, category: &str, partitions: u32) -> Result<Stri
         "{} must first confirm its home; try again later",
         missing.join(", ")
     );
-    append(client, add_partitions(category, 0, partitions)?).await?;
+    append(client, shape.growth(partitions)?).await?;
     Ok(home.to_string())
 }
 

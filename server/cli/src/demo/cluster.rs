@@ -381,6 +381,7 @@ fn sites(plan: &Plan, folder: &Path, ports: &Ports) -> anyhow::Result<Vec<Site>>
             config.listen.http.get_or_insert(ports.at(at, Kind::Http, place).to_string());
             config.console_appends = true;
             if plan.has_kafka {
+                config.kafka_auto_partitions = Some(1);
                 config.listen.kafka = Some(ports.at(at, Kind::Kafka, place).to_string());
             }
             let gossip = ports.at(at, Kind::Gossip, place);

@@ -2,7 +2,7 @@
 
 use anabranch_core::class::Change;
 use anabranch_core::event::category;
-use anabranch_core::kafka::kind;
+use anabranch_core::kafka::{Shape, kind};
 use anabranch_core::region::Region;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Refusal};
@@ -24,17 +24,17 @@ impl Gateway {
         if shard.state().region(|region| has_needless_home(region, first)) {
             self.end_home(first, deadline).await;
         }
-        while let Some((category, partitions)) =
+        while let Some(shape) =
             shard.state().region(|region| kind::to_convert(region, &append.submission))
         {
-            match self.convert_topic(&category, partitions, deadline).await {
+            match self.convert_topic(&shape, deadline).await {
                 Ok(written) => append.seen.merge(&written),
                 // Another write was first. The home's sequencer knows what that has decided.
                 Err(AppendError::Refused(Refusal::WrongRevision { .. })) => break,
                 Err(AppendError::Refused(refusal)) => return Err(refusal),
                 // Only the conversion is in doubt.
                 Err(error) => {
-                    let why = format!("make {category} a category topic: {error}");
+                    let why = format!("make {} a category topic: {error}", shape.category);
                     return Err(Refusal::no_leader(why));
                 }
             }
@@ -46,13 +46,11 @@ impl Gateway {
     /// Makes an empty log topic a category topic, and ends a home that only served the log. Returns what was written.
     pub async fn convert_topic(
         &self,
-        category: &str,
-        partitions: u32,
+        shape: &Shape,
         deadline: Instant,
     ) -> Result<Context, AppendError> {
-        let mut written =
-            self.append_for_topic(kind::conversion(category, partitions), deadline).await?;
-        written.merge(&self.end_home(category, deadline).await.unwrap_or_default());
+        let mut written = self.append_for_topic(shape.conversion(), deadline).await?;
+        written.merge(&self.end_home(&shape.category, deadline).await.unwrap_or_default());
         Ok(written)
     }
 

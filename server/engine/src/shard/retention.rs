@@ -1,5 +1,7 @@
 //! The leader enforces the rules of retention.
 
+mod topics;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +21,15 @@ const SWEEP_EVERY: Duration = Duration::from_secs(5);
 const APPEND_WITHIN: Duration = Duration::from_secs(5);
 
 impl Shard {
-    /// Deletes what the rules no longer keep, while this node leads. Never returns.
+    /// Deletes what the rules and the settings of topics no longer keep, while this node leads. Never returns.
     ///
     /// Operators see the rules of the `first` shard. So nothing is deleted by a rule that differs from those.
     #[anabranch_base::boxed]
     pub async fn enforce_retention(self, first: Shard) {
+        tokio::join!(self.enforce_rules(first), self.clean_topics());
+    }
+
+    async fn enforce_rules(&self, first: Shard) {
         let mut sweeper = Sweeper::default();
         let mut parked = BTreeMap::new();
         loop {

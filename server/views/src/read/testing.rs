@@ -219,6 +219,9 @@ impl Site {
         }
     }
 
+    pub fn finalize(&self) {
+        self.commit(Command::Finalize { format: anabranch_core::Format::NEWEST });
+    }
     pub fn append(&self, ms: u64, requests: Vec<Vec<Event>>) {
         let requests = requests.into_iter().map(|events| Request { producer: None, events });
         self.append_requests(ms, requests.collect());

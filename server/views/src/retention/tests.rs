@@ -1,5 +1,6 @@
 //! Deleting, rules and compaction over real logs and stores, compared with a plain list of the events.
 
+mod topics;
 mod winners;
 
 use std::collections::BTreeSet;

@@ -1,6 +1,7 @@
 //! Runs with Kafka's clients. Each region has producers, a member of the one group, a reader, and an operator who moves the group.
 
 mod client;
+mod compacted;
 mod consumers;
 mod producers;
 mod wire;
@@ -93,7 +94,13 @@ pub(super) fn clients(
         let mut operator = actor("operator");
         let roles = ["producer", "transactor", "appender", "member"];
         operator.told().stuck.extend(roles.map(|role| (region_name(home), role)));
-        operator.set_up().await;
+        // All runs that purge are among these.
+        let compacts = seed % 4 == 2;
+        operator.told().stuck.extend(compacts.then(|| (region_name(home), "keeper")));
+        operator.set_up(compacts).await;
+        if compacts {
+            spawn_local(actor("keeper").keep_keys());
+        }
         let [producer, transactor, appender, member] = roles.map(&actor);
         spawn_local(producer.produce());
         spawn_local(transactor.transact());
@@ -143,7 +150,7 @@ impl Actor {
     }
 
     /// Gives the topics, the transactional ids and the group their homes. Returns when this region knows all of them.
-    async fn set_up(&mut self) {
+    async fn set_up(&mut self, compacts: bool) {
         let homes = [self.founders[0], self.founders[self.founders.len() - 1]];
         let home = self.home;
         for nth in (0..TOPICS.len()).filter(|nth| homes[*nth] == home) {
@@ -153,6 +160,9 @@ impl Actor {
             assert!(matches!(created, Ok(_) | Err(TOPIC_EXISTS)), "create a topic: {created:?}");
             for region in (nth..self.regions).step_by(TOPICS.len()) {
                 self.init(Some(producers::transactional_id(region))).await;
+            }
+            if nth == 1 && compacts {
+                self.create_compacted().await;
             }
             if nth == 0 {
                 self.append_one(0).await;

@@ -27,7 +27,7 @@ pub(super) fn transactional_id(region: usize) -> String {
 /// Producer in one epoch.
 pub(super) struct Life {
     id: Option<String>,
-    producer: Producer,
+    pub(super) producer: Producer,
     sequences: Table<i32>,
     /// Batches outside of transactions that were acknowledged.
     sent: Vec<Sent>,

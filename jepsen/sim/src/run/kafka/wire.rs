@@ -129,15 +129,32 @@ pub const TRANSACTIONAL: i16 = 0x10;
 
 /// Encodes a record batch of version 2. The records have neither keys nor headers.
 pub fn batch(attributes: i16, producer: Producer, sequence: i32, values: &[String]) -> Bytes {
-    let count = values.len() as i32;
+    let records: Vec<_> = values.iter().map(|value| (None, Some(value.as_str()))).collect();
+    keyed_batch(attributes, producer, sequence, &records)
+}
+
+/// Does the same as [`batch`], with a key and a value for each record.
+pub fn keyed_batch(
+    attributes: i16,
+    producer: Producer,
+    sequence: i32,
+    records: &[(Option<&str>, Option<&str>)],
+) -> Bytes {
+    let count = records.len() as i32;
     let time = EPOCH_MS as i64 + super::now().as_millis() as i64;
     let mut checked =
         (attributes, count - 1, time, time, producer, sequence, count).encoded().to_vec();
     // All numbers are small enough for a varint of one byte.
     let varint = |number: usize| u8::try_from(number * 4).expect("the record is small") / 2;
-    for (nth, value) in values.iter().enumerate() {
-        checked.extend([varint(value.len() + 6), 0, 0, varint(nth), 1, varint(value.len())]);
-        checked.extend(value.bytes().chain([0]));
+    for (nth, (key, value)) in records.iter().enumerate() {
+        let mut record = vec![0, 0, varint(nth)];
+        for text in [key, value] {
+            record.push(text.map_or(1, |text| varint(text.len())));
+            record.extend(text.unwrap_or_default().bytes());
+        }
+        record.push(0);
+        checked.push(varint(record.len()));
+        checked.extend(record);
     }
     let head = (0_i64, checked.len() as i32 + 9, -1_i32, 2_i8, crc32c::crc32c(&checked) as i32);
     [&head.encoded()[..], &checked].concat().into()

@@ -40,6 +40,11 @@ impl Need {
                 rules: vec![Rule::ADMINISTER],
                 audit: Some(Change::read(payload)?.to_string()),
             },
+            // Settings can delete records.
+            Topic(of) if stream.starts_with(crate::topic::PREFIX) => {
+                let rule = |verb: Verb| verb.on(Streams::Category(of.to_owned()));
+                audited(vec![rule(Verb::Declare), rule(Verb::Delete)])
+            }
             Definition(of) | Policy(of) | Home(of) | Schema(of) | Topic(of) => {
                 audited(vec![Verb::Declare.on(Streams::Category(of.to_owned()))])
             }
@@ -47,7 +52,8 @@ impl Need {
                 let record = retention::Record::read(stream, kind, payload)?;
                 let first = record.scope().to_string();
                 let scopes: Vec<_> = match record {
-                    retention::Record::Rule(scope, _) => vec![scope],
+                    retention::Record::Rule(scope, _)
+                    | retention::Record::Compacted { scope, .. } => vec![scope],
                     retention::Record::Deleted { cuts, .. } => {
                         cuts.into_iter().map(|(scope, _)| scope).collect()
                     }

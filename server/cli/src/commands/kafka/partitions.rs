@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 use anabranch_client::{Client, ReadError};
 use anabranch_core::event::category;
 use anabranch_core::kafka::kind::is_topic_stream;
-use anabranch_core::kafka::{PARTITIONS_MAX, add_partitions, has_topic, topic_stream};
+use anabranch_core::kafka::{PARTITIONS_MAX, has_topic, partition_added, topic_stream};
 use anabranch_core::retention;
-use anyhow::{Context, Result};
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anyhow::{Context, Result, ensure};
 
 use crate::history::Entry;
 
 /// Beginning of the stream of such a line. The category follows.
 pub const PREFIX: &str = "$kafka.partitions-";
+/// Largest number of partitions that such a line may add, those of deleted topics included.
+const ADDED_MAX: u64 = 1_000_000;
 
 /// Categories whose topic stream may have deleted events, each with the time of a deletion.
 #[derive(Default)]
@@ -34,7 +37,7 @@ impl Partitions {
         let mut lines = Vec::new();
         for (name, unix_ms) in self.0 {
             let Some(homed) = client.classes().get(&name).await? else { continue };
-            let partitions = count(client, &name).await?;
+            let partitions = length(client, &topic_stream(&name)).await?;
             lines.extend((partitions > 0).then(|| Entry {
                 region: homed.home.region.to_string(),
                 unix_ms,
@@ -51,21 +54,25 @@ impl Partitions {
 /// Adds the partitions that a topic lacks, by such a line.
 pub async fn complete(client: &Client, line: &Entry) -> Result<()> {
     let name = &line.stream[PREFIX.len()..];
-    let wanted: u32 = serde_json::from_slice(&line.payload)
+    let wanted: u64 = serde_json::from_slice(&line.payload)
         .with_context(|| format!("line {} has no number of partitions", line.line))?;
-    let known = count(client, name).await?;
-    if known >= wanted {
-        return Ok(());
+    let stream = topic_stream(name);
+    let known = length(client, &stream).await?;
+    ensure!(wanted <= known + ADDED_MAX, "line {} has too many partitions", line.line);
+    for known in (known..wanted).step_by(PARTITIONS_MAX as usize) {
+        let mut adding = Submission::from(partition_added(name));
+        let more = (wanted - known).min(PARTITIONS_MAX.into());
+        adding.request.events.resize(more as usize, partition_added(name));
+        let expected = known.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+        adding.expectations.push(Expectation { stream: stream.clone(), expected });
+        super::append(client, adding).await?;
     }
-    let mut adding = add_partitions(name, known, wanted)?;
-    // The partitions have their records already.
-    adding.expectations.retain(|on| is_topic_stream(&on.stream));
-    super::append(client, adding).await
+    Ok(())
 }
 
-async fn count(client: &Client, category: &str) -> Result<u32, ReadError> {
-    let stream = topic_stream(category);
-    let page = client.streams().prefix(&stream).limit(1).page("").await?;
+/// Returns the number of events in a stream, deleted ones too.
+pub(super) async fn length(client: &Client, stream: &str) -> Result<u64, ReadError> {
+    let page = client.streams().prefix(stream).limit(1).page("").await?;
     let found = page.streams.iter().find(|listed| listed.name == stream);
-    Ok(found.map_or(0, |listed| listed.events.min(PARTITIONS_MAX.into()) as u32))
+    Ok(found.map_or(0, |listed| listed.events))
 }
