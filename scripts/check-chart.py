@@ -24,15 +24,23 @@ GOOD = {
     "jobs and one outside service": (
         {
             "regions": OTHERS[:1],
-            "config": 'shards = 2\n[[regions]]\nname = "asia"\ngossip = ["asia-1.example.com:7103"]\n',
-            "backup": {"to": "s3://backups/eu", "keys": "/saved/eu", "verifySchedule": "@daily"},
+            "config": 'shards = 2\nbackup.to = "/b"\n[[regions]]\nname = "asia"\ngossip = ["asia-1.example.com:7103"]\n',
+            "verify": {"schedule": "@daily"},
             "external": {"protocols": ["api", "console"], "type": "NodePort"},
             "serviceAccount": {"create": True},
             "initContainers": [{"name": "tools", "image": "tools"}],
         },
-        12,
+        11,
     ),
     "restore": ({"firstNode": 4, "restore": {"from": "/b", "as": "installation", "until": "2026-03-10"}}, 10),
+    "recovery": ({"restore": {"as": "region", "survivor": 3}}, 9),
+    "node ports": (
+        {
+            "config": 'listen.kafka = "0.0.0.0:7105"',
+            "external": {"protocols": ["kafka"], "type": "NodePort", "host": "eu", "nodePorts": {"kafka": "3090{node}"}},
+        },
+        11,
+    ),
     "everything": (
         {
             "region": "eu-west",
@@ -70,8 +78,10 @@ BAD = [
     ({"external": {"protocols": ["http"]}}, "listen.http"),
     ({"external": {"protocols": ["kafka"]}}, "external.host"),
     ({"external": {"host": "eu.example.com"}}, "host"),
-    ({"backup": {"to": "/b", "keys": "/k", "keysNode": 4}}, "keysNode"),
-    ({"restore": {"from": "/b", "as": "region"}}, "firstNode"),
+    ({"external": {"protocols": ["api"], "type": "NodePort", "host": "eu"}}, "nodePorts.api"),
+    ({"verify": {"schedule": "@daily"}}, "backup.to"),
+    ({"restore": {"as": "region"}}, "restore.from"),
+    ({"restore": {"as": "region", "survivor": 4}}, "no such node"),
     ({"firstNode": 4, "restore": {"from": "/b"}}, "restore.as"),
 ]
 

@@ -3,7 +3,7 @@
 # as docs/kubernetes.md says. Controllers make the pods and claims, but there is no kubelet to run them. Not part of CI.
 #
 # Needs openssl, and micromamba to install the other programs. With `--installed`, it takes them from $PATH.
-# The servers listen on loopback, and no other kubeconfig is read.
+# The binary is target/release/anabranch, or $ANABRANCH. The servers listen on loopback, and no other kubeconfig is read.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -63,7 +63,7 @@ start kube-apiserver --etcd-servers $store --bind-address 127.0.0.1 --advertise-
     --service-cluster-ip-range 10.0.0.0/24
 eventually kubectl get --raw /readyz
 start kube-controller-manager --kubeconfig "$KUBECONFIG" --secure-port 0 --leader-elect=false \
-    --controllers statefulset,job,garbagecollector,serviceaccount
+    --controllers statefulset,job,garbagecollector,pvc-protection,serviceaccount
 kubectl create namespace events
 kubectl label namespace events pod-security.kubernetes.io/enforce=restricted
 kubectl create -f - <<<'{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fast"},
@@ -85,8 +85,12 @@ eventually kubectl get pod eu-{1,2,3}
 upgrade
 kubectl get configmap eu-config -o yaml | grep compact-every
 helm rollback eu 1
-upgrade -f scripts/helm-values.yaml
-kubectl create job by-hand --from cronjob/eu-backup
+init() {
+    "${ANABRANCH:-target/release/anabranch}" init scripts/helm-plan.toml --kubernetes "$1" --out "$run/$2"
+}
+init events site
+upgrade -f "$run/site/eu/values.json" -f scripts/helm-values.yaml
+kubectl create job by-hand --from cronjob/eu-verify
 eventually has_pod by-hand
 
 echo "== grow the volumes"
@@ -98,21 +102,39 @@ kubectl delete statefulset eu --cascade=orphan --timeout 90s
 kubectl get pod eu-{1,2,3}
 upgrade --set storage.size=100Gi
 
-echo "== restore, at the second attempt"
-refused firstNode upgrade --set firstNode=3,restore.from=/backup/eu,restore.as=installation
-upgrade --set firstNode=4,join=true,restore.from=/backup/wrong,restore.as=installation
-upgrade --set restore.from=/backup/eu
-eventually has_pod eu-restore
-eventually refused NotFound kubectl get pod eu-1
-claim() {
-    kubectl get pvc data-eu-4 -o 'jsonpath={.metadata.uid} {.metadata.deletionTimestamp}'
+stop_and_delete() {
+    kubectl scale statefulset eu --replicas 0
+    refused 'delete the claim' upgrade --set restore.as=region
+    kubectl delete pvc "$@" --timeout 90s
 }
-restored=$(claim)
-upgrade --set restore.from=
-eventually kubectl get pod eu-{4,5,6}
-[ "$(claim)" = "$restored" ]
+claim() {
+    kubectl get pvc "$1" -o 'jsonpath={.metadata.uid} {.metadata.deletionTimestamp}'
+}
+start_and_keep() {
+    local before
+    eventually has_pod eu-restore
+    before=$(claim "$1")
+    upgrade --set restore.as=,restore.from=,restore.survivor=0
+    eventually kubectl get pod eu-{1,2,3}
+    [ "$(claim "$1")" = "$before" ]
+}
 
-echo "== install anew"
-helm install us "$run/new" -f scripts/helm-values.yaml
-eventually kubectl get pod us-{1,2,3}
+echo "== recover from a survivor"
+refused 'stop the nodes' upgrade --set restore.as=region
+stop_and_delete data-eu-{1,2}
+upgrade --set restore.as=region,restore.survivor=3
+start_and_keep data-eu-3
+
+echo "== restore, at the second attempt"
+stop_and_delete data-eu-{1,2,3}
+upgrade --set restore.from=/backup/wrong,restore.as=installation
+upgrade --set restore.from=
+start_and_keep data-eu-1
+
+echo "== install anew, again, and with other keys"
+init shop new-site
+for _ in 1 2; do "$run/new-site/install" "$run/new" -f scripts/helm-values.yaml >"$run/helm.log"; done
+eventually kubectl get -n shop pod/eu-{1,2,3} secret/eu-{keys,environment}
+init shop other-site
+refused 'lacks the key' "$run/other-site/install" "$run/new"
 echo "passed with Helm $(helm version --short) and $(kube-apiserver --version)"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the chart's pods as processes: serves outside clients, backs up, loses all nodes, and restores them.
+"""Runs the chart's pods as processes: serves outside clients, and loses one volume, then two, then all.
 
 Called by scripts/helm.sh: helm-nodes.py CHART BINARY
 
@@ -8,9 +8,11 @@ address 127.0.43.N. Its load balancer is a relay at 127.0.44.N.
 """
 
 import asyncio
+import base64
 import http.client
-import os
+import json
 import re
+import shutil
 import ssl
 import subprocess
 import sys
@@ -31,6 +33,8 @@ from kafka import KafkaConsumer  # type: ignore[attr-defined]
 Object = dict[str, Any]
 CHART, BINARY = sys.argv[1:]
 VALUES = yaml.safe_load(Path(__file__).with_name("helm-values.yaml").read_bytes())
+PLAN = Path(__file__).with_name("helm-plan.toml")
+BACKUP = "backup/it's: $(AWS_REGION) $$ {{ x }} #é"
 
 
 class Release:
@@ -38,8 +42,9 @@ class Release:
 
     def __init__(self, root: Path, **values: Any) -> None:
         self.root = root
+        made = json.loads((root / "site/eu/values.json").read_bytes())
         with Chart.load(CHART) as chart:
-            files = chart.render(VALUES | values, name="eu", namespace="events")
+            files = chart.render(made | VALUES | values, name="eu", namespace="events")
         texts = [text for path, text in files.items() if path.endswith(".yaml")]
         self.objects = [item for text in texts for item in yaml.safe_load_all(text) if item]
 
@@ -68,6 +73,8 @@ class Pod:
         for name, text in release.find("ConfigMap", "eu-config")["data"].items():
             (config / name).write_text(self.local(text))
         self.env = {it["name"]: self.local(it.get("value", str(node))) for it in container["env"]}
+        for source in container["envFrom"]:
+            self.env |= {file.name: file.read_text() for file in (release.root / source["secretRef"]["name"]).iterdir()}
         self.args = [self.local(self.expand(argument)) for argument in container["args"]]
 
     def expand(self, text: str) -> str:
@@ -84,7 +91,7 @@ class Pod:
         return subprocess.check_output([BINARY, *args], env=self.env, encoding="utf-8", timeout=120)
 
     def await_ready(self) -> None:
-        for _ in range(600):
+        for _ in range(1200):
             console = http.client.HTTPConnection(f"127.0.43.{self.node}", self.ports[self.probe["port"]], timeout=5)
             with suppress(OSError), closing(console):
                 console.request("GET", self.probe["path"])
@@ -114,18 +121,31 @@ async def balance(service: Object, pod: Pod) -> None:
         await asyncio.start_server(relay, f"127.0.44.{pod.node}", port)
 
 
-@contextmanager
-def running(release: Release) -> Iterator[list[Pod]]:
+def pods_of(release: Release) -> list[Pod]:
     spec = release.find("StatefulSet")["spec"]
-    pods = [Pod(release, spec, spec["ordinals"]["start"] + nth) for nth in range(spec["replicas"])]
+    return [Pod(release, spec, spec["ordinals"]["start"] + nth) for nth in range(spec["replicas"])]
+
+
+def start_balancers(release: Release) -> None:
     loop = asyncio.new_event_loop()
-    for pod in pods:
+    for pod in pods_of(release):
         loop.run_until_complete(balance(release.find("Service", f"eu-{pod.node}-external")["spec"], pod))
     threading.Thread(target=loop.run_forever, daemon=True).start()
+
+
+@contextmanager
+def running(release: Release, only_voter: int = 0) -> Iterator[list[Pod]]:
+    """Yields the pods once all are ready."""
+    pods = pods_of(release)
     log = release.root / "log"
     with log.open("w") as out:
         nodes = [subprocess.Popen([BINARY, *pod.args], env=pod.env, stdout=out, stderr=out) for pod in pods]
     try:
+        if only_voter:
+            pods[only_voter - 1].await_ready()
+            pods[only_voter - 1].run("members --config /etc/anabranch/region.toml --voters 1,2,3 --within 600")
+        for pod in pods:
+            pod.await_ready()
         yield pods
     except Exception:
         print(log.read_text()[-6000:], file=sys.stderr)
@@ -136,17 +156,16 @@ def running(release: Release) -> Iterator[list[Pod]]:
             node.wait()
 
 
-def make_secrets(root: Path) -> ssl.SSLContext:
-    """Returns the TLS settings of a client."""
-    certs = root / "anabranch-tls"
-    hosts = ",".join(f"127.0.44.{node}" for node in range(1, 7))
-    subprocess.check_output([BINARY, "certs", "init", certs, "--regions", "eu", "--hosts", hosts])
-    for made, mounted in [("ca.pem", "ca.crt"), ("eu.pem", "tls.crt"), ("eu-key.pem", "tls.key")]:
-        (certs / made).rename(certs / mounted)
-    (root / "keys").mkdir()
-    for name in ["disk", "master"]:
-        (root / "keys" / name).write_text(os.urandom(32).hex())
-        (root / "keys" / name).chmod(0o440)
+def init(root: Path) -> ssl.SSLContext:
+    """Makes values and secrets. Returns the TLS settings of a client."""
+    subprocess.check_output([BINARY, "init", PLAN, "--kubernetes", "events", "--out", root / "site"])
+    for secret in json.loads((root / "site/eu/secrets.json").read_bytes())["items"]:
+        folder = root / secret["metadata"]["name"]
+        folder.mkdir()
+        for name, text in secret["data"].items():
+            (folder / name).write_bytes(base64.b64decode(text))
+            (folder / name).chmod(0o440)
+    certs = root / "eu-keys"
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.load_verify_locations(certs / "ca.crt")
     tls.load_cert_chain(certs / "tls.crt", certs / "tls.key")
@@ -168,40 +187,50 @@ def use_from_outside(pods: list[Pod], tls: ssl.SSLContext) -> None:
         assert "Placed" in pods[0].run(f"read --stream order-1 --endpoint https://127.0.44.3:{pods[2].ports[name]}")
 
 
-def scheduled(release: Release, name: str) -> str:
-    return Pod(release, release.find("CronJob", name)["spec"]["jobTemplate"]["spec"]).run()
+def await_backup(root: Path) -> None:
+    """Waits for a backup with all events so far."""
+    now = time.time() * 1000
+    for _ in range(1200):
+        if any(int(file.read_text().split()[1]) > now for file in (root / "backup").glob("*/eu/*/whole")):
+            return
+        time.sleep(0.1)
+    raise TimeoutError("the nodes make no backup")
 
 
 def main(root: Path) -> None:
-    tls = make_secrets(root)
-    backup = VALUES["backup"]
+    tls = init(root)
+    (root / BACKUP).mkdir(parents=True)
     release = Release(root)
+    start_balancers(release)
     with running(release) as pods:
-        for pod in pods:
-            pod.await_ready()
+        assert pods[0].env["ODD"] == 'it\'s "$HOME"'
         use_from_outside(pods, tls)
         pods[0].run('append user-1 Named --subject p-1 --data "Ada"')
-        scheduled(release, "eu-backup")
-    assert (root / backup["to"].lstrip("/")).is_dir()
+        await_backup(root)
     assert (root / "data-eu-1/data-keys").exists(), "the disk is encrypted"
-    assert scheduled(release, "eu-verify").startswith("whole")
-    print("three nodes have served outside clients, and were backed up")
+    assert "whole: " in Pod(release, release.find("CronJob")["spec"]["jobTemplate"]["spec"]).run()
+    print("three nodes have served outside clients, and made a backup")
 
-    after = {"firstNode": 4, "join": True, "backup": backup | {"existing": True}}
-    release = Release(root, **after, restore={"from": backup["to"], "as": "installation", "keys": backup["keys"]})
-    assert release.find("StatefulSet")["spec"]["replicas"] == 0
-    Pod(release, release.find("Job")["spec"]).run()
-    release = Release(root, **after)
-    with running(release) as pods:
-        pods[0].await_ready()
-        pods[0].run("members --config /etc/anabranch/region.toml --voters 4,5,6")
-        for pod in pods:
-            pod.await_ready()
-        assert "Ada" in pods[2].run("read --stream user-1")
-        assert pods[1].run("read --stream order-1").count("Placed") == 3
-        pods[1].run("append order-1 Paid")
-        scheduled(release, "eu-backup")
-    print("three restored nodes have all events and keys, and continue the backup")
+    losses: list[tuple[list[int], int, Object]] = [
+        ([2], 0, {}),
+        ([1, 2], 3, {"survivor": 3}),
+        ([1, 2, 3], 1, {"from": f"/{BACKUP}/eu", "keys": "/saved/eu/keys"}),
+    ]
+    for paid, (lost, only_voter, restore) in enumerate(losses):
+        for node in lost:
+            shutil.rmtree(root / f"data-eu-{node}")
+        if restore:
+            stopped = Release(root, restore={"as": "installation"} | restore)
+            assert not pods_of(stopped)
+            Pod(stopped, stopped.find("Job")["spec"]).run()
+        with running(release, only_voter) as pods:
+            session = f"--session {root}/session"
+            pods[0].run(f"append order-1 Paid {session}")
+            for pod in pods:
+                assert pod.run(f"read --stream order-1 {session}").count("order-1@") == 4 + paid
+                assert "Ada" in pod.run("read --stream user-1")
+            await_backup(root)
+        print(f"after the loss of volumes {lost}, three pods are ready, have all events and keys, and make backups")
 
 
 if __name__ == "__main__":

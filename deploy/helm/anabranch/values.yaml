@@ -12,7 +12,7 @@ regions: []
 
 # Number of nodes. An odd number: the region writes while more than half of them run.
 nodes: 3
-# Id of the first node. Only a restore raises it.
+# Id of the first node. Raise it for a restore that keeps the old volumes.
 firstNode: 1
 # Set this to true before you add nodes to a region that exists; see docs/kubernetes.md.
 join: false
@@ -70,44 +70,32 @@ external:
   # LoadBalancer, NodePort, or ClusterIP behind a proxy of your own.
   type: LoadBalancer
   # Name that each node announces, such as api-eu-{node}.example.com. Each node then has its own service.
-  # Set it before the first start: a node keeps its address.
   host: ""
+  # Fixed ports for NodePort, by protocol, such as {kafka: "3090{node}"}.
+  nodePorts: {}
   # With `host`, {node} stands for the number of the node.
   annotations: {}
   # Networks that the load balancer lets in. Empty: all.
   sourceRanges: []
 
-backup:
-  # s3://, gs://, az://, or a folder on a volume. Empty: no backups.
-  to: ""
-  # In UTC.
-  schedule: "*/15 * * * *"
-  # When to read and check the whole backup. Empty: never.
-  verifySchedule: ""
-  # Fail instead of beginning a new backup. Set it after the first run.
-  existing: false
-  # File on a volume, for the keys of subjects. Needed with a master key.
-  keys: ""
-  # Node whose keys are saved. 0: the first.
-  keysNode: 0
+# A job that reads and checks the whole backup. The nodes make backups themselves: set backup.to in `config`.
+verify:
+  # In UTC, such as "@daily". Empty: never.
+  schedule: ""
   # Time that a run may take, in seconds.
   within: 21600
   resources:
     requests: {cpu: 100m, memory: 256Mi}
-  # Added only to the jobs that back up, verify and restore.
-  envFrom: []
-  volumes: []
-  volumeMounts: []
-  podAnnotations: {}
 
 restore:
-  # Place of a backup. While it is set, no node runs, and a job fills the volume of `firstNode`.
-  from: ""
-  # What was lost: region or installation.
+  # What was lost: region or installation. While it is set, no node runs, and a job fills the volume of `firstNode`.
   as: ""
+  # Id of a node whose volume is left. The job then recovers that volume, and uses no backup.
+  survivor: 0
   # Time to go back to, such as "2026-03-10T14:30:00Z".
   until: ""
-  # File with the keys of subjects.
+  # Places of the backup and of the keys of subjects. Empty: those in `config`.
+  from: ""
   keys: ""
 
 resources:
@@ -118,8 +106,9 @@ resources:
 gossip:
   # LoadBalancer, NodePort, or ClusterIP if all regions are in the same Kubernetes cluster.
   type: LoadBalancer
-  # Annotations of these services. {node} stands for the number of the node, for example in
-  # external-dns.alpha.kubernetes.io/hostname: us-{node}.example.com
+  # Names of these services, in the order of the nodes. external-dns publishes them.
+  hosts: []
+  # {node} stands for the number of the node.
   annotations: {}
 
 # DoNotSchedule or ScheduleAnyway, if two nodes would share a machine or a zone.

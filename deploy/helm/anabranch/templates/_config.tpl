@@ -22,20 +22,29 @@
 
 {{- $ports := include "anabranch.ports" . | fromJson -}}
 {{- $nodes := list -}}
-{{- $routes := list -}}
 {{- range $node := include "anabranch.ids" . | splitList " " -}}
   {{- $host := include "anabranch.host" (dict "release" $.Release "node" $node) -}}
-  {{- $api := print $host ":" $ports.api -}}
-  {{- with ($.Values.external).host -}}
-    {{- /* Clients learn the outside name. Nodes still reach each other directly. */ -}}
-    {{- $outside := print (replace "{node}" $node .) ":" $ports.api -}}
-    {{- $routes = append $routes (dict "to" $outside "via" $api) -}}
-    {{- $api = $outside -}}
-  {{- end -}}
-  {{- $nodes = append $nodes (dict "id" (int $node) "api" $api "raft" (print $host ":" $ports.raft) "gossip" (print $host ":" $ports.gossip)) -}}
+  {{- $nodes = append $nodes (dict "id" (int $node) "api" (print $host ":" $ports.api) "raft" (print $host ":" $ports.raft) "gossip" (print $host ":" $ports.gossip)) -}}
 {{- end -}}
-{{- range $key, $own := dict "nodes" $nodes "routes" $routes "regions" (.Values.regions | default list) -}}
+{{- range $key, $own := dict "nodes" $nodes "regions" (.Values.regions | default list) -}}
   {{- with concat $own (get $given $key | default list) }}{{ $_ := set $config $key . }}{{ end -}}
+{{- end -}}
+{{- if (.Values.external).host -}}
+  {{- /* Clients of a protocol without an outside service still learn the inside names. */ -}}
+  {{- $inside := include "anabranch.host" (dict "release" .Release "node" "{node}") -}}
+  {{- $external := .Values.external -}}
+  {{- $advertise := dict -}}
+  {{- range $name, $port := pick $ports "api" "global" "kafka" -}}
+    {{- $address := print $inside ":" $port -}}
+    {{- if has $name ($external.protocols | default list) -}}
+      {{- if eq ($external.type | default "") "NodePort" -}}
+        {{- $port = get ($external.nodePorts | default dict) $name | required (printf "with external.host, NodePort needs external.nodePorts.%s" $name) -}}
+      {{- end -}}
+      {{- $address = print $external.host ":" $port -}}
+    {{- end -}}
+    {{- $_ := set $advertise $name (get ($given.advertise | default dict) $name | default $address) -}}
+  {{- end -}}
+  {{- $_ := set $config "advertise" (merge $advertise ($given.advertise | default dict)) -}}
 {{- end -}}
 {{- toToml $config -}}
 {{- end -}}

@@ -76,13 +76,11 @@ resources:
 {{- end -}}
 
 {{- /*
-Pod of a job. Takes `root`, `args`, and `resources`. With `node`, it mounts that node's volume: read-only and on the
-machine of the node if `beside` is set.
+Pod of a job. Takes `root`, `args`, and `resources`. With `node`, it mounts that node's volume.
 */ -}}
 {{- define "anabranch.job" -}}
 {{- $values := .root.Values -}}
 {{- $release := .root.Release.Name -}}
-{{- $backup := $values.backup | default dict -}}
 metadata:
   # Services and the disruption budget must not take this pod for a node.
   labels:
@@ -91,20 +89,12 @@ metadata:
     {{- with $values.podLabels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- with merge (dict) ($backup.podAnnotations | default dict) ($values.podAnnotations | default dict) }}
+  {{- with $values.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   restartPolicy: Never
   {{- include "anabranch.pod" .root | nindent 2 }}
-  {{- if .beside }}
-  affinity:
-    podAffinity:
-      requiredDuringSchedulingIgnoredDuringExecution:
-        - topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels: {statefulset.kubernetes.io/pod-name: {{ $release }}-{{ .node }}}
-  {{- end }}
   containers:
     - name: anabranch
       {{- include "anabranch.container" .root | nindent 6 }}
@@ -117,23 +107,17 @@ spec:
         {{- range $values.env }}
         - {{ toJson . }}
         {{- end }}
-      {{- with concat ($values.envFrom | default list) ($backup.envFrom | default list) }}
+      {{- with $values.envFrom }}
       envFrom: {{ toJson . }}
       {{- end }}
       resources: {{ .resources | default dict | toJson }}
       volumeMounts:
         {{- include "anabranch.mounts" .root | nindent 8 }}
-        {{- range $backup.volumeMounts }}
-        - {{ toJson . }}
-        {{- end }}
         {{- if .node }}
-        - {name: data, mountPath: /data, readOnly: {{ .beside | default false }}}
+        - {name: data, mountPath: /data}
         {{- end }}
   volumes:
     {{- include "anabranch.volumes" .root | nindent 4 }}
-    {{- range $backup.volumes }}
-    - {{ toJson . }}
-    {{- end }}
     {{- with .node }}
     - name: data
       persistentVolumeClaim: {claimName: data-{{ $release }}-{{ . }}}

@@ -5,8 +5,8 @@
 {{- if and (has "kafka" $protocols) (not $external.host) }}
   {{- fail "Kafka's clients connect to each node: set external.host" }}
 {{- end }}
-{{- if and $external.host (eq $type "NodePort") }}
-  {{- fail "external.host cannot be used with NodePort: nodes announce their own ports" }}
+{{- if and $external.host (ne $type "NodePort") (not (contains "{node}" $external.host)) }}
+  {{- fail "external.host needs {node}, unless the type is NodePort" }}
 {{- end }}
 {{- if $protocols }}
 {{- /* One service for each node if nodes have outside names, or else one for all. */}}
@@ -25,7 +25,8 @@ metadata:
   {{- end }}
 spec:
   type: {{ $type }}
-  {{- if ne $type "ClusterIP" }}
+  {{- /* An announced node port must work on every machine, because pods move. */}}
+  {{- if or (eq $type "LoadBalancer") (and (eq $type "NodePort") (not $node)) }}
   # Keeps the addresses of callers, by which a node limits them.
   externalTrafficPolicy: Local
   {{- end }}
@@ -40,7 +41,8 @@ spec:
   ports:
     {{- range $protocols }}
     {{- $port := get $ports . | required (printf "external.protocols has %s: set listen.%s in config" . .) }}
-    - {name: {{ . }}, port: {{ $port }}, targetPort: {{ . }}}
+    - {name: {{ . }}, port: {{ $port }}, targetPort: {{ . }}
+      {{- with get ($external.nodePorts | default dict) . }}, nodePort: {{ replace "{node}" $node . }}{{ end }}}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -6,7 +6,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "anabranch.labels" . | nindent 4 }}
 spec:
-  replicas: {{ if (.Values.restore).from }}0{{ else }}{{ .Values.nodes }}{{ end }}
+  replicas: {{ if (.Values.restore).as }}0{{ else }}{{ .Values.nodes }}{{ end }}
   serviceName: {{ .Release.Name }}-nodes
   ordinals: {start: {{ include "anabranch.first" . }}}
   # A new region needs all its nodes at the same time. Updates still replace one pod after the other.

@@ -28,7 +28,7 @@ spec:
     {{- range $name, $port := $ports }}
     - {name: {{ quote $name }}, port: {{ $port }}, targetPort: {{ quote $name }}{{ if eq $name "gossip" }}, protocol: UDP{{ end }}}
     {{- end }}
-{{- range $node := include "anabranch.ids" . | splitList " " }}
+{{- range $nth, $node := include "anabranch.ids" . | splitList " " }}
 ---
 # For other regions: the gossip port of node {{ $node }}.
 apiVersion: v1
@@ -36,7 +36,12 @@ kind: Service
 metadata:
   name: {{ $.Release.Name }}-{{ $node }}-gossip
   labels: {{- include "anabranch.labels" $ | nindent 4 }}
-  {{- with $.Values.gossip.annotations }}
+  {{- $annotations := merge (dict) ($.Values.gossip.annotations | default dict) }}
+  {{- $hosts := $.Values.gossip.hosts | default list }}
+  {{- if lt $nth (len $hosts) }}
+    {{- $_ := set $annotations "external-dns.alpha.kubernetes.io/hostname" (index $hosts $nth) }}
+  {{- end }}
+  {{- with $annotations }}
   annotations:
     {{- range $name, $value := . }}
     {{ quote $name }}: {{ $value | replace "{node}" $node | quote }}
