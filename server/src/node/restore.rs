@@ -68,7 +68,7 @@ pub enum RestoreError {
     },
     /// The log knows a node with this id. A new node would take that node's vote for its own.
     #[error(
-        "node id {node} was used in this region before; give the new node an id that was never used"
+        "node id {node} was used in this region before; start it with an empty data folder, or give it an id that was never used"
     )]
     UsedId {
         /// The id.
@@ -76,7 +76,7 @@ pub enum RestoreError {
     },
     /// Only one node may begin the new life of a region.
     #[error(
-        "node {first} has the lowest id, so it begins the region; restore the others with `--as node`"
+        "node {first} has the lowest id, so it begins the region; start the others with empty data folders"
     )]
     NotFirst {
         /// Node that may do so.
@@ -236,12 +236,13 @@ impl Restore {
         Ok(())
     }
 
+    /// A node that takes over is the only voter of its log, so it may have any id.
     fn check_unused(&self, used: Vec<u64>) -> Result<(), RestoreError> {
-        let is_new = |id: &u64| match self.scope {
-            Scope::Node => *id == self.config.node.0,
-            Scope::Region | Scope::Installation => self.config.voters.contains_key(id),
-        };
-        used.into_iter().find(is_new).map_or(Ok(()), |node| Err(RestoreError::UsedId { node }))
+        let node = self.config.node.0;
+        if self.scope == Scope::Node && used.contains(&node) {
+            return Err(RestoreError::UsedId { node });
+        }
+        Ok(())
     }
 
     async fn await_written(&mut self) -> Result<(), LogError> {

@@ -2,13 +2,14 @@
 
 mod remote;
 
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy};
+use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy, is_inside};
 use anabranch_core::{Command as LogCommand, Stamp};
 use anabranch_log::RecordKind;
 use anabranch_server::config::Config;
+use anabranch_server::keys::FILE;
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
@@ -16,10 +17,10 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
 
 pub(super) use self::remote::RemoteLog;
-use super::Exit;
 use super::keys::{Needed, SavedKeys};
 use super::members::Region;
 use super::print::clean;
+use super::{Exit, WrongUsage};
 
 /// Number of further tries to save the keys, a second apart. The node on this machine may be behind its leader.
 const SAVE_RETRIES: usize = 10;
@@ -33,12 +34,12 @@ pub enum Command {
     Create(Create),
     /// Read a whole backup, and check its hashes. No node has to run
     Verify {
-        /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
-        place: String,
+        /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Default: the scheduled backups, with their keys
+        place: Option<String>,
         /// Check that this file has the keys of all subjects in the backup
         #[arg(long, value_name = "FILE")]
         keys: Option<PathBuf>,
-        /// Configuration file that names the master key; only read with --keys
+        /// Configuration file that names the master key; only read with --keys, or without a place
         #[arg(
             long,
             short,
@@ -64,7 +65,7 @@ pub struct Create {
     /// Fail unless the backup and the file of --keys exist, so that an empty mount point gets nothing
     #[arg(long)]
     existing: bool,
-    /// Also save the keys of subjects to this file, outside the backup; needs the node's data folder
+    /// Also save the keys of subjects to this file or object, outside the backup; needs the node's data folder
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Data folder for --keys, if it is not the one in the configuration file
@@ -77,15 +78,28 @@ pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::Create(args) => create(&args).await?,
         Command::Verify { place, keys, config } => {
+            let (place, keys) = match place {
+                Some(place) => (place, keys),
+                None => scheduled(&Config::read(&config)?, keys)?,
+            };
             let keys = saved_keys(keys.as_deref(), &config).await?;
-            let first = Place::open(&place)?;
-            let manifest = verify(&first, keys.as_ref()).await?;
-            for shard in 1..shards_in(&first, &manifest).await? {
-                verify(&Place::open(&of_shard(&place, shard))?, keys.as_ref()).await?;
-            }
+            verify_all(&Place::open(&place)?, keys.as_ref()).await?;
         }
     }
     Ok(Exit::Done)
+}
+
+/// Returns the places of a region's scheduled backups and of their keys, unless other `keys` are named.
+pub(super) fn scheduled(
+    config: &Config,
+    keys: Option<PathBuf>,
+) -> Result<(String, Option<PathBuf>)> {
+    let Config { backup: Some(backup), region, .. } = config else {
+        let problem = "name the place of the backup: the configuration has no backup.to";
+        return Err(WrongUsage(problem.to_owned()).into());
+    };
+    let saved = backup.keys_to.as_ref().map(|to| format!("{to}/{region}/{FILE}").into());
+    Ok((format!("{}/{region}", backup.to), keys.or(saved)))
 }
 
 /// Returns the file that `--keys` names.
@@ -94,16 +108,18 @@ pub(super) async fn saved_keys(file: Option<&Path>, config: &Path) -> Result<Opt
     SavedKeys::at(file, &Config::read(config)?).await.map(Some)
 }
 
-async fn check_places(args: &Create) -> Result<()> {
+async fn check_places(args: &Create, keys: Option<&SavedKeys>) -> Result<()> {
     if args.existing {
         let found = async { Place::open(&args.place)?.manifest().await }.await;
         found
             .with_context(|| format!("{} has no backup to continue; is it mounted?", args.place))?;
     }
-    if let Some(file) = &args.keys {
-        ensure!(!args.existing || file.exists(), "{} is missing; is it mounted?", file.display());
+    if let Some(keys) = keys {
+        if args.existing {
+            keys.read().await.context("the saved keys are missing; is it mounted?")?;
+        }
         ensure!(
-            !absolute(file)?.starts_with(absolute(&args.place)?),
+            !is_inside(&keys.file.to_string_lossy(), &args.place),
             "the keys need a place outside the backup, or its copies would keep forgotten subjects readable"
         );
     }
@@ -112,8 +128,8 @@ async fn check_places(args: &Create) -> Result<()> {
 
 async fn create(args: &Create) -> Result<()> {
     let region = Region::read(&args.config)?;
-    check_places(args).await?;
     let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
+    check_places(args, keys.as_ref()).await?;
     let needed = Needed::default();
     // All ends are taken first, so that the shards are of nearly the same moment.
     let logs = try_join_all(
@@ -122,8 +138,14 @@ async fn create(args: &Create) -> Result<()> {
     .await?;
     for log in logs {
         ensure!(log.end() > 1, "the node has applied no entry of the log yet");
-        let place = Place::create(&of_shard(&args.place, log.shard))?;
+        let place = Place::create(&args.place)?.of_shard(log.shard);
         if log.shard == 0 && matches!(place.manifest_file().await, Ok(None)) {
+            // A manifest beside the generations would hide them from a restore.
+            ensure!(
+                !place.generations().await.is_ok_and(|all| !all.is_empty()),
+                "{} holds scheduled backups; name another place",
+                args.place
+            );
             eprintln!(
                 "warning: {} has no backup, so a new one begins. If you expected one, is it mounted? --existing refuses this",
                 args.place
@@ -151,26 +173,43 @@ async fn create(args: &Create) -> Result<()> {
 
 /// Saves the node's keys, until they cover the events that were just copied.
 async fn save_keys(keys: &SavedKeys, data_dir: &Path, needed: &Needed) -> Result<()> {
-    let mut count = keys.save(data_dir)?;
+    let mut count = keys.save(data_dir).await?;
     for _ in 0..SAVE_RETRIES {
-        if keys.check(needed).is_ok() {
+        if keys.check(needed).await.is_ok() {
             break;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        count = keys.save(data_dir)?;
+        count = keys.save(data_dir).await?;
     }
-    keys.check(needed)?;
+    keys.check(needed).await?;
     println!("keys in {}: {count}", keys.file.display());
     Ok(())
 }
 
-/// Returns the place of a shard's backup. Those of further shards are inside that of the first one.
-pub(super) fn of_shard(place: &str, shard: u16) -> String {
-    if shard == 0 {
-        place.to_owned()
-    } else {
-        format!("{}/shard-{shard}", place.trim_end_matches('/'))
+/// Verifies a backup, or each generation of a schedule.
+async fn verify_all(place: &Place, keys: Option<&SavedKeys>) -> Result<()> {
+    let generations = place.restorable().await?;
+    if generations.is_empty() {
+        return verify_shards(place, keys).await;
     }
+    let mut bad = 0;
+    for generation in &generations {
+        println!("generation {}", generation.name());
+        if let Err(error) = verify_shards(&place.child(&generation.name()), keys).await {
+            eprintln!("error: {error:#}");
+            bad += 1;
+        }
+    }
+    ensure!(bad == 0, "{bad} of {} generations have failed the check", generations.len());
+    Ok(())
+}
+
+async fn verify_shards(first: &Place, keys: Option<&SavedKeys>) -> Result<()> {
+    let manifest = verify(first, keys).await?;
+    for shard in 1..shards_in(first, &manifest).await? {
+        verify(&first.of_shard(shard), keys).await?;
+    }
+    Ok(())
 }
 
 /// Returns the number of shards that the region of a backup was born with.
@@ -217,7 +256,7 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
     }
     ensure!(bad == 0, "{bad} of {all} chunks cannot be restored");
     if let Some(keys) = keys {
-        keys.check(&needed)?;
+        keys.check(&needed).await?;
     }
     let subjects = needed.subjects();
     if subjects.is_empty() {

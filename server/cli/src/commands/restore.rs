@@ -12,26 +12,26 @@ use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::TryStreamExt;
 
-use super::backup::{RemoteLog, content, of_shard, saved_keys};
+use super::backup::{RemoteLog, content, saved_keys, scheduled};
 use super::keys::Needed;
 use super::members::Region;
 use super::{Exit, WrongUsage};
 
 /// Make the data folder of a new node from a backup
 ///
-/// The folder must be empty, and the node needs an id that its region has never used. A restored region or
+/// The folder must be empty. Only `--as node` needs an id that the region has never used. A restored region or
 /// installation continues under a new incarnation. docs/backup.md has all steps.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX
-    place: String,
+    /// Folder, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Default: the scheduled backups, with their keys
+    place: Option<String>,
     /// Part that was lost
     #[arg(long = "as", value_name = "PART")]
     scope: Scope,
     /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z (UTC without an offset); only for an installation
     #[arg(long = "until", value_name = "TIME", value_parser = crate::date::date)]
     until_ms: Option<u64>,
-    /// Also restore the keys of subjects from this file; fail if it lacks one that the events need
+    /// Also restore the keys of subjects from this file or object; fail if it lacks one that the events need
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
     /// Configuration file of the new node
@@ -50,16 +50,21 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
     let has_keys = config.master_key_file.is_some() || !config.master_key_command.is_empty();
-    let keys = saved_keys(args.keys.as_deref(), &args.config).await?;
+    let (address, keys) = match args.place {
+        Some(place) => (place, args.keys),
+        None => scheduled(&config, args.keys)?,
+    };
+    let keys = saved_keys(keys.as_deref(), &args.config).await?;
     let data_dir = config.data_dir.clone();
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
     let owner = Owner { cluster: config.cluster().to_owned(), region: region.clone() };
     let until_ms = args.until_ms.unwrap_or(u64::MAX);
+    let backup = Place::open(&address)?.backup_at(until_ms).await?;
     let mut backups = Vec::new();
     for shard in 0..config.shards() {
-        let place = Place::open(&of_shard(&args.place, shard))?;
+        let place = backup.of_shard(shard);
         let manifest = place.manifest_at(until_ms).await.map_err(with_times)?;
         manifest.check_owner(&owner)?;
         if args.scope == Scope::Node {
@@ -86,18 +91,20 @@ pub async fn run(args: Args) -> Result<Exit> {
             utc(first.unix_ms())
         );
     }
-    if let Some(keys) = &keys {
-        keys.check(&needed)
-            .context("nothing was restored; name other keys, or leave out --keys")?;
-    }
+    let refused =
+        || format!("nothing was restored; name other keys, or restore {address} without --keys");
+    let keys = match keys {
+        Some(keys) => Some((keys.check(&needed).await.with_context(refused)?, keys)),
+        None => None,
+    };
     restore.finish().await?;
     println!("restored {}", content(&owner, newest));
     let subjects = needed.subjects();
     if !subjects.is_empty() {
         println!("the events of these subjects cannot be read without their keys: {subjects}");
     }
-    if let Some(keys) = &keys {
-        println!("keys in {}: {}", data_dir.display(), keys.restore(&data_dir)?);
+    if let Some((saved, keys)) = &keys {
+        println!("keys in {}: {}", data_dir.display(), keys.restore(saved, &data_dir)?);
     } else if has_keys || !subjects.is_empty() {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }

@@ -2,6 +2,7 @@
 
 mod keys;
 mod purged;
+mod scheduled;
 
 use std::fs;
 use std::path::Path;
@@ -84,7 +85,6 @@ async fn a_region_is_backed_up_under_load_destroyed_and_restored() {
     let global = events(&us, "global").unwrap();
 
     destroy(&mut eu);
-    renumber(&eu, 2);
     follow("--as region", &eu, &place);
     eu.spawn(anabranch::<&str>([]));
     follow("regions renew eu", &us, &place);
@@ -210,10 +210,8 @@ fn a_restore_that_is_refused_changes_nothing() {
         refused(&eu, command, words);
         assert_eq!(fs::read_dir(eu.data()).unwrap().count(), 0, "{command}");
     };
-    check(&restore, "node id 1 was used");
-    renumber(&eu, 2);
-    check(&format!("{restore} --cluster other"), "belongs to region eu of cluster test");
     check(&format!("{restore} --until 2001-01-01T00:00:00Z"), "begin later");
+    check(&format!("{restore} --cluster other"), "belongs to region eu of cluster test");
     check(&format!("restore {place} --as region"), "names no other region");
 
     let chunks = fs::read_dir(format!("{place}/chunks")).unwrap();

@@ -3,7 +3,7 @@
 use anabranch_client::event;
 use anabranch_server::utc::utc;
 
-use super::{begins_with, destroy, place_in, renumber, second_node};
+use super::{begins_with, destroy, place_in, second_node};
 use crate::groups::client;
 use crate::lifecycle::{at, refused, try_at};
 use crate::region::{Region, eventually, one_region};
@@ -56,11 +56,11 @@ async fn a_backup_that_has_missed_purged_entries_restores_the_times_before_and_a
     eventually("node 3 votes", || try_at(&second, "members --voters 1,3").is_ok());
     begins_with(&second, "regional", &all);
     at(&second, "members --voters 3");
-    second.kill();
 
     destroy(&mut eu);
-    refused(&eu, &restore, "node id 1 was used");
-    renumber(&eu, 2);
+    let as_first = format!("--node 1 --data-dir {}", eu.data().display());
+    refused(&second, &format!("restore {place} --as node {as_first}"), "node id 1 was used");
+    second.kill();
     refused(&eu, &format!("{restore} --until {}", utc(missed_ms)), &utc(early_ms));
     at(&eu, &restore);
     eu.start();
