@@ -5,12 +5,14 @@
 
 import os
 import sys
+import time
+from collections.abc import Callable
 from contextlib import closing
-from pathlib import Path
+from itertools import islice
 from statistics import median
 
 from anabranch import Client, NewEvent
-from cluster import Cluster
+from cluster import SOON, Cluster
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 from librdkafka import Region, send, take
 
@@ -72,9 +74,8 @@ def fetch(region, topic):
 
 
 def processor_seconds(pid):
-    # The times in user mode and in the kernel are the fields 14 and 15 of proc(5).
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    # This is the id that clock_getcpuclockid(3) gives on Linux.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def measure(pid, way, batches, singles):
@@ -94,6 +95,33 @@ def measure(pid, way, batches, singles):
     return costs
 
 
+def measure_topics(region: Region, partitions: int, records: int) -> list[float]:
+    """Fills eight topics, and reads each from its start. Returns the microseconds for each record, by step."""
+    pid = region.cluster.running["eu", 1].pid
+    topics = [region.create(f"keyed{partitions}x{nth}", partitions) for nth in range(8)]
+    producer = region.producer(linger_ms=20, queue_buffering_max_messages=0)
+    client = Native(region, "unused").client
+
+    def produce(topic: str) -> None:
+        for nth in range(records):
+            producer.produce(topic, os.urandom(len(PAYLOAD)), str(nth))
+        assert producer.flush(SOON) == 0
+
+    def consume(topic: str) -> None:
+        with closing(fetch(region, topic)) as messages:
+            assert len({message.key() for message in islice(messages, records)}) == records
+
+    def replay(topic: str) -> None:
+        assert sum(1 for _ in client.read(category=topic)) >= records
+
+    def cost(step: Callable[[str], None], topic: str) -> float:
+        before = processor_seconds(pid)
+        step(topic)
+        return (processor_seconds(pid) - before) * 1e6 / records
+
+    return [median(cost(step, topic) for topic in topics) for step in [produce, consume, replay]]
+
+
 def main(scale=1):
     sizes = [max(1, int(count * float(scale))) for count in [300, 3_000]]
     ways = {
@@ -109,6 +137,8 @@ def main(scale=1):
         for round in range(ROUNDS):
             for nth, (title, way) in enumerate(ways.items()):
                 rounds[title].append(measure(cluster.running["eu", 1].pid, way(region, f"cost{round}x{nth}"), *sizes))
+        records = max(1, int(150_000 * float(scale)))
+        keyed = {partitions: measure_topics(region, partitions, records) for partitions in [4, 64]}
 
     print(f"Processor time of the node, in µs for each event of {len(PAYLOAD)} bytes.")
     print(f"Median of {ROUNDS} rounds (lowest..highest). A category topic is written with the own API.\n")
@@ -118,6 +148,12 @@ def main(scale=1):
         print(
             f"| {case} | {' | '.join(f'{median(each):.1f} ({min(each):.1f}..{max(each):.1f})' for each in columns)} |"
         )
+    print(f"\nMedian of eight topics with {records} keyed records each.\n")
+    print("| partitions | produce | fetch | own API reads the category |\n|---|---|---|---|")
+    for partitions, costs in keyed.items():
+        print(f"| {partitions} | {' | '.join(f'{each:.2f}' for each in costs)} |")
+    if any(fetched > 2 * replayed for _, fetched, replayed in keyed.values()):
+        sys.exit("a fetch costs more than twice a read with the own API")
 
 
 if __name__ == "__main__":

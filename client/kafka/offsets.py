@@ -142,6 +142,7 @@ def timestamps_may_fall(world: World) -> str:
             due = next((nth for nth in range(first, len(times)) if times[nth] >= time), -1)
             found = us.offsets(topic, OffsetSpec.for_timestamp(time))
             assert found == {0: due}, f"at {time}: found {found}, expected {due}"
+        assert us.offsets(topic, OffsetSpec.max_timestamp()) == {0: 1_499 if first else 1_200}
         us.anabranch("delete", "disordered-0", "--before", "1201")
     return "a search finds the first record at or after its time"
 

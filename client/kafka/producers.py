@@ -91,7 +91,8 @@ def a_second_producer_fences_the_first(world):
         second = region.transactional(topic)
         refused(lambda: first.commit_transaction(SOON), "_FENCED")
         second.begin_transaction()
-        send(second, topic, keyed(batch := numbered(f"producer {nth}", 5)))
+        acknowledged = send(second, topic, keyed(batch := numbered(f"producer {nth}", 5)))
+        assert [each.offset() for each in acknowledged] == [*range(5 * nth, 5 * nth + 5)]
         second.commit_transaction(SOON)
         written += batch
         first = second
@@ -134,6 +135,7 @@ def a_transaction_can_be_large(world):
     producer = world.us.transactional(topic)
     producer.begin_transaction()
     acknowledged = send(producer, topic, [{"value": value} for value in written])
+    assert [each.offset() for each in acknowledged] == [*range(len(written))]
     assert world.us.ends(topic) == {0: 0}, "records of an open transaction are visible"
     producer.commit_transaction(SOON)
     assert values(world.asia.read(topic, len(written))) == written

@@ -54,6 +54,19 @@ def records_come_back_byte_for_byte(world):
     return "written in the home, in another region, and in a transaction"
 
 
+def keys_and_headers_can_fill_a_batch(world: World) -> str:
+    topic = world.log_topic("long-headers", world.us)
+    small = {"key": None, "value": b"v", "timestamp": 5}
+    records = [small, small | {"key": b"\xff" * 100_000, "headers": [("trace", ALL_BYTES * 3_400)]}, small]
+    send(world.asia.producer(), topic, records)
+    producer = world.us.transactional(topic)
+    producer.begin_transaction()
+    send(producer, topic, records)
+    producer.commit_transaction(SOON)
+    assert [fields(found) for found in world.asia.messages(topic, 6)] == 2 * records
+    return "from another region, and in a transaction"
+
+
 def compressed_batches_are_read(world):
     codecs = ["gzip", "snappy", "lz4", "zstd"]
     topic = world.log_topic("compressed", world.us)
@@ -88,15 +101,10 @@ def limits_have_their_errors(world):
     write = lambda records, **settings: send_as_one_batch(us, topic, records, enable_idempotence=False, **settings)
     too_large = lambda records, **settings: refused(lambda: write(records, **settings), "MSG_SIZE_TOO_LARGE")
     too_large([{"value": bytes(MIB // 2)}] * 2)
-    too_large([{"value": bytes(MIB - 1_000)}] * 5, compression_type="zstd")
-    too_large([{"value": b"x"}] * 10_001)
-    too_large([{"key": bytes(12_001)}])
-    too_large([{"key": bytes(6_000), "headers": [("h", bytes(6_001))]}])
+    too_large([{"value": b"x"}] * 10_001 + [{"value": bytes(MIB + 1)}], compression_type="zstd")
     assert us.ends(topic) == {0: 0}, "a refused batch was written"
     write([{"value": bytes(MIB - 1_000)}])
-    write([{"value": b"x"}] * 10_000)
-    write([{"key": b"\xff" * 11_900}])
-    assert us.ends(topic) == {0: 10_002}
+    assert us.ends(topic) == {0: 1}
 
     refused(lambda: us.committed("g" * 256, topic), "INVALID_GROUP_ID")
     # After this error librdkafka asks again, and reports the error only when the time is over.
@@ -104,7 +112,7 @@ def limits_have_their_errors(world):
     is_invalid = lambda: error_of(lambda: producer.init_transactions(1)).code() == KafkaError.INVALID_REQUEST
     eventually("a long transactional id is refused", is_invalid)
     with socket.create_connection(us.brokers.split(":"), SOON) as connection, suppress(ConnectionResetError):
-        connection.sendall((4 * MIB + 1).to_bytes(4, "big"))
+        connection.sendall((100 * MIB + 1).to_bytes(4, "big"))
         assert connection.recv(1) == b""
     return "sizes of batches, records, names and requests"
 
@@ -134,6 +142,7 @@ def a_subject_is_never_stored_in_plain(world: World) -> str:
 CHECKS = [
     a_subject_is_never_stored_in_plain,
     records_come_back_byte_for_byte,
+    keys_and_headers_can_fill_a_batch,
     compressed_batches_are_read,
     events_are_records_of_their_category,
     limits_have_their_errors,

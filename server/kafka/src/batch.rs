@@ -2,6 +2,10 @@
 //!
 //! Source: <https://kafka.apache.org/documentation/#recordbatch>.
 
+mod write;
+
+pub(super) use write::{Batches, Shown};
+
 use std::io::{self, Read as _};
 
 use anabranch_core::Limits;
@@ -16,9 +20,19 @@ const MAGIC: i8 = 2;
 /// Places of the length and of the checksum in a batch. Each covers the bytes after it.
 const LENGTH_AT: usize = 8;
 const CRC_AT: usize = 17;
+/// Places of the attributes, and of the first sequence. The number of records follows that.
+const ATTRIBUTES_AT: usize = 21;
+const SEQUENCE_AT: usize = 53;
 const HEAD_BYTES: usize = 61;
+/// Bytes by which a batch may exceed the largest payload. Kafka's default limit leaves out the offset and the length.
+pub(super) const FRAME_BYTES: usize = 12;
+/// Records of a part, and their bytes. A part fits into one append, and also into one payload. Other numbers would give
+/// other retry keys.
+const PART_RECORDS: usize = 4096;
+const PART_BYTES: usize = Limits::DEFAULT.payload_bytes - HEAD_BYTES;
 /// Bits of the attributes.
 const COMPRESSION: i16 = 0b111;
+const APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 /// Beginning of snappy in blocks, as Java writes it. Two version numbers follow.
@@ -42,11 +56,13 @@ pub(super) struct Batch {
     /// Its sender, if that is idempotent.
     pub(super) producer: Option<(Producer, Sequences)>,
     pub(super) is_transactional: bool,
-    /// The whole batch.
-    pub(super) bytes: Bytes,
-    /// Timestamp of its first record.
-    pub(super) first_time: i64,
-    count: usize,
+    /// True if consumers get the time of the append as the timestamp.
+    pub(super) has_append_time: bool,
+    pub(super) count: usize,
+    head: Bytes,
+    body: Bytes,
+    /// Time from which the timestamps of its records count.
+    first_time: i64,
     codec: i16,
 }
 
@@ -58,19 +74,19 @@ impl From<Broken> for Fault {
 
 /// Refuses unless a size is within its limit.
 pub(super) fn at_most(what: &str, limit: usize, actual: usize) -> Result<(), Fault> {
-    if actual <= limit {
-        return Ok(());
-    }
-    Err(Fault::new(
+    if actual <= limit { Ok(()) } else { Err(too_large(what, limit, actual)) }
+}
+
+pub(super) fn too_large(what: &str, limit: usize, actual: usize) -> Fault {
+    Fault::new(
         Code::MessageTooLarge,
         format!("{what}: {actual} were sent, at most {limit} are allowed"),
-    ))
+    )
 }
 
 impl Batch {
     /// Reads the head of exactly one batch.
-    pub(super) fn decode(bytes: Bytes, limits: &Limits) -> Result<Self, Fault> {
-        at_most("bytes of a batch", limits.payload_bytes, bytes.len())?;
+    pub(super) fn decode(bytes: Bytes) -> Result<Self, Fault> {
         if bytes.len() < HEAD_BYTES || bytes[CRC_AT - 1] as i8 != MAGIC {
             return Err(Fault::new(Code::InvalidRecord, "only batches of format 2 are served"));
         }
@@ -95,13 +111,14 @@ impl Batch {
         {
             return Err(Fault::new(Code::InvalidRecord, "the head of the batch is not valid"));
         }
-        at_most("records of a batch", limits.append_events, count as usize)?;
         let producer = (producer.id >= 0).then(|| (producer, Sequences::of(first_sequence, count)));
         let is_transactional = attributes & TRANSACTIONAL != 0;
         Ok(Self {
             producer,
             is_transactional,
-            bytes,
+            has_append_time: attributes & APPEND_TIME != 0,
+            head: bytes.slice(..HEAD_BYTES),
+            body: bytes.slice(HEAD_BYTES..),
             count: count as usize,
             codec: attributes & COMPRESSION,
             first_time,
@@ -113,18 +130,89 @@ impl Batch {
         self.codec != 0
     }
 
-    /// Reads the records.
-    pub(super) fn records(&self, limits: &Limits) -> Result<Vec<Record>, Fault> {
-        let mut body = decompress(self.codec, self.bytes.slice(HEAD_BYTES..), limits.append_bytes)?;
+    pub(super) fn bytes(&self) -> usize {
+        HEAD_BYTES + self.body.len()
+    }
+
+    /// Returns the batch without compression, if its records have at most `limit` bytes.
+    pub(super) fn plain(&self, limit: usize) -> Result<Self, Fault> {
+        Ok(Self {
+            body: decompress(self.codec, self.body.clone(), limit)?,
+            codec: 0,
+            ..self.clone()
+        })
+    }
+
+    /// Returns false if this plain batch is certainly too large for one append.
+    pub(super) fn may_be_one_append(&self) -> bool {
+        self.count <= Limits::DEFAULT.append_events
+            && self.body.len() <= Limits::DEFAULT.append_bytes
+    }
+
+    /// Reads the records of a batch that may be one append.
+    pub(super) fn records(&self) -> Result<Vec<Record>, Fault> {
+        let mut body = decompress(self.codec, self.body.clone(), Limits::DEFAULT.append_bytes)?;
         let records = (0..self.count)
             .map(|_| Record::decode(&mut body, self.first_time))
             .collect::<Read<_>>()?;
-        if body.is_empty() {
-            Ok(records)
-        } else {
-            Err(Fault::new(Code::InvalidRecord, "the batch has more records than it says"))
-        }
+        check_end(&body).map(|()| records)
     }
+
+    /// Cuts a plain batch into parts, as if its producer had sent these.
+    pub(super) fn parts(&self) -> Result<Vec<Self>, Fault> {
+        let mut rest = self.body.clone();
+        // The number of records and of bytes before each part.
+        let mut cuts = vec![(0, 0)];
+        for nth in 0..self.count {
+            let at = self.body.len() - rest.len();
+            Record::decode(&mut rest, 0)?;
+            let (first, start) = cuts[cuts.len() - 1];
+            let is_full =
+                nth - first == PART_RECORDS || self.body.len() - rest.len() - start > PART_BYTES;
+            if is_full && nth > first {
+                cuts.push((nth, at));
+            }
+        }
+        check_end(&rest)?;
+        cuts.push((self.count, self.body.len()));
+        let part = |(&(first, start), &(next, end)): (&(usize, usize), &(usize, usize))| {
+            let count = next - first;
+            let producer = self.producer.map(|(producer, all)| {
+                (producer, Sequences::of(Sequences::of(all.first, first as i32).next, count as i32))
+            });
+            Self { producer, count, body: self.body.slice(start..end), ..self.clone() }
+        };
+        Ok(cuts.iter().zip(&cuts[1..]).map(part).collect())
+    }
+
+    /// Returns the bytes of a transaction's batch, from which [`decode`](Self::decode) makes it again.
+    pub(super) fn to_stage(&self) -> Bytes {
+        let mut out = [&*self.head, &*self.body].concat();
+        let attributes =
+            self.codec | TRANSACTIONAL | if self.has_append_time { APPEND_TIME } else { 0 };
+        let sequence = self.producer.map_or(-1, |(_, sequences)| sequences.first);
+        out[ATTRIBUTES_AT..][..2].copy_from_slice(&attributes.to_be_bytes());
+        out[SEQUENCE_AT..][..4].copy_from_slice(&sequence.to_be_bytes());
+        out[SEQUENCE_AT + 4..][..4].copy_from_slice(&(self.count as u32).to_be_bytes());
+        seal(&mut out);
+        out.into()
+    }
+}
+
+fn check_end(rest: &[u8]) -> Result<(), Fault> {
+    if rest.is_empty() {
+        Ok(())
+    } else {
+        Err(Fault::new(Code::InvalidRecord, "the batch has more records than it says"))
+    }
+}
+
+/// Writes the length and the checksum of a batch.
+pub(super) fn seal(batch: &mut [u8]) {
+    let length = (batch.len() - LENGTH_AT - 4) as u32;
+    batch[LENGTH_AT..][..4].copy_from_slice(&length.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[CRC_AT + 4..]);
+    batch[CRC_AT..][..4].copy_from_slice(&crc.to_be_bytes());
 }
 
 fn decompress(codec: i16, bytes: Bytes, limit: usize) -> Result<Bytes, Fault> {
@@ -214,14 +302,14 @@ pub(super) fn header(mut bytes: Bytes, name: &str) -> Read<Option<Bytes>> {
 }
 
 /// Returns headers as they are sent.
-pub(super) fn headers(pairs: &[(&str, &str)]) -> Bytes {
-    let mut out = Vec::new();
+pub(super) fn headers(pairs: &[(&str, &str)]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(128);
     put_signed(&mut out, pairs.len() as i64);
     pairs
         .iter()
         .flat_map(|(name, value)| [name, value])
         .for_each(|text| put_field(&mut out, Some(text.as_bytes())));
-    out.into()
+    out
 }
 
 fn signed(bytes: &mut Bytes) -> Read<i64> {
@@ -233,56 +321,21 @@ fn field(bytes: &mut Bytes) -> Read<Option<Bytes>> {
     usize::try_from(signed(bytes)?).ok().map(|length| take(bytes, length)).transpose()
 }
 
+fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
+}
+
+#[inline]
 fn put_signed(out: &mut Vec<u8>, value: i64) {
-    out.put_varint(((value << 1) ^ (value >> 63)).cast_unsigned());
+    let mut value = zigzag(value);
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
 }
 
 fn put_field(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_signed(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
     out.put(bytes.unwrap_or_default());
-}
-
-/// Writes one batch for the offsets `first..end`. Offsets without a record are holes, which consumers pass over.
-pub(super) fn encode(first: u64, end: u64, epoch: i32, records: &[(u64, Record)]) -> Vec<u8> {
-    let first_time = records.first().map_or(-1, |(_, record)| record.timestamp);
-    let last_time = records.iter().map(|(_, record)| record.timestamp).max().unwrap_or(-1);
-    let mut out = Vec::with_capacity(
-        HEAD_BYTES + records.iter().map(|(_, record)| record.bytes()).sum::<usize>(),
-    );
-    out.put(&first.to_be_bytes());
-    // The length, the epoch, the format, the checksum, and no attributes.
-    out.put(&[0; 4]);
-    out.put(&epoch.to_be_bytes());
-    out.put(&[MAGIC as u8, 0, 0, 0, 0, 0, 0]);
-    out.put(&((end - 1 - first) as u32).to_be_bytes());
-    out.put(&first_time.to_be_bytes());
-    out.put(&last_time.to_be_bytes());
-    // No producer, epoch or sequence.
-    out.put(&[0xff; 14]);
-    out.put(&(records.len() as u32).to_be_bytes());
-    let mut head = Vec::new();
-    for (offset, Record { timestamp, key, value, headers }) in records {
-        head.clear();
-        head.put_byte(0);
-        put_signed(&mut head, timestamp.wrapping_sub(first_time));
-        put_signed(&mut head, (offset - first).cast_signed());
-        put_field(&mut head, key.as_deref());
-        put_signed(&mut head, value.as_ref().map_or(-1, |value| value.len() as i64));
-        let value = value.as_deref().unwrap_or_default();
-        put_signed(&mut out, (head.len() + value.len() + headers.len()) as i64);
-        [&*head, value, headers].into_iter().for_each(|part| out.put(part));
-    }
-    let length = (out.len() - LENGTH_AT - 4) as u32;
-    out[LENGTH_AT..][..4].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&out[CRC_AT + 4..]);
-    out[CRC_AT..][..4].copy_from_slice(&crc.to_be_bytes());
-    out
-}
-
-impl Record {
-    /// Returns about the number of bytes that the record takes in a batch.
-    pub(super) fn bytes(&self) -> usize {
-        16 + self.headers.len()
-            + [&self.key, &self.value].into_iter().flatten().map(Bytes::len).sum::<usize>()
-    }
 }

@@ -9,28 +9,34 @@ use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
 use anabranch_engine::gateway::{Counted, Credentials, Gateway, Pass};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::ahead::Ahead;
 use super::counted::{method_of, of_broken};
 use super::login::Sasl;
-use super::produce::Outcomes;
+use super::sequences::Outcomes;
 use super::wire::{Broken, In, Out, Read};
 use super::{
-    Kafka, admin, epochs, fetch, groups, list_offsets, login, produce, progress, topics,
-    transactions,
+    Kafka, admin, brokers, configs, deletion, epochs, fetch, groups, list_offsets, login, produce,
+    progress, topics, transactions,
 };
 
 /// Bytes of a request before the log-in, and after it.
 const GREETING_BYTES: usize = 64 * 1024;
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+/// Bytes of a request with records, as in Kafka. Only its beginning is read at once, and the rest in pieces.
+const PRODUCE_BYTES: usize = 100 * 1024 * 1024;
+const BEGINNING_BYTES: usize = 2 * 1024 * 1024;
+const PIECE_BYTES: usize = 256 * 1024;
 /// Silence after which a connection is closed. Clients close theirs after nine minutes.
 const IDLE: Duration = Duration::from_secs(600);
 /// Time in which a client must send the rest of a request, or take an answer.
 const FRAME_WITHIN: Duration = Duration::from_secs(60);
 
+const PRODUCE: i16 = 0;
 const API_VERSIONS: i16 = 18;
 /// Version from which messages would be flexible, if no served version is.
 const NEVER: i16 = i16::MAX;
@@ -57,35 +63,41 @@ macro_rules! served {
 const GREETINGS: &[Served] = served! {
     API_VERSIONS, 0..=4, 3, versions;
     17, 0..=1, NEVER, login::handshake;
-    36, 0..=1, NEVER, login::authenticate;
+    36, 0..=2, 2, login::authenticate;
 };
 
 /// All other requests. Old versions of librdkafka compress only if version 0 of `produce` is offered. Clients trust leader
 /// epochs only if version 9 of `metadata` is.
 const WORK: &[Served] = served! {
-    0, 0..=8, NEVER, produce::produce;
-    1, 4..=11, NEVER, fetch::fetch;
-    2, 1..=5, NEVER, list_offsets::list_offsets;
-    3, 0..=9, 9, topics::metadata;
-    8, 2..=7, NEVER, progress::commit;
-    9, 1..=7, 6, progress::fetch;
-    10, 0..=2, NEVER, topics::find_coordinator;
-    11, 0..=5, NEVER, groups::join;
-    12, 0..=3, NEVER, groups::heartbeat;
-    13, 0..=3, NEVER, groups::leave;
-    14, 0..=3, NEVER, groups::sync;
-    15, 0..=4, NEVER, groups::describe;
-    16, 0..=2, NEVER, groups::list;
-    19, 0..=4, NEVER, admin::create_topics;
+    PRODUCE, 0..=9, 9, produce::produce;
+    1, 4..=12, 12, fetch::fetch;
+    2, 1..=7, 6, list_offsets::list_offsets;
+    3, 0..=12, 9, topics::metadata;
+    8, 2..=9, 8, progress::commit;
+    9, 1..=9, 6, progress::fetch;
+    10, 0..=4, 3, brokers::find_coordinator;
+    11, 0..=9, 6, groups::join;
+    12, 0..=4, 4, groups::heartbeat;
+    13, 0..=5, 4, groups::leave;
+    14, 0..=5, 4, groups::sync;
+    15, 0..=5, 5, groups::describe;
+    16, 0..=5, 3, groups::list;
+    19, 0..=7, 5, admin::create_topics;
+    20, 0..=6, 4, deletion::delete_topics;
+    21, 0..=2, 2, deletion::delete_records;
     22, 0..=4, 2, transactions::init;
-    23, 2..=3, NEVER, epochs::ends;
-    24, 0..=2, NEVER, transactions::add_partitions;
-    25, 0..=2, NEVER, transactions::add_offsets;
-    26, 0..=2, NEVER, transactions::end;
-    28, 0..=3, 3, progress::commit_in_transaction;
-    32, 0..=2, NEVER, admin::describe_configs;
-    37, 0..=1, NEVER, admin::create_partitions;
-    42, 0..=1, NEVER, groups::delete;
+    23, 2..=4, 4, epochs::ends;
+    24, 0..=3, 3, transactions::add_partitions;
+    25, 0..=3, 3, transactions::add_offsets;
+    26, 0..=3, 3, transactions::end;
+    28, 0..=4, 3, progress::commit_in_transaction;
+    32, 0..=4, 4, configs::describe;
+    33, 0..=2, 2, configs::alter;
+    37, 0..=3, 2, admin::create_partitions;
+    42, 0..=2, 2, groups::delete;
+    44, 0..=1, 1, configs::alter_some;
+    47, 0..=0, NEVER, progress::delete;
+    60, 0..=1, 0, brokers::describe_cluster;
 };
 
 /// State of a connection.
@@ -141,6 +153,12 @@ async fn within<T>(time: Duration, io: impl Future<Output = std::io::Result<T>>)
     Ok(timeout(time, io).await.map_err(std::io::Error::from)??)
 }
 
+async fn read(stream: &mut BufReader<Connection>, bytes: usize) -> Read<Bytes> {
+    let mut read = vec![0; bytes];
+    within(FRAME_WITHIN, stream.read_exact(&mut read)).await?;
+    Ok(read.into())
+}
+
 impl Session {
     pub(super) fn gateway(&self) -> &Gateway {
         self.kafka.gateway()
@@ -151,10 +169,15 @@ impl Session {
             || self.remote.certified.is_some()
             || matches!(self.sasl, Sasl::Done);
         let (limit, idle) =
-            if is_known { (REQUEST_BYTES, IDLE) } else { (GREETING_BYTES, GREETING_WITHIN) };
+            if is_known { (PRODUCE_BYTES, IDLE) } else { (GREETING_BYTES, GREETING_WITHIN) };
         let bytes = within(idle, stream.read_u32()).await? as usize;
         if bytes > limit {
             return Err(Broken::TooLarge { bytes, limit });
+        }
+        let left = bytes.checked_sub(2).ok_or(Broken::Malformed("it ends early"))?;
+        let key = within(FRAME_WITHIN, stream.read_i16()).await?;
+        if key != PRODUCE && bytes > REQUEST_BYTES {
+            return Err(Broken::TooLarge { bytes, limit: REQUEST_BYTES });
         }
         let is_greeting = !matches!(self.sasl, Sasl::Done);
         let account = if is_greeting {
@@ -162,11 +185,23 @@ impl Session {
         } else {
             Arc::clone(&self.pass.account)
         };
+        let beginning = (account.share() / 4).clamp(PIECE_BYTES, BEGINNING_BYTES);
+        let at_once = if key == PRODUCE { left.min(beginning) } else { left };
         let mut held = account.count(0);
-        held.set_with_room(bytes).await.map_err(Refusal::from)?;
-        let mut request = vec![0; bytes];
-        within(FRAME_WITHIN, stream.read_exact(&mut request)).await?;
-        if let Some(answer) = self.answer(request.into()).await? {
+        held.set_with_room(at_once).await.map_err(Refusal::from)?;
+        let mut from = In::new(read(stream, at_once).await?);
+        let pieces = (left > at_once).then(|| mpsc::channel(1));
+        let sender;
+        (sender, from.pieces) = pieces.unzip();
+        let reading = async {
+            let Some(sender) = sender else { return Ok(()) };
+            for start in (at_once..left).step_by(PIECE_BYTES) {
+                // The handler need not take the last bytes.
+                let _ = sender.send(read(stream, PIECE_BYTES.min(left - start)).await?).await;
+            }
+            Ok::<_, Broken>(())
+        };
+        if let ((), Some(answer)) = try_join(reading, self.answer(key, from)).await? {
             drop(held);
             within(FRAME_WITHIN, account.send(stream, &answer)).await?;
             within(FRAME_WITHIN, stream.flush()).await?;
@@ -178,9 +213,7 @@ impl Session {
         Ok(())
     }
 
-    async fn answer(&mut self, request: Bytes) -> Read<Option<Vec<u8>>> {
-        let mut from = In::new(request);
-        let key = from.i16()?;
+    async fn answer(&mut self, key: i16, mut from: In) -> Read<Option<Vec<u8>>> {
         let version = from.i16()?;
         let correlation = from.i32()?;
         self.client = from.text()?;

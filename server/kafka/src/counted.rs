@@ -12,7 +12,7 @@ pub(super) fn method_of(key: i16) -> Option<Method> {
         0 => "Events/Append",
         // Idle consumers wait in their fetches. As reads, those would hide the failures and the latency of all others.
         1 => "Events/Fetch",
-        2 | 3 | 10 | 23 => "Kafka/Metadata",
+        2 | 3 | 10 | 23 | 60 => "Kafka/Metadata",
         8 | 9 | 11..=14 => "Kafka/Groups",
         22 | 24..=26 | 28 => "Kafka/Transactions",
         _ => "Kafka/Admin",

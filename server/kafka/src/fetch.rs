@@ -10,23 +10,26 @@ use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::Code;
 use anabranch_views::moved::Moved;
 use anabranch_views::read::View;
-use tokio::time::{Instant, sleep, sleep_until};
+use futures_util::future::join;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Kafka;
 use super::ahead::Inquiry;
-use super::batch;
+use super::batch::Batches;
 use super::connection::Session;
 use super::epochs::{NO_EPOCH, read_epoch};
-use super::partition::Found;
+use super::reading::{Found, Reading, Room};
 use super::topics::Partition;
 use super::wire::{self, ByTopic, In, Out, Read};
 
 const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
 /// Bytes of records in an answer. One record always fits.
 const ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// Bytes that a partition takes in an answer besides its records, at most.
+const PARTITION_BYTES: usize = 64;
 /// Longest wait for records.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Pause between two looks at an offset that is beyond the end.
+/// Pause between two looks at an offset that is beyond the end, or at too few bytes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Time by which a batch without records comes after the client's wait. kafka-go takes it for a time-out then, and otherwise
 /// loses its offset.
@@ -48,11 +51,14 @@ struct Wanted {
 #[derive(Clone)]
 enum Content {
     Nothing,
-    /// A batch, and the number of its records.
-    Records(Vec<u8>, usize),
+    Records {
+        batches: Vec<u8>,
+        records: usize,
+        has_more: bool,
+    },
     /// Deleted events up to the end.
     Deleted,
-    /// Deleted events, of which the last is not found yet.
+    /// Deleted events, of which the last is not found yet, or records for which there is no room.
     Searching,
 }
 
@@ -62,13 +68,14 @@ type Fetched = Result<(Range<u64>, Content), Code>;
 pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let _replica = from.i32()?;
     let until = Instant::now() + WAIT_MAX.min(Duration::from_millis(from.i32()?.max(0) as u64));
-    let wants_some = from.i32()? > 0;
+    let least = from.i32()?.max(0) as usize;
     let bytes = (from.i32()?.max(1) as usize).min(ANSWER_BYTES);
     let _isolation = from.i8()?;
     let _session = from.since(7, In::i64)?;
     let asked = from.by_topic(|from| {
         let epoch = read_epoch(from, 9)?;
         let offset = from.i64()?;
+        let _epoch_of_a_follower = from.since(12, In::i32)?;
         let _first_offset = from.since(5, In::i64)?;
         Ok((epoch, offset, from.i32()?.max(1) as usize))
     })?;
@@ -105,10 +112,22 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         }
         session.ahead.follow(&kafka, ahead);
         let has = |is: fn(&Fetched) -> bool| wire::entries(&fetched).any(is);
-        if !wants_some || has(|one| matches!(one, Err(_) | Ok((_, Content::Records(..))))) {
+        let found = bytes_in(&fetched);
+        if found >= least
+            || has(|one| matches!(one, Err(_) | Ok((_, Content::Records { has_more: true, .. }))))
+        {
             break fetched;
         }
         let is_searching = has(|one| matches!(one, Ok((_, Content::Searching))));
+        if found > 0 {
+            if is_searching || Instant::now() >= until {
+                break fetched;
+            }
+            // The records are read again: they may be deleted during the wait, and would hold memory.
+            drop(fetched);
+            let _ = timeout_at(until, join(sleep(LOOK_EVERY), grown.changed())).await;
+            continue;
+        }
         let has_deleted = has(|one| matches!(one, Ok((_, Content::Deleted))));
         let until = if has_deleted { until + EMPTY_BATCH_LATE } else { until };
         tokio::select! {
@@ -119,17 +138,24 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             () = sleep(LOOK_EVERY), if !session.ahead.is_empty() => {}
         }
     };
+    out.reserve(
+        bytes_in(&fetched)
+            + fetched
+                .iter()
+                .map(|(topic, all)| topic.len() + PARTITION_BYTES * (1 + all.len()))
+                .sum::<usize>(),
+    );
     // No sessions are kept: the client names all its partitions each time.
     out.throttle(0).since(7, |out| out.code(None).i32(0)).by_topic(fetched, |out, fetched| {
         out.code(fetched.as_ref().err().copied());
         let (first, end, batch) = fetched.map_or((-1, -1, Vec::new()), |(held, content)| {
             let batch = match content {
-                Content::Records(batch, records) => {
+                Content::Records { batches, records, .. } => {
                     kafka.gateway().count_read(records);
-                    batch
+                    batches
                 }
                 // Such a batch takes a consumer to the end, so that its lag is 0.
-                Content::Deleted => batch::encode(held.end - 1, held.end, NO_EPOCH, &[]),
+                Content::Deleted => Batches::hole_before(held.end, NO_EPOCH),
                 Content::Nothing | Content::Searching => Vec::new(),
             };
             (held.start.cast_signed(), held.end.cast_signed(), batch)
@@ -143,6 +169,14 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             .bytes(&batch)
     });
     Ok(true)
+}
+
+fn bytes_of(fetched: &Fetched) -> usize {
+    if let Ok((_, Content::Records { batches, .. })) = fetched { batches.len() } else { 0 }
+}
+
+fn bytes_in(fetched: &ByTopic<Fetched>) -> usize {
+    wire::entries(fetched).map(bytes_of).sum()
 }
 
 impl Session {
@@ -171,43 +205,68 @@ impl Kafka {
     fn fetch_all(
         &self,
         wanted: ByTopic<Result<Wanted, Code>>,
-        mut room: usize,
+        room: usize,
         turn: usize,
     ) -> ByTopic<Fetched> {
         let all: Vec<_> = wire::entries(&wanted).collect();
-        let mut fetched: Vec<Fetched> = vec![Err(Code::RequestTimedOut); all.len()];
-        for nth in (0..all.len()).map(|nth| (nth + turn) % all.len()) {
-            fetched[nth] = all[nth].clone().and_then(|one| {
-                let fetched = self.fetch_one(&one, &mut room);
-                // The epoch is checked last, because it may end during the read.
-                self.check_epoch(&one.partition, one.epoch).and(fetched)
-            });
+        let mut fetched: Vec<Fetched> = all
+            .iter()
+            .map(|one| Ok((self.held(one.as_ref().map_err(|code| *code)?)?, Content::Nothing)))
+            .collect();
+        let mut behind: Vec<_> = all
+            .iter()
+            .zip(&mut fetched)
+            .filter_map(|(one, fetched)| {
+                let one = one.as_ref().ok()?;
+                let held = fetched.as_ref().ok()?.0.clone();
+                (one.offset < held.end).then_some((one, held, fetched))
+            })
+            .collect();
+        let count = behind.len();
+        behind.rotate_left(turn % count.max(1));
+        let mut reading = Reading::new(self);
+        let mut used = 0;
+        for (nth, (one, held, fetched)) in behind.into_iter().enumerate() {
+            let left = room.saturating_sub(used);
+            let enough = one.bytes.min(left.div_ceil(count - nth));
+            let share = Room { enough, limit: one.bytes.min(left), is_first: used == 0 };
+            let found = reading.read(&one.partition, one.offset.max(held.start)..held.end, share);
+            let is_full = found.as_ref().is_ok_and(|found| found.is_full) && left <= one.bytes;
+            *fetched = found.map(|found| (held.clone(), content_of(found, held.end)));
+            // The other partitions would read their bundles for a few bytes.
+            used = if is_full { room } else { used + bytes_of(fetched) };
+        }
+        // The epoch is checked last, because it may end during the read.
+        for (one, fetched) in all.iter().zip(&mut fetched) {
+            if let Ok(one) = one
+                && let Err(code) = self.check_epoch(&one.partition, one.epoch)
+            {
+                *fetched = Err(code);
+            }
         }
         let mut fetched = fetched.into_iter();
         wire::map(wanted, |_, _, _| fetched.next().expect("each partition has its outcome"))
     }
 
-    fn fetch_one(&self, wanted: &Wanted, room: &mut usize) -> Fetched {
-        let Wanted { partition, offset, bytes, inquiry, .. } = wanted.clone();
+    /// Returns the offsets that a partition has, unless the wanted one is out of range.
+    fn held(&self, wanted: &Wanted) -> Result<Range<u64>, Code> {
+        let Wanted { partition, offset, inquiry, .. } = wanted.clone();
         let held = self.first_known(&partition)..self.end(&partition)?;
         // A category topic passes over deleted events instead: a reset to the end would skip the live ones of other streams.
         let is_gone = offset < held.start && matches!(partition, Partition::Log(_));
         if is_gone || inquiry.map_or(Ok(false), |one| self.is_beyond(&partition, offset, &one))? {
             return Err(Code::OffsetOutOfRange);
         }
-        if offset >= held.end || *room == 0 {
-            return Ok((held, Content::Nothing));
+        Ok(held)
+    }
+}
+
+fn content_of(Found { next, batches, .. }: Found, end: u64) -> Content {
+    match batches.records {
+        0 if next >= end => Content::Deleted,
+        0 => Content::Searching,
+        records => {
+            Content::Records { batches: batches.finish(next), records, has_more: next < end }
         }
-        let Found { next, records, bytes, epoch } =
-            self.read(&partition, offset.max(held.start)..held.end, bytes.min(*room))?;
-        *room = room.saturating_sub(bytes);
-        let content = match records.first() {
-            Some((first, _)) => {
-                Content::Records(batch::encode(*first, next, epoch, &records), records.len())
-            }
-            None if next >= held.end => Content::Deleted,
-            None => Content::Searching,
-        };
-        Ok((held, content))
     }
 }

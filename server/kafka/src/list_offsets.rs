@@ -1,5 +1,7 @@
-//! Finding offsets: the two ends of a partition, and the first record at or after a time.
+//! Finding offsets: the two ends of a partition, the first record at or after a time, and the highest timestamp.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +16,13 @@ use super::epochs::NO_EPOCH;
 use super::partition::not_built;
 use super::record::timestamp_of;
 use super::topics::Partition;
-use super::wire::{self, In, Out, Read};
+use super::wire::{self, ByTopic, In, Out, Read};
 
 /// Times that stand for the two ends of a partition.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+/// Time that stands for the highest timestamp.
+const HIGHEST: i64 = -3;
 /// Longest wait until this node holds what its leader holds, and the pause between two questions to the leader. The wait
 /// outlasts an election, because some admin clients do not ask again.
 const APPLIED_WITHIN: Duration = Duration::from_secs(8);
@@ -29,6 +33,9 @@ const FINAL_WITHIN: Duration = Duration::from_millis(500);
 const PAGE_BYTES: usize = 1024 * 1024;
 /// Number of spans of a partition at which neighbours are joined.
 const SPANS_MAX: usize = 512;
+
+/// Partitions, each with the time that is asked for.
+type Asked = ByTopic<Result<(Partition, i64), Code>>;
 
 /// Highest timestamps of the records that searches have passed. Timestamps can fall, so only these say what may be left out.
 #[derive(Clone, Default)]
@@ -75,6 +82,7 @@ pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut 
             Partition::Category(..) if counted.is_err() => Err(Code::LeaderNotAvailable),
             partition => Ok((partition, time)),
         });
+    let asked = kafka.await_homes(asked).await;
     if wire::entries(&asked).flatten().any(|(one, _)| matches!(one, Partition::Category(..))) {
         kafka.await_final().await;
     }
@@ -108,6 +116,25 @@ impl Kafka {
         false
     }
 
+    /// Waits for the records that the homes of compacted topics hold. Applications restore their state up to such an end.
+    async fn await_homes(&self, mut asked: Asked) -> Asked {
+        let mut is_here = BTreeMap::from([(self.gateway().identity().region().clone(), true)]);
+        for (_, one) in asked.iter_mut().flat_map(|(_, partitions)| partitions) {
+            let Ok((partition @ Partition::Log(stream), LATEST)) = &*one else { continue };
+            let Some(home) = self.home_of(partition).filter(|_| self.settings_of(stream).compacts)
+            else {
+                continue;
+            };
+            if !is_here.contains_key(&home.region) {
+                is_here.insert(home.region.clone(), self.await_written(partition).await);
+            }
+            if !is_here[&home.region] {
+                *one = Err(Code::NotLeaderOrFollower);
+            }
+        }
+        asked
+    }
+
     /// Waits a moment for the offsets of all events that this node holds. A consumer that starts now can then read them.
     async fn await_final(&self) {
         let held = self.state().frontier();
@@ -123,19 +150,51 @@ impl Kafka {
             (LATEST, Partition::Log(_)) => self.end(partition)?,
             (LATEST, Partition::Category(category, nth)) => {
                 let ends = self.offsets.held_ends(&**self.state(), category).map_err(not_built)?;
-                ends.get(*nth).copied().unwrap_or_default()
+                self.end_among(&ends, category, *nth)
             }
             (EARLIEST, _) => self.first(partition)?,
-            (0.., _) => {
+            (HIGHEST | 0.., _) => {
                 let open = self.first(partition)?..self.end(partition)?;
                 let mut times = self.times.of(partition).unwrap_or_default();
-                let found = self.search(partition, open, time, &mut times);
+                let found = if time == HIGHEST {
+                    self.highest(partition, open, &mut times)
+                } else {
+                    self.search(partition, open, time, &mut times)
+                };
                 self.times.keep(partition.clone(), times);
                 return found;
             }
             _ => return Err(Code::InvalidRequest),
         };
         Ok((-1, offset.cast_signed()))
+    }
+
+    /// Finds the first record with the highest timestamp.
+    fn highest(
+        &self,
+        partition: &Partition,
+        open: Range<u64>,
+        times: &mut Times,
+    ) -> Result<(i64, i64), Code> {
+        // This notes the timestamps of all spans, unless it finds the highest one possible.
+        let (time, offset) = self.search(partition, open.clone(), i64::MAX, times)?;
+        let mut best = (time, Reverse(offset));
+        let starts = (0_i64..).map(|span| Reverse(span << times.span_log));
+        let mut spans: Vec<_> = times.highest.iter().copied().zip(starts).collect();
+        spans.sort_unstable();
+        // The highest record of a span may be deleted by now.
+        while let Some((_, Reverse(start))) = spans.pop().filter(|span| *span > best) {
+            let start = start.cast_unsigned();
+            let mut span = open.start.max(start)..open.end.min(start + (1 << times.span_log));
+            while !span.is_empty() {
+                let page = self.page(partition, span.clone(), PAGE_BYTES)?;
+                for (offset, one) in page.events.iter().filter(|(_, one)| self.is_record(one)) {
+                    best = best.max((timestamp_of(one), Reverse(offset.cast_signed())));
+                }
+                span.start = page.end;
+            }
+        }
+        Ok((best.0, best.1.0))
     }
 
     fn search(

@@ -7,11 +7,14 @@
 //!
 //! A purge removes retry keys too. If the search passes purged records, the batch must be younger than these. Otherwise it is
 //! refused for good: after a code that lets a producer go on, it would send the batch again in a new epoch.
+//! A purge keeps the retry keys of records from the future. So a late timestamp proves that a batch is not purged, whatever the
+//! clock of its producer says.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::event::{ContentHash, ProducerTag};
+use anabranch_core::happened::SKEW_MS;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::sequencer::{Expectation, Expected};
@@ -56,7 +59,7 @@ pub(super) struct Retry {
     pub(super) floor: Stamp,
     /// Time before which it was not written, if one is known.
     pub(super) since: Option<Instant>,
-    /// Timestamp that its producer gave it. `None` for the copies of a commit, which are not purged before it ends.
+    /// Timestamp that its producer gave to its first record. `None` for the copies of a commit, which are not purged before it ends.
     pub(super) made_ms: Option<u64>,
 }
 
@@ -65,17 +68,19 @@ impl Retry {
     fn may_be_purged(&self, newest: Stamp, now_ms: u64) -> bool {
         let purged_ms = newest.unix_ms();
         let age = Duration::from_millis(now_ms.saturating_sub(purged_ms));
-        // Half of that age is left for clocks that differ.
-        let is_recent = |ms: u64| Duration::from_millis(ms.abs_diff(now_ms)) < age / 2;
+        // A producer without a time of birth is from release 0.2.0, whose stubs do not tell that they were postdated.
+        let is_later = |ms: u64| self.floor > Stamp::ZERO && ms > purged_ms + SKEW_MS;
+        // Half of the age is left for clocks of nodes that differ.
         self.floor <= newest
             && self.since.is_none_or(|since| since.elapsed() >= age / 2)
-            && !self.made_ms.is_none_or(is_recent)
+            && !self.made_ms.is_none_or(is_later)
     }
 }
 
 /// Batch that is in this node's log.
 pub(super) struct Written {
     pub(super) offset: u64,
+    pub(super) stamp: Stamp,
     /// True if this very call has written it.
     pub(super) is_new: bool,
 }
@@ -83,7 +88,7 @@ pub(super) struct Written {
 /// Result of the search for a retry key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Searched {
-    At(u64, ContentHash),
+    At(u64, Stamp, ContentHash),
     /// The producer has written in this later epoch.
     Fenced(u32),
     NotBefore(u64),
@@ -124,7 +129,11 @@ impl Writer<'_> {
             return Err(self.in_doubt("the answer names no revision".to_owned()));
         };
         self.await_end(stream, last + 1).await?;
-        Ok(Written { offset: last + 1 - u64::from(appended.events), is_new: !appended.repeated })
+        Ok(Written {
+            offset: last + 1 - u64::from(appended.events),
+            stamp: appended.stamp,
+            is_new: !appended.repeated,
+        })
     }
 
     async fn await_end(&self, stream: &str, end: u64) -> Result<(), AppendError> {
@@ -214,8 +223,8 @@ impl Writer<'_> {
                 .inspect(|searched| searches.keep(tag, *searched))
         });
         match searching.await {
-            Ok(Searched::At(offset, found)) if found == content => {
-                Ok(Ok(Written { offset, is_new: false }))
+            Ok(Searched::At(offset, stamp, found)) if found == content => {
+                Ok(Ok(Written { offset, stamp, is_new: false }))
             }
             Ok(Searched::At(..)) => Err(Refusal::SequenceReused { sequence: tag.sequence }.into()),
             Ok(Searched::Fenced(epoch)) => Err(Refusal::Fenced { epoch }.into()),
@@ -253,7 +262,7 @@ fn search(
             let Some(other) = request.producer.filter(|other| other.id == tag.id) else { continue };
             if other == tag {
                 let offset = offset.saturating_sub(request.purged);
-                return Ok(Searched::At(offset, request.content_hash()));
+                return Ok(Searched::At(offset, last.stamp(), request.content_hash()));
             }
             if other.epoch > tag.epoch {
                 return Ok(Searched::Fenced(other.epoch));
@@ -264,16 +273,8 @@ fn search(
             }
         }
     }
-    let is_in_doubt = has_holes && retry.may_be_purged(newest_purged(store)?, now_ms);
+    let is_in_doubt = has_holes && retry.may_be_purged(store.purged_until()?, now_ms);
     Ok(if is_in_doubt { Searched::Purged } else { absent })
-}
-
-/// Returns a stamp that no purged event exceeds.
-fn newest_purged(store: &Store) -> Result<Stamp, StoreError> {
-    store.purged().iter().try_fold(Stamp::ZERO, |newest, (origin, seq)| {
-        let slices = store.read_origin(origin, seq, 1)?;
-        Ok(newest.max(slices.first().map_or(Stamp::MAX, |slice| slice.bundle().stamp())))
-    })
 }
 
 #[cfg(test)]
@@ -284,30 +285,44 @@ mod tests {
     use anabranch_views::read::testing::{Site, event, origin};
 
     use super::*;
+    use crate::record::events_of;
 
     #[test]
     fn a_batch_that_may_be_purged_is_never_taken_for_a_new_one() {
         let tag = |id| ProducerTag { id: ProducerId([id; 16]), epoch: 0, sequence: 3 };
-        let batch = |id| Request { producer: Some(tag(id)), events: vec![event("t-0", "E", 9); 3] };
+        let batch = |id, made_ms: u64| {
+            let timestamp = (EPOCH_UNIX_MS + made_ms).cast_signed();
+            let record = crate::batch::Record {
+                timestamp,
+                key: None,
+                value: Some("value".into()),
+                headers: vec![0].into(),
+            };
+            Request { producer: Some(tag(id)), events: events_of("t-0", vec![record; 3]) }
+        };
         let site = Site::new("eu", &["eu"], 1024);
-        site.append_requests(1_000, vec![batch(1)]);
-        site.append_requests(2_000, vec![batch(2)]);
+        site.append_requests(500, vec![batch(4, 99_000)]);
+        site.append_requests(1_000, vec![batch(1, 60_000)]);
+        site.append_requests(2_000, vec![batch(2, 2_000)]);
         let cuts =
-            vec![(Scope::Category("t".into()), [(origin("eu"), Seq(4))].into_iter().collect())];
+            vec![(Scope::Category("t".into()), [(origin("eu"), Seq(7))].into_iter().collect())];
         site.append(3_000, vec![vec![Record::Deleted { not_before: Stamp::ZERO, cuts }.event()]]);
         (0..3).for_each(|_| site.append(4_000, vec![vec![event("filler", "E", 5_000)]]));
         let find = |id, born_ms, made_ms| {
             let floor = Stamp::from_unix_ms(EPOCH_UNIX_MS + born_ms);
             let made_ms = Some(EPOCH_UNIX_MS + made_ms);
             let retry = Retry { tag: tag(id), previous: None, floor, since: None, made_ms };
-            search(site.state.store(), "t-0", 0..6, retry, EPOCH_UNIX_MS + 100_000).unwrap()
+            search(site.state.store(), "t-0", 0..9, retry, EPOCH_UNIX_MS + 100_000).unwrap()
         };
-        assert_eq!(find(1, 0, 1_000), Searched::At(0, batch(1).content_hash()));
+        let content = batch(1, 0).content_hash();
+        let is_at = |found, due| matches!(found, Searched::At(offset, _, hash) if offset == due && hash == content);
+        assert!(is_at(find(1, 1, 60_000), 3));
         site.purge_keeping(&site.frontier(), |_, _| false);
-        assert_eq!(find(1, 0, 1_000), Searched::Purged);
-        assert_eq!(find(1, 0, 9_000), Searched::Purged, "the producer's clock is ahead");
-        assert_eq!(find(2, 0, 2_000), Searched::At(3, batch(2).content_hash()), "a part is left");
-        assert_eq!(find(3, 0, 99_000), Searched::NotBefore(6), "a new batch of an idle producer");
-        assert_eq!(find(3, 5_000, 0), Searched::NotBefore(6), "a new producer");
+        assert_eq!(find(1, 1, 60_000), Searched::Purged, "the producer's clock is a little ahead");
+        assert!(is_at(find(4, 1, 99_000), 0), "the time of a postdated batch has come");
+        assert!(is_at(find(2, 1, 2_000), 6), "a part is left");
+        assert_eq!(find(3, 1, 99_000), Searched::NotBefore(9), "a new batch of an idle producer");
+        assert_eq!(find(3, 0, 99_000), Searched::Purged, "a producer of release 0.2.0");
+        assert_eq!(find(3, 5_000, 0), Searched::NotBefore(9), "a new producer");
     }
 }

@@ -1,21 +1,16 @@
-//! Reading one partition from this node's log: its ends, and its records. All of this may wait for the disk.
+//! Reading one partition from this node's log: its ends, and its events. All of this may wait for the disk.
 
 use std::ops::Range;
 
-use anabranch_core::Dot;
-use anabranch_core::kafka::kind::adds_partition;
+use anabranch_core::kafka::kind::{adds_partition, log_partitions};
 use anabranch_core::kafka::{Code, topic_stream};
-use anabranch_engine::gateway::read::payload;
+use anabranch_core::{DecodeError, Dot};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_log::store::{BundleRef, PlacedEvent, StoreError};
 use anabranch_views::offsets::NotBuilt;
 use anabranch_views::read::{first_kept, first_kept_in, is_deleted, revisions};
 
 use super::Kafka;
-use super::batch::Record;
-use super::epochs::NO_EPOCH;
-use super::record::record_of;
-use super::restores::Restores;
 use super::topics::Partition;
 
 /// Number of pages of a partition that one step reads at most.
@@ -25,8 +20,6 @@ const PAGE: usize = 4096;
 const PAGE_BUNDLE_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes of events on a page, while the first record is searched.
 const SEARCH_BYTES: usize = 64 * 1024;
-/// Largest number of offsets that a batch spans. Its records name theirs by a difference of 32 bits.
-const BATCH_OFFSETS: u64 = i32::MAX as u64;
 
 /// Events of a partition, from some offset up to `end`.
 pub(super) struct Page {
@@ -35,14 +28,11 @@ pub(super) struct Page {
     pub(super) end: u64,
 }
 
-/// Records that were found in a partition.
-pub(super) struct Found {
-    /// Offset after the last one that was looked at.
-    pub(super) next: u64,
-    pub(super) records: Vec<(u64, Record)>,
-    pub(super) bytes: usize,
-    /// Leader epoch of all these records.
-    pub(super) epoch: i32,
+/// Events that a partition has in one bundle.
+pub(super) struct Pick {
+    pub(super) source: BundleRef,
+    /// Offset of each event, and its place in the bundle.
+    pub(super) events: Vec<(u64, usize)>,
 }
 
 /// State of the search for the first record of a partition.
@@ -65,6 +55,10 @@ pub(super) fn unreadable(error: StoreError) -> Code {
     Code::KafkaStorageError
 }
 
+pub(super) fn damaged(bundle: &BundleRef) -> impl Fn(DecodeError) -> Code {
+    |source| unreadable(StoreError::Undecodable { entry: bundle.entry, source })
+}
+
 impl Kafka {
     /// Returns the offset after the last record that can be read.
     pub(super) fn end(&self, partition: &Partition) -> Result<u64, Code> {
@@ -72,9 +66,15 @@ impl Kafka {
             Partition::Log(stream) => self.state().region(|region| revisions(region, stream)),
             Partition::Category(category, nth) => {
                 let ends = self.offsets.ends(category).map_err(not_built)?;
-                ends.get(*nth).copied().unwrap_or_default()
+                self.end_among(&ends, category, *nth)
             }
         })
+    }
+
+    /// Returns one of the ends that were read for a category. They do not count if it has become a log topic since.
+    pub(super) fn end_among(&self, ends: &[u64], category: &str, nth: usize) -> u64 {
+        let is_log = self.state().region(|region| log_partitions(region, category).is_some());
+        ends.get(nth).copied().filter(|_| !is_log).unwrap_or_default()
     }
 
     /// Returns the offset of the first record, or the end if there is none.
@@ -105,6 +105,14 @@ impl Kafka {
 
     /// Returns the first offset if it is known without waiting for the disk.
     pub(super) fn first_at_hand(&self, partition: &Partition) -> Option<u64> {
+        // Compaction by key does not move the first offset.
+        if let Partition::Log(stream) = partition
+            && let Some(first) = self.state().region(|region| {
+                region.retention().deleted().compacted(stream).map(|compacted| compacted.start)
+            })
+        {
+            return Some(first);
+        }
         if !self.may_have_holes(partition) {
             return Some(0);
         }
@@ -146,62 +154,6 @@ impl Kafka {
         !is_deleted(&**self.state(), one) && !adds_partition(&one.event.stream, &one.event.kind)
     }
 
-    /// Reads records at these offsets, until they have `room` bytes or their epoch ends. If it meets only holes,
-    /// the next call goes on behind them.
-    pub(super) fn read(
-        &self,
-        partition: &Partition,
-        mut open: Range<u64>,
-        room: usize,
-    ) -> Result<Found, Code> {
-        let place = (partition.clone(), open.start);
-        let next = self.holes.of(&place).unwrap_or(open.start);
-        let mut found = Found { next, records: Vec::new(), bytes: 0, epoch: NO_EPOCH };
-        let mut bundle = None;
-        let restores = self.state().region(Restores::of);
-        'pages: for _ in 0..PAGES {
-            if found.next >= open.end || found.bytes >= room {
-                break;
-            }
-            let page = self.page(partition, found.next..open.end, room - found.bytes)?;
-            for (offset, one) in page.events {
-                if offset >= open.end {
-                    break;
-                }
-                found.next = offset;
-                if !adds_partition(&one.event.stream, &one.event.kind)
-                    && let Some(plain) = payload(self.state(), &one).map_err(unreadable)?
-                {
-                    // A bundle has one epoch. Bundles of two regions can share a stamp.
-                    let identity = (one.origin().incarnation, one.stamp());
-                    if bundle.replace(identity) != Some(identity) {
-                        let epoch = match partition {
-                            Partition::Log(_) => self.epoch_of(&one),
-                            Partition::Category(..) => restores.epoch_of(&one.dot()),
-                        };
-                        if epoch != found.epoch && !found.records.is_empty() {
-                            return Ok(found);
-                        }
-                        found.epoch = epoch;
-                    }
-                    let record = record_of(&one, plain);
-                    found.bytes += record.bytes();
-                    found.records.push((offset, record));
-                    open.end = open.end.min(offset + BATCH_OFFSETS);
-                }
-                found.next += 1;
-                if found.bytes >= room {
-                    break 'pages;
-                }
-            }
-            found.next = page.end.min(open.end);
-        }
-        if found.records.is_empty() {
-            self.holes.keep(place, found.next);
-        }
-        Ok(found)
-    }
-
     /// Returns the first events of `open`, about `bytes` bytes at most. The page spans at least one offset.
     ///
     /// `open` must not be empty, nor reach beyond the end of the partition.
@@ -222,7 +174,18 @@ impl Kafka {
                 Page { events: events.into_iter().map(|one| (one.revision, one)).collect(), end }
             }
             Partition::Category(category, nth) => {
-                self.page_of_category(category, *nth, offset, bytes)?
+                let (picks, end) = self.picks_of_category(category, *nth, offset, bytes)?;
+                let mut events = Vec::new();
+                for Pick { source, events: picked } in picks {
+                    let outline = source.bundle().outline().map_err(damaged(&source))?;
+                    for (offset, nth) in picked {
+                        events.push((
+                            offset,
+                            source.keep(&outline.event(nth, None).map_err(damaged(&source))?),
+                        ));
+                    }
+                }
+                Page { events, end }
             }
         };
         page.events.retain(|(offset, _)| *offset < open.end);
@@ -254,19 +217,20 @@ impl Kafka {
         Ok(None)
     }
 
-    fn page_of_category(
+    /// Finds about `bytes` bytes of events from an offset on. Also returns the offset up to which it has looked.
+    pub(super) fn picks_of_category(
         &self,
         category: &str,
         nth: usize,
         offset: u64,
         bytes: usize,
-    ) -> Result<Page, Code> {
+    ) -> Result<(Vec<Pick>, u64), Code> {
         let store = self.state().store();
         let run = self.offsets.positions(category, nth, offset).map_err(not_built)?;
         let (offsets, positions): (Vec<_>, Vec<_>) = run.events.into_iter().unzip();
         let kept = first_kept_in(&**self.state(), category);
         let mut gap = 0..0;
-        let mut events = Vec::new();
+        let mut picks = Vec::new();
         let mut passed = 0;
         let mut read = 0;
         let mut pinned = 0;
@@ -285,13 +249,26 @@ impl Kafka {
                 gap = slice.source.position..slice.source.end_position();
                 continue;
             }
+            let source = slice.source.clone();
+            let within = source.position..source.end_position();
+            let inside =
+                positions[passed..].iter().take_while(|position| within.contains(position));
+            let places = inside.map(|position| (position - within.start) as usize);
+            let pick =
+                Pick { events: offsets[passed..].iter().copied().zip(places).collect(), source };
             pinned += slice.bundle().encoded().len();
-            for one in slice.pick(&positions[passed..]) {
-                read += one.event.encoded.len();
-                events.push((offsets[passed], one));
-                passed += 1;
-            }
+            read += pick.bytes();
+            passed += pick.events.len();
+            picks.push(pick);
         }
-        Ok(Page { events, end: offsets.get(passed).copied().unwrap_or(run.end) })
+        Ok((picks, offsets.get(passed).copied().unwrap_or(run.end)))
+    }
+}
+
+impl Pick {
+    /// Returns the bytes of the events, if they are like the others in their bundle.
+    pub(super) fn bytes(&self) -> usize {
+        let bundle = self.source.bundle();
+        bundle.encoded().len() * self.events.len() / bundle.header().events.max(1) as usize
     }
 }

@@ -1,183 +1,131 @@
-//! Producing: one batch is one append to the stream of its partition.
+//! Producing: a batch, or each of its parts, is one append to the stream of its partition.
 //!
-//! An idempotent producer is one of our producers for each partition, so the region recognises its retries. The sequence of an
-//! append is the number that follows the batch. So the first number of a batch names the batch before it, which must be there.
+//! A request is read while it arrives, and is written in *waves* of batches. So its size does not decide its memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::{self, Held};
-use anabranch_base::env::blocking;
+use anabranch_base::admission::Outcome;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::id::ProducerId;
 use anabranch_core::kafka::Code;
-use anabranch_core::kafka::kind::log_partitions;
-use anabranch_core::kafka::transaction::Sequences;
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Event, Limits, Refusal, Request};
+use anabranch_core::{Event, Refusal, Request};
 use anabranch_engine::gateway::{AppendError, Call, outcome_of};
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::batch::Batch;
+use super::batch::{Batch, FRAME_BYTES, too_large};
+use super::checked::Checked;
 use super::connection::Session;
 use super::once::{Retry, Writer, Written, birth_of};
-use super::record::events_with_subjects;
+use super::record::{events_with_subjects, produced_ms, timed};
+use super::sequences::Numbered;
 use super::topics::Partition;
-use super::wire::{self, Broken, Fault, In, Out, Read};
+use super::wire::{Broken, Fault, In, Out, Read};
 
-/// Largest number of producers and partitions that a connection remembers.
-const OUTCOMES_MAX: usize = 1024;
-/// Memory for the events of one request, beyond which its further batches must be sent again.
-const PLAIN_BYTES: usize = 24 * 1024 * 1024;
-/// Memory that an event takes besides its texts and its payload.
-const EVENT_BYTES: usize = 512;
+/// Memory of a wave: while its caller is short of memory, and otherwise.
+const SMALL_WAVE_BYTES: usize = 1024 * 1024;
+const WAVE_BYTES: usize = 16 * 1024 * 1024;
+/// Largest number of batches in a wave.
+const WAVE_BATCHES: usize = 256;
+/// Bytes between two batches of a request, at most.
+const BETWEEN_BYTES: usize = 64 * 1024;
+/// Bytes of the names of a request's topics, which the answer repeats.
+const NAMES_BYTES: usize = 1024 * 1024;
 /// Times that an append may take, whatever the client asks for.
 const WITHIN_MS: std::ops::RangeInclusive<i32> = 1_000..=30_000;
 
-/// Outcome of the last batch that counts, for each producer and partition of a connection. The log may not show it here.
-#[derive(Default)]
-pub(super) struct Outcomes(BTreeMap<ProducerId, Outcome>);
-
-#[derive(Debug, Clone, Copy)]
-struct Outcome {
-    epoch: u32,
-    sequences: Sequences,
-    is_written: bool,
-    /// Time before which the batch was not written, if one is known. That holds for the next batch too.
-    since: Option<Instant>,
+/// Acknowledgement of a batch. -1 stands for a time or a first offset that is not told.
+#[derive(Clone, Copy)]
+pub(super) struct Ack {
+    offset: i64,
+    append_time: i64,
+    /// First offset of the partition.
+    first: i64,
 }
 
-/// Batch of an idempotent producer.
-#[derive(Debug, Clone, Copy)]
-struct Numbered {
-    id: ProducerId,
-    epoch: u32,
-    sequences: Sequences,
-}
-
-impl Numbered {
-    /// Returns the retry key of the batch that ends before a sequence. No key may have the sequence 0.
-    fn tag(self, next: i32) -> ProducerTag {
-        ProducerTag {
-            id: self.id,
-            epoch: self.epoch,
-            sequence: if next == 0 { 1 << 31 } else { next as u64 },
-        }
-    }
-}
-
-impl Outcomes {
-    fn of(&self, batch: Numbered) -> Option<&Outcome> {
-        self.0.get(&batch.id).filter(|last| last.epoch == batch.epoch)
-    }
-
-    fn has_earlier_failure(&self, batch: Numbered) -> bool {
-        self.of(batch)
-            .is_some_and(|last| !last.is_written && last.sequences.is_before(batch.sequences.first))
-    }
-
-    /// Returns true if the batch before this one is written, or this one itself. `in_log` asks the region about a retry key.
-    fn is_next(&self, batch: Numbered, in_log: impl Fn(ProducerTag) -> Option<bool>) -> bool {
-        let Sequences { first, next } = batch.sequences;
-        first == 0
-            || self.of(batch).is_some_and(|last| last.is_written && last.sequences.next == first)
-            || in_log(batch.tag(first)).unwrap_or(!self.has_earlier_failure(batch))
-            || in_log(batch.tag(next)) == Some(true)
-    }
-
-    /// Returns a time before which a batch was not written.
-    fn since(&self, batch: Numbered) -> Option<Instant> {
-        self.of(batch).filter(|last| last.sequences.next == batch.sequences.first)?.since
-    }
-
-    fn note(&mut self, batch: Numbered, is_written: bool, since: Option<Instant>) {
-        if is_written || !self.has_earlier_failure(batch) {
-            if self.0.len() >= OUTCOMES_MAX && !self.0.contains_key(&batch.id) {
-                self.0.pop_first();
-            }
-            self.0.insert(
-                batch.id,
-                Outcome { epoch: batch.epoch, sequences: batch.sequences, is_written, since },
-            );
-        }
-    }
-}
-
-/// Batch that has passed its checks.
-pub(super) struct Checked {
-    pub(super) stream: String,
-    pub(super) batch: Batch,
-    pub(super) events: Vec<Event>,
+/// Batch of a request.
+struct Sent {
+    topic: String,
+    partition: i32,
+    numbered: Option<Numbered>,
+    checked: Result<Checked, Fault>,
 }
 
 pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let transaction = from.since(3, In::optional_text)?.flatten();
-    let acks = from.i16()?;
+    let transaction = transaction.as_deref();
+    let wants_answer = from.i16()? != 0;
     let within =
         Duration::from_millis(from.i32()?.clamp(*WITHIN_MS.start(), *WITHIN_MS.end()) as u64);
-    let mut sent = Vec::new();
-    let topics = wire::map(from.by_topic(In::bytes)?, |topic, partition, bytes| {
-        sent.push((
-            topic.to_owned(),
-            partition,
-            Batch::decode(bytes, &session.gateway().settings().limits),
-        ));
-    });
-    let numbered: Vec<_> = sent
-        .iter()
-        .map(|(topic, partition, batch)| session.numbered(topic, *partition, batch.as_ref().ok()?))
-        .collect();
-    let mut held = session.pass.account.count(0);
-    let mut batches = Vec::new();
-    for (topic, partition, batch) in sent {
-        batches
-            .push(session.check(&topic, partition, batch, transaction.is_some(), &mut held).await);
-    }
-    let first_of = |batch: &Result<Checked, Fault>| {
-        session.kafka.first_at_hand(&Partition::Log(batch.as_ref().ok()?.stream.clone()))
-    };
-    let firsts: Vec<_> = batches.iter().map(first_of).collect();
-    let offsets = match transaction {
-        Some(id) => session.stage(&id, batches).await,
-        None => {
-            // From here on, the gateway counts the events.
-            drop(held);
-            let shared = &*session;
-            let began = Instant::now();
-            let written =
-                join_all(batches.into_iter().zip(&numbered).map(|(batch, numbered)| async {
-                    shared.append(batch?, *numbered, within).await
-                }))
-                .await;
-            for (numbered, written) in numbered.into_iter().zip(&written) {
-                let since = written.as_ref().is_ok_and(|written| written.is_new).then_some(began);
-                if let Some(batch) = numbered {
-                    session.outcomes.note(batch, written.is_ok(), since);
-                }
-            }
-            written.into_iter().map(|written| Ok(written?.offset.cast_signed())).collect()
+    let limit = session.gateway().settings().limits.payload_bytes + FRAME_BYTES;
+    let mut topics = Vec::new();
+    let mut acks = Vec::new();
+    let mut wave = Vec::new();
+    let mut wave_bytes = 0;
+    let mut names_bytes = 0;
+    for _ in 0..from.elements()?.unwrap_or_default() {
+        from.fill(BETWEEN_BYTES).await;
+        let topic = from.text()?;
+        names_bytes += topic.len();
+        if names_bytes > NAMES_BYTES {
+            return Err(Broken::Malformed("the names of its topics have more than 1 MiB"));
         }
-    };
-    let worst = offsets.iter().filter_map(|offset| Some(offset.as_ref().err()?.2)).max();
-    if acks == 0 {
+        let mut partitions = Vec::new();
+        for _ in 0..from.elements()?.unwrap_or_default() {
+            let partition = from.i32()?;
+            let bytes = from.bytes_up_to(limit).await?;
+            from.fill(BETWEEN_BYTES).await;
+            from.tags()?;
+            // A batch that is refused may share its memory with the others.
+            let sent_bytes = bytes.as_ref().map_or(limit, |bytes| bytes.len());
+            let batch = bytes
+                .map_err(|bytes| too_large("bytes of a batch", limit, bytes))
+                .and_then(Batch::decode);
+            let numbered =
+                batch.as_ref().ok().and_then(|batch| session.numbered(&topic, partition, batch));
+            let checked = session.check(&topic, partition, batch, transaction.is_some()).await;
+            wave_bytes +=
+                checked.as_ref().map_or(0, |checked| checked.held.bytes()).max(sent_bytes);
+            wave.push(Sent { topic: topic.clone(), partition, numbered, checked });
+            partitions.push((partition, ()));
+            let room =
+                if session.pass.account.has_plenty() { WAVE_BYTES } else { SMALL_WAVE_BYTES };
+            if wave_bytes >= room || wave.len() >= WAVE_BATCHES {
+                acks.extend(
+                    session.write_wave(std::mem::take(&mut wave), transaction, within).await,
+                );
+                wave_bytes = 0;
+            }
+        }
+        from.tags()?;
+        topics.push((topic, partitions));
+    }
+    acks.extend(session.write_wave(wave, transaction, within).await);
+    let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.2)).max();
+    if !wants_answer {
         return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));
     }
-    let mut offsets = offsets.into_iter().zip(firsts);
+    let mut acks = acks.into_iter();
     out.by_topic(topics, |out, ()| {
-        let (offset, first) = offsets.next().expect("each batch has its outcome");
-        let fault = offset.as_ref().err();
-        out.code(fault.map(|fault| fault.0)).i64(*offset.as_ref().unwrap_or(&-1));
-        // No time of the broker, the first offset of the log if it is known, and no errors for single records.
-        out.since(2, |out| out.i64(-1)).since(5, |out| out.i64(first.map_or(-1, u64::cast_signed)));
-        out.since(8, |out| out.length(0).optional_text(fault.map(|fault| &*fault.1)))
+        write_ack(out, &acks.next().expect("each batch has its outcome"))
     });
     out.throttle(1);
     // The codes cannot tell a quota from an outage.
-    out.outcome = worst.unwrap_or(admission::Outcome::Ok);
+    out.outcome = worst.unwrap_or(Outcome::Ok);
     Ok(true)
+}
+
+fn write_ack<'a>(out: &'a mut Out, ack: &Result<Ack, Fault>) -> &'a mut Out {
+    let fault = ack.as_ref().err();
+    let Ack { offset, append_time, first } =
+        *ack.as_ref().unwrap_or(&Ack { offset: -1, append_time: -1, first: -1 });
+    out.code(fault.map(|fault| fault.0)).i64(offset);
+    out.since(2, |out| out.i64(append_time)).since(5, |out| out.i64(first));
+    // No errors for single records.
+    out.since(8, |out| out.length(0).optional_text(fault.map(|fault| &*fault.1)))
 }
 
 /// Returns the append of events that expects nothing.
@@ -204,106 +152,196 @@ impl Session {
         Some(Numbered { id, epoch: producer.epoch.cast_unsigned().into(), sequences })
     }
 
-    /// Returns the stream of a partition that the caller may write.
-    async fn stream_of(&self, topic: &str, partition: i32) -> Result<String, Fault> {
-        let category = match self.kafka.partition(&self.pass, &[Verb::Append], topic, partition)? {
-            Partition::Log(stream) => return Ok(stream),
-            Partition::Category(category, _) => category,
-        };
-        let kafka = Arc::clone(&self.kafka);
-        // The client may know of a log topic that this node has not heard of yet.
-        let is_category = move || {
-            matches!(kafka.offsets.partitions(&**kafka.state(), &category), Ok(Some(_)))
-                && kafka.state().region(|region| log_partitions(region, &category)).is_none()
-        };
-        Err(if blocking(is_category).await {
-            Fault::new(
-                Code::InvalidTopic,
-                format!("{topic} is a category topic, and only Anabranch's own API writes those"),
-            )
-        } else {
-            Code::UnknownTopicOrPartition.into()
-        })
+    /// Acknowledges a batch. Clients count on from its offset, so an unknown one is negative up to the last record.
+    pub(super) fn ack(&self, batch: &Checked, offset: Option<u64>) -> Ack {
+        let records: usize = batch.parts.iter().map(|part| part.count).sum();
+        let first = self.kafka.first_at_hand(&Partition::Log(batch.stream.clone()));
+        Ack {
+            offset: offset.map_or(-(records as i64), u64::cast_signed),
+            append_time: -1,
+            first: first.map_or(-1, u64::cast_signed),
+        }
     }
 
-    /// Reads the records of a batch, and adds their memory to `held`.
-    async fn check(
-        &self,
-        topic: &str,
-        partition: i32,
-        batch: Result<Batch, Fault>,
-        is_transactional: bool,
-        held: &mut Held,
-    ) -> Result<Checked, Fault> {
-        let stream = self.stream_of(topic, partition).await?;
-        let batch = batch?;
-        if batch.is_transactional != is_transactional {
-            return Err(Fault::new(
-                Code::InvalidRecord,
-                "the batch and the request disagree on whether there is a transaction",
-            ));
-        }
-        if held.bytes() > PLAIN_BYTES || self.pass.account.check().is_err() {
-            return Err(Fault::new(
-                Code::NotEnoughReplicas,
-                "too many records are on their way; send this batch again",
-            ));
-        }
-        let is_compressed = batch.is_compressed();
-        let limits = self.gateway().settings().limits.clone();
-        let read = move || {
-            Ok::<_, Fault>(Checked {
-                events: events_with_subjects(&stream, batch.records(&limits)?)?,
-                stream,
-                batch,
-            })
-        };
-        let checked = if is_compressed {
-            self.pass.account.append_work(move |_| read()).await
-        } else {
-            read()
-        };
-        // A batch that is refused has cost time too.
-        let bytes = checked.as_ref().map_or(Limits::DEFAULT.append_bytes, |checked| {
-            checked.events.iter().map(|event| EVENT_BYTES + event.encoded_len()).sum()
-        });
-        held.set(held.bytes() + bytes);
-        checked
-    }
-
-    /// Appends a batch, unless it is there.
-    async fn append(
-        &self,
-        Checked { events, batch, .. }: Checked,
-        numbered: Option<Numbered>,
+    async fn write_wave(
+        &mut self,
+        mut wave: Vec<Sent>,
+        transaction: Option<&str>,
         within: Duration,
+    ) -> Vec<Result<Ack, Fault>> {
+        if let Some(id) = transaction {
+            return self.stage(id, wave.into_iter().map(|sent| sent.checked).collect()).await;
+        }
+        // From here on, the gateway counts the events.
+        for whole in wave
+            .iter_mut()
+            .flat_map(|sent| &mut sent.checked)
+            .filter(|batch| batch.events.is_some())
+        {
+            whole.held.set(0);
+        }
+        let numbered: Vec<_> = wave.iter().map(|sent| sent.numbered).collect();
+        let written = join_all(wave.into_iter().map(|sent| self.write_batch(sent, within))).await;
+        for (numbered, written) in numbered.into_iter().zip(&written) {
+            if let Some(batch) = numbered {
+                let since = written.as_ref().ok().and_then(|(_, since)| *since);
+                self.outcomes.note(batch, written.is_ok(), since);
+            }
+        }
+        written.into_iter().map(|written| Ok(written?.0)).collect()
+    }
+
+    /// Appends the parts of a batch that are not there. Also returns a time before which the last one was not written.
+    async fn write_batch(
+        &self,
+        sent: Sent,
+        within: Duration,
+    ) -> Result<(Ack, Option<Instant>), Fault> {
+        let mut batch = sent.checked?;
+        let mut since = sent.numbered.and_then(|batch| self.outcomes.since(batch));
+        let mut offset = None;
+        let mut append_time = -1;
+        let mut records = 0;
+        for part in &batch.parts {
+            let began = Instant::now();
+            let attempt = Attempt {
+                stream: &batch.stream,
+                part,
+                numbered: sent.numbered,
+                since,
+                is_first: records == 0,
+                within,
+            };
+            let written = self.write_part(attempt, batch.events.take()).await.map_err(|fault| {
+                let partition =
+                    self.kafka.partition(&self.pass, &[Verb::Append], &sent.topic, sent.partition);
+                if fault.0 == Code::InvalidRecord
+                    && partition != Ok(Partition::Log(batch.stream.clone()))
+                {
+                    return Fault::new(Code::UnknownTopicOrPartition, "the topic is deleted");
+                }
+                after_records(fault, records)
+            })?;
+            since = written.is_new.then_some(began);
+            // Another producer may have written between two parts.
+            offset = if records == 0 {
+                Some(written.offset)
+            } else {
+                offset.filter(|first| first + records == written.offset)
+            };
+            if part.has_append_time {
+                append_time = written.stamp.unix_ms().cast_signed();
+            }
+            records += part.count as u64;
+        }
+        Ok((Ack { append_time, ..self.ack(&batch, offset) }, since))
+    }
+
+    /// Appends a part, unless it is there. Waits for a full queue, because some clients would send their whole request again.
+    async fn write_part(
+        &self,
+        attempt: Attempt<'_>,
+        mut events: Option<Vec<Event>>,
     ) -> Result<Written, Fault> {
+        let Attempt { stream, part, since, is_first, within, .. } = attempt;
         let writer = Writer {
             gateway: self.gateway(),
             searches: &self.kafka.searches,
             call: Call::new(Arc::clone(&self.pass), Some(within)),
             deadline: Instant::now() + within,
         };
-        let Some((numbered, (producer, sequences))) = numbered.zip(batch.producer) else {
-            return Ok(writer.append(submission(None, events).into()).await?);
+        loop {
+            let events = match events.take() {
+                Some(events) => events,
+                None => timed(part, events_with_subjects(stream, part.records()?)?),
+            };
+            let written =
+                if let Some((batch, (producer, sequences))) = attempt.numbered.zip(part.producer) {
+                    let numbered = Numbered { sequences, ..batch };
+                    let retry = Retry {
+                        tag: numbered.tag(sequences.next),
+                        previous: Some(numbered.tag(sequences.first)),
+                        floor: birth_of(
+                            producer.id,
+                            self.kafka.state().region(|region| region.newest_stamp()),
+                        ),
+                        since,
+                        made_ms: Some(produced_ms(&events[0])),
+                    };
+                    if is_first
+                        && let Some(written) =
+                            self.check_order(&writer, numbered, retry, &events).await?
+                    {
+                        return Ok(written);
+                    }
+                    writer.append_once(retry, events).await
+                } else {
+                    writer.append(submission(None, events).into()).await
+                };
+            match written {
+                Err(AppendError::Refused(Refusal::Overloaded { what, retry_after, .. }))
+                    if (what.starts_with("appends ") || !is_first)
+                        && Instant::now() + retry_after + within / 2 < writer.deadline =>
+                {
+                    let _held = self.pass.account.count(part.bytes());
+                    sleep(retry_after).await;
+                }
+                written => return Ok(written?),
+            }
+        }
+    }
+
+    /// Refuses a batch that would leave a gap in the sequences. Returns its place if it turns out to be written.
+    async fn check_order(
+        &self,
+        writer: &Writer<'_>,
+        batch: Numbered,
+        retry: Retry,
+        events: &[Event],
+    ) -> Result<Option<Written>, Fault> {
+        let is_next = || {
+            self.outcomes
+                .is_next(batch, |tag| self.kafka.state().region(|region| region.has_written(tag)))
         };
-        let state = self.kafka.state();
-        let retry = Retry {
-            tag: numbered.tag(sequences.next),
-            previous: Some(numbered.tag(sequences.first)),
-            floor: birth_of(producer.id, state.region(|region| region.newest_stamp())),
-            since: self.outcomes.since(numbered),
-            made_ms: Some(batch.first_time.try_into().unwrap_or(0)),
-        };
-        if self.outcomes.is_next(numbered, |tag| state.region(|region| region.has_written(tag))) {
-            return Ok(writer.append_once(retry, events).await?);
+        if is_next() {
+            return Ok(None);
+        }
+        // After a gap, producers send the batch again in a new epoch. So this node must not be behind the home.
+        let is_sure = !self.outcomes.awaits_retry(batch)
+            && self.kafka.await_written(&Partition::Log(events[0].stream.clone())).await;
+        if is_next() {
+            return Ok(None);
         }
         // The region may remember only later batches of the producer.
-        writer.find(retry, &submission(None, events).into()).await?.map_err(|_| {
-            let why = "the batch before this one is not written yet";
-            Fault(Code::NotEnoughReplicas, why.to_owned(), admission::Outcome::Refused)
-        })
+        let found = writer.find(retry, &submission(None, events.to_vec()).into()).await?;
+        let code = if is_sure { Code::OutOfOrderSequenceNumber } else { Code::NotEnoughReplicas };
+        let why = "the batch before this one is not written";
+        found.map(Some).map_err(|_| Fault(code, why.to_owned(), Outcome::Refused))
     }
+}
+
+/// Append of one part of a batch.
+#[derive(Clone, Copy)]
+struct Attempt<'a> {
+    stream: &'a str,
+    part: &'a Batch,
+    /// The whole batch, if its producer is idempotent.
+    numbered: Option<Numbered>,
+    /// Time before which the part was not written, if one is known.
+    since: Option<Instant>,
+    is_first: bool,
+    within: Duration,
+}
+
+/// Returns the fault for a batch whose first records are written.
+fn after_records(Fault(code, why, outcome): Fault, records: u64) -> Fault {
+    if records == 0 {
+        return Fault(code, why, outcome);
+    }
+    // These codes would say that nothing is written.
+    let is_passing = matches!(code, Code::NotEnoughReplicas | Code::NotLeaderOrFollower);
+    let code = if is_passing { Code::RequestTimedOut } else { code };
+    Fault(code, format!("the first {records} records are written; then: {why}"), outcome)
 }
 
 impl From<AppendError> for Fault {
@@ -329,45 +367,5 @@ impl From<AppendError> for Fault {
             AppendError::RegionsShort { .. } | AppendError::Unknown { .. } => Code::RequestTimedOut,
         };
         Self(code, error.to_string(), outcome_of(&error.into()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn batch(first: i32) -> Numbered {
-        Numbered { id: ProducerId([1; 16]), epoch: 0, sequences: Sequences::of(first, 10) }
-    }
-
-    #[test]
-    fn no_batch_overtakes_one_that_failed_even_if_the_log_has_forgotten_the_producer() {
-        let mut outcomes = Outcomes::default();
-        assert!(
-            outcomes.is_next(batch(50), |_| None) && !outcomes.is_next(batch(50), |_| Some(false))
-        );
-        outcomes.note(batch(50), false, None);
-        outcomes.note(batch(60), false, None);
-        assert!(!outcomes.is_next(batch(60), |_| None) && !outcomes.is_next(batch(70), |_| None));
-        assert!(
-            outcomes.is_next(batch(60), |_| Some(true)),
-            "the retry has gone through another node"
-        );
-        assert!(
-            outcomes.is_next(Numbered { epoch: 1, ..batch(60) }, |_| None)
-                && outcomes.is_next(batch(50), |_| None)
-        );
-        outcomes.note(batch(50), true, None);
-        assert!(
-            outcomes.is_next(batch(60), |_| Some(false))
-                && !outcomes.is_next(batch(70), |_| Some(false))
-        );
-    }
-
-    #[test]
-    fn a_retry_goes_through_although_the_batch_before_it_is_forgotten() {
-        let only_50_to_60 = |tag: ProducerTag| Some(tag.sequence == 60);
-        assert!(Outcomes::default().is_next(batch(50), only_50_to_60));
-        assert!(!Outcomes::default().is_next(batch(70), only_50_to_60));
     }
 }

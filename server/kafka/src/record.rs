@@ -3,35 +3,44 @@
 //! The value is the payload, so readers of our own API can use a log topic. The rest of a record is metadata. These names are a
 //! stored format.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY, parse_time};
+use anabranch_core::kafka::{BINARY_KEY, KEY, NO_VALUE, RECORD};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
-use anabranch_core::{Event, EventId};
+use anabranch_core::{Bundle, Dot, Event, EventId, EventRef};
 use anabranch_engine::gateway::read::Plain;
 use anabranch_log::store::PlacedEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::batch::{self, Record, at_most};
+use super::batch::{self, Batch, Record, Shown};
 use super::wire::Fault;
 
-/// Type of the events that Kafka's producers write.
-const KIND: &str = "KafkaRecord";
-const KEY: &str = "key";
-/// A key that is not text.
-const BINARY_KEY: &str = "key-base64";
 const HEADERS: &str = "headers-base64";
-const NO_VALUE: &str = "null";
-/// Bytes of the key and the headers together. In base64, they fit into the metadata.
-const KEY_AND_HEADERS_BYTES: usize = 12_000;
+/// Mark of a record whose timestamp is that of its append.
+const APPEND_TIME: &str = "append-time";
 /// Headers as they are sent, if there are none.
-const NO_HEADERS: Bytes = Bytes::from_static(&[0]);
+const NO_HEADERS: &[u8] = &[0];
 
 /// Returns the events for records of a partition.
-pub(super) fn events_of(stream: &str, records: Vec<Record>) -> Result<Vec<Event>, Fault> {
+pub(super) fn events_of(stream: &str, records: Vec<Record>) -> Vec<Event> {
     records.into_iter().map(|record| event_of(stream, record)).collect()
+}
+
+/// Marks the events of a batch that gets the time of its append. They keep the producer's time, which tells retries apart.
+pub(super) fn timed(batch: &Batch, mut events: Vec<Event>) -> Vec<Event> {
+    for event in events.iter_mut().filter(|_| batch.has_append_time) {
+        event.metadata.insert(APPEND_TIME.to_owned(), String::new());
+    }
+    events
+}
+
+/// Returns the timestamp that the producer has given to a record, or 0.
+pub(super) fn produced_ms(event: &Event) -> u64 {
+    event.metadata.get(TIME_KEY).and_then(|time| parse_time(time)).unwrap_or(0)
 }
 
 /// Does the same as [`events_of`], and gives each event the subject that a header names. Its value is then encrypted.
@@ -41,7 +50,7 @@ pub(super) fn events_with_subjects(
 ) -> Result<Vec<Event>, Fault> {
     let with_subject = |record: Record| {
         let subject = batch::header(record.headers.clone(), SUBJECT)?;
-        let mut event = event_of(stream, record)?;
+        let mut event = event_of(stream, record);
         if let Some(subject) = subject {
             event
                 .metadata
@@ -52,15 +61,7 @@ pub(super) fn events_with_subjects(
     records.into_iter().map(with_subject).collect()
 }
 
-fn event_of(
-    stream: &str,
-    Record { timestamp, key, value, headers }: Record,
-) -> Result<Event, Fault> {
-    at_most(
-        "bytes of a record's key and headers",
-        KEY_AND_HEADERS_BYTES,
-        key.as_ref().map_or(0, Bytes::len) + headers.len() - 1,
-    )?;
+fn event_of(stream: &str, Record { timestamp, key, value, headers }: Record) -> Event {
     let key = key.map(|key| match std::str::from_utf8(&key) {
         Ok(text) => (KEY, text.to_owned()),
         Err(_) => (BINARY_KEY, STANDARD.encode(&key)),
@@ -73,69 +74,89 @@ fn event_of(
     ];
     let mut metadata = BTreeMap::new();
     metadata.extend(pairs.into_iter().flatten().map(|(name, text)| (name.to_owned(), text)));
-    Ok(Event {
+    Event {
         stream: stream.to_owned(),
         id: None,
-        kind: KIND.to_owned(),
+        kind: RECORD.to_owned(),
         metadata,
         payload: value.unwrap_or_default(),
-    })
+    }
 }
 
 /// Returns the record for an event. The value of a forgotten subject is null.
-pub(super) fn record_of(one: &PlacedEvent, plain: Plain) -> Record {
-    let is_forgotten = plain == Plain::Forgotten;
+#[inline]
+pub(super) fn record_of<'a>(bundle: &Bundle, event: &EventRef<'a>, plain: &'a Plain) -> Shown<'a> {
     let value = match plain {
-        // A slice would keep its whole bundle in memory.
-        Plain::AsStored => Some(Bytes::copy_from_slice(&one.event.payload)),
-        Plain::Decrypted(payload) => Some(payload),
+        Plain::AsStored => Some(event.payload),
+        Plain::Decrypted(payload) => Some(&**payload),
         Plain::Forgotten => None,
     };
-    if *one.event.kind == *KIND
-        && let Some(record) = as_produced(one, value.clone())
-    {
+    let appended = bundle.stamp().unix_ms().cast_signed();
+    if let Some(record) = as_produced(event, value, appended) {
         return record;
     }
-    let id = one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())).to_string();
-    let metadata = one.event.metadata();
-    let metadata = metadata.iter().map(|(name, text)| {
-        (if is_forgotten && **name == *SUBJECT { FORGOTTEN } else { name }, &**text)
+    let of_dot = || EventId::of_dot(&Dot { origin: bundle.origin().clone(), seq: event.seq });
+    let id = event.id.unwrap_or_else(of_dot).to_string();
+    let metadata = event.metadata().map(|(name, text)| {
+        (if value.is_none() && name == SUBJECT { FORGOTTEN } else { name }, text)
     });
-    let pairs: Vec<_> =
-        [("type", &*one.event.kind), ("id", &*id)].into_iter().chain(metadata).collect();
-    let key = Some(Bytes::copy_from_slice(one.event.stream.as_bytes()));
-    Record {
-        timestamp: one.stamp().unix_ms().cast_signed(),
-        key,
+    let mut pairs = vec![("type", event.kind), ("id", &*id)];
+    metadata.for_each(|pair| pairs.push(pair));
+    Shown {
+        timestamp: appended,
+        is_append_time: false,
+        key: Some(event.stream.as_bytes().into()),
         value,
-        headers: batch::headers(&pairs),
+        headers: batch::headers(&pairs).into(),
     }
 }
 
 /// Returns the timestamp of the record for an event.
 pub(super) fn timestamp_of(one: &PlacedEvent) -> i64 {
-    let produced = (*one.event.kind == *KIND).then(|| as_produced(one, None)).flatten();
-    produced.map_or(one.stamp().unix_ms().cast_signed(), |record| record.timestamp)
+    let appended = one.stamp().unix_ms().cast_signed();
+    let event = EventRef::read(&one.event.encoded, one.seq()).ok();
+    event
+        .and_then(|event| as_produced(&event, None, appended))
+        .map_or(appended, |record| record.timestamp)
 }
 
-/// Returns `None` if a client of our own API has used the type, with other metadata.
-fn as_produced(one: &PlacedEvent, value: Option<Bytes>) -> Option<Record> {
-    let mut record = Record { timestamp: -1, key: None, value, headers: NO_HEADERS };
-    for (name, text) in one.event.metadata() {
-        match &*name {
-            KEY => record.key = Some(Bytes::copy_from_slice(text.as_bytes())),
-            BINARY_KEY => record.key = Some(STANDARD.decode(&*text).ok()?.into()),
-            TIME_KEY => record.timestamp = parse_time(&text)?.cast_signed(),
+/// Returns `None` for an event of our own API: it has another type, or other metadata.
+#[inline]
+fn as_produced<'a>(
+    event: &EventRef<'a>,
+    value: Option<&'a [u8]>,
+    appended: i64,
+) -> Option<Shown<'a>> {
+    if event.kind != RECORD {
+        return None;
+    }
+    let mut record = Shown {
+        timestamp: -1,
+        is_append_time: false,
+        key: None,
+        value,
+        headers: Cow::Borrowed(NO_HEADERS),
+    };
+    for (name, text) in event.metadata() {
+        match name {
+            KEY => record.key = Some(text.as_bytes().into()),
+            BINARY_KEY => record.key = Some(STANDARD.decode(text).ok()?.into()),
+            TIME_KEY => record.timestamp = parse_time(text)?.cast_signed(),
             HEADERS => {
-                record.headers = STANDARD.decode(&*text).ok()?.into();
-                batch::check_headers(record.headers.clone()).ok()?;
+                let headers = Bytes::from(STANDARD.decode(text).ok()?);
+                batch::check_headers(headers.clone()).ok()?;
+                record.headers = Cow::Owned(headers.into());
             }
             NO_VALUE => record.value = None,
+            APPEND_TIME => record.is_append_time = true,
             // An import adds these.
             ORIGIN_KEY | REGION_KEY | "traceparent" => {}
-            SUBJECT if one.event.metadata().iter().any(|(name, _)| **name == *HEADERS) => {}
+            SUBJECT if event.metadata().any(|(name, _)| name == HEADERS) => {}
             _ => return None,
         }
+    }
+    if record.is_append_time {
+        record.timestamp = appended;
     }
     Some(record)
 }

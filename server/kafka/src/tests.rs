@@ -1,12 +1,12 @@
 use std::io::Write;
 
-use anabranch_core::Limits;
 use anabranch_core::kafka::Code;
+use anabranch_core::{Event, Limits};
 use anabranch_engine::gateway::read::Plain;
-use anabranch_views::read::testing::Site;
+use anabranch_views::read::testing::{Site, event};
 use bytes::Bytes;
 
-use super::batch::{self, Batch, Record};
+use super::batch::{self, Batch, Batches, Record, Shown};
 use super::record::{events_of, record_of};
 use super::wire::In;
 
@@ -14,7 +14,7 @@ const HEAD: usize = 61;
 
 fn records() -> Vec<Record> {
     let some = |bytes: &'static [u8]| Some(Bytes::from_static(bytes));
-    let none = batch::headers(&[]);
+    let none = Bytes::from(batch::headers(&[]));
     // One name twice, the second time without a value.
     let twice = Bytes::from_static(b"\x04\x02h\x02v\x02h\x01");
     vec![
@@ -30,19 +30,48 @@ fn records() -> Vec<Record> {
     ]
 }
 
+fn encode(records: &[Record]) -> Vec<u8> {
+    let mut batches = Batches::default();
+    for (offset, Record { timestamp, key, value, headers }) in (0..).zip(records) {
+        let shown = Shown {
+            timestamp: *timestamp,
+            is_append_time: false,
+            key: key.as_deref().map(Into::into),
+            value: value.as_deref(),
+            headers: headers[..].into(),
+        };
+        assert!(batches.try_push(offset, 1, &shown, usize::MAX));
+    }
+    batches.finish(records.len() as u64)
+}
+
 fn plain_batch() -> Vec<u8> {
-    batch::encode(0, 4, 1, &(0..).zip(records()).collect::<Vec<_>>())
+    encode(&records())
 }
 
 /// Reads a batch after giving it the right length and checksum.
 fn decode(mut bytes: Vec<u8>) -> Result<Vec<Record>, Code> {
-    let length = bytes.len() as u32 - 12;
-    bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    let crc = crc32c::crc32c(&bytes[21..]);
-    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-    Batch::decode(bytes.into(), &Limits::DEFAULT)
-        .and_then(|batch| batch.records(&Limits::DEFAULT))
-        .map_err(|fault| fault.0)
+    batch::seal(&mut bytes);
+    Batch::decode(bytes.into()).and_then(|batch| batch.records()).map_err(|fault| fault.0)
+}
+
+/// Returns what a consumer gets of these events.
+fn fetched(events: Vec<Event>) -> Vec<Record> {
+    let site = Site::new("eu", &["eu"], 1024);
+    site.append(1_000, vec![vec![event("other", "E", 1); 2], events]);
+    let slice = site.state.store().likely_slices("t-0", 0).unwrap().remove(0);
+    let outline = slice.bundle().outline().unwrap();
+    let mut batches = Batches::default();
+    for (offset, nth) in (0..).zip(slice.range.clone()) {
+        let event = outline.event(nth, None).unwrap();
+        assert!(batches.try_push(
+            offset,
+            1,
+            &record_of(slice.bundle(), &event, &Plain::AsStored),
+            usize::MAX
+        ));
+    }
+    decode(batches.finish(slice.len() as u64)).unwrap()
 }
 
 /// Returns batches with this body, one for each way to compress it.
@@ -77,7 +106,7 @@ fn compressed(body: &[u8]) -> [Vec<u8>; 5] {
 
 #[test]
 fn records_come_back_from_the_log_byte_for_byte() {
-    let events = events_of("t-0", decode(plain_batch()).unwrap()).unwrap();
+    let events = events_of("t-0", decode(plain_batch()).unwrap());
     // This is the stored format.
     let stored: Vec<_> =
         events.iter().map(|event| format!("{} {:?}", event.kind, event.metadata)).collect();
@@ -89,32 +118,37 @@ fn records_come_back_from_the_log_byte_for_byte() {
 
     let mut forged = events[1].clone();
     forged.metadata.insert("headers-base64".to_owned(), "BA==".to_owned());
-    let site = Site::new("eu", &["eu"], 1024);
-    site.append(1_000, vec![events, vec![forged]]);
-    let read = site
-        .state
-        .store()
-        .read_stream("t-0", 0, anabranch_log::index::Direction::Forward, 5, usize::MAX)
-        .unwrap();
-    let read: Vec<_> = read.iter().map(|one| record_of(one, Plain::AsStored)).collect();
+    let read = fetched([events, vec![forged]].concat());
     assert_eq!(read[..4], records());
     assert!(batch::check_headers(read[4].headers.clone()).is_ok(), "no event may break a consumer");
 }
 
 #[test]
 fn an_imported_record_is_the_one_that_was_produced() {
-    let mut events = events_of("t-0", records()).unwrap();
+    let mut events = events_of("t-0", records());
     for event in &mut events {
         event.metadata.extend(["$region", "$origin"].map(|key| (key.to_owned(), "eu".to_owned())));
     }
-    let site = Site::new("eu", &["eu"], 1024);
-    site.append(1_000, vec![events]);
-    let mut read = Vec::new();
-    anabranch_views::read::visit(site.state.store(), "t-0", 0..4, |one| {
-        read.push(record_of(one, Plain::AsStored))
-    })
-    .unwrap();
-    assert_eq!(read, records());
+    assert_eq!(fetched(events), records());
+}
+
+#[test]
+fn the_parts_of_a_batch_have_its_records_and_sequences() {
+    let large = Record { value: Some(vec![7; 600_000].into()), ..records().remove(0) };
+    let all: Vec<_> =
+        records().into_iter().cycle().take(5_000).chain([large.clone(), large]).collect();
+    let mut bytes = encode(&all);
+    // The producer 0, whose sequences wrap around in the first part.
+    bytes[43..53].fill(0);
+    bytes[53..57].copy_from_slice(&i32::MAX.to_be_bytes());
+    batch::seal(&mut bytes);
+    let parts = Batch::decode(bytes.into()).unwrap().parts().unwrap();
+    let staged: Vec<_> = parts.iter().map(|part| Batch::decode(part.to_stage()).unwrap()).collect();
+    let sequences =
+        staged.iter().map(|part| part.producer.unwrap().1).map(|of| (of.first, of.next));
+    // These are retry keys, so they may not change.
+    assert_eq!(Vec::from_iter(sequences), [(i32::MAX, 4_095), (4_095, 5_000), (5_000, 5_001)]);
+    assert!(staged.iter().flat_map(|part| part.records().unwrap()).eq(all));
 }
 
 #[test]
@@ -131,17 +165,14 @@ fn every_compression_is_read_and_none_beyond_the_limit() {
 fn an_altered_batch_is_refused_or_read_but_never_panics() {
     let mut flipped = plain_batch();
     flipped[HEAD] ^= 1;
-    assert_eq!(
-        Batch::decode(flipped.into(), &Limits::DEFAULT).unwrap_err().0,
-        Code::CorruptMessage
-    );
+    assert_eq!(Batch::decode(flipped.into()).unwrap_err().0, Code::CorruptMessage);
     for batch in compressed(&plain_batch()[HEAD..]).into_iter().chain([plain_batch()]) {
         for at in 21..batch.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut altered = batch.clone();
                 altered[at] = byte;
                 if let Ok(records) = decode(altered) {
-                    events_of("t-0", records).unwrap();
+                    events_of("t-0", records);
                 }
             }
         }

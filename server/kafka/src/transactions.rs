@@ -3,16 +3,18 @@
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::kafka::transaction::{Answer, Producer, Request};
 use anabranch_core::kafka::{Code, is_id};
-use anabranch_core::{Event, Refusal};
-use anabranch_engine::gateway::AppendError;
-use anabranch_engine::gateway::validate::check;
 use bytes::Bytes;
 
+use super::batch::Batch;
+use super::checked::Checked;
 use super::connection::Session;
 use super::coordinator::ask_transaction;
 use super::once::new_producer;
-use super::produce::{Checked, submission};
-use super::wire::{self, Fault, In, Out, Read};
+use super::produce::Ack;
+use super::wire::{Fault, In, Out, Read};
+
+/// Bytes of the batches that are staged at once. They share an append with the state of their transaction.
+const STAGE_BYTES: usize = 2 * 1024 * 1024;
 
 pub(super) fn read_producer(from: &mut In) -> Read<Producer> {
     Ok(Producer { id: from.i64()?, epoch: from.i16()? })
@@ -56,65 +58,87 @@ impl Session {
     pub(super) async fn stage(
         &self,
         id: &str,
-        batches: Vec<Result<Checked, Fault>>,
-    ) -> Vec<Result<i64, Fault>> {
-        let mut outcomes = Vec::new();
+        mut batches: Vec<Result<Checked, Fault>>,
+    ) -> Vec<Result<Ack, Fault>> {
         let mut sender = None;
-        let mut heads = Vec::new();
-        let mut bodies = Vec::new();
-        for batch in batches {
-            let checked = async {
-                let Checked { stream, batch, events } = batch?;
-                if events.iter().any(|event| event.subject().is_some()) {
-                    let why = "a record of a transaction may not have the header $subject: its staged copy could not be forgotten";
-                    return Err(Fault::new(Code::InvalidRecord, why));
-                }
-                self.check_as_commit(events).await.map_err(AppendError::from)?;
-                let (producer, sequences) = batch.producer.ok_or_else(|| {
-                    Fault::new(
+        let mut parts = Vec::new();
+        for batch in &mut batches {
+            let Ok(checked) = batch else { continue };
+            match checked.parts[0].producer {
+                None => {
+                    *batch = Err(Fault::new(
                         Code::InvalidRecord,
                         "a batch of a transaction must name its producer",
-                    )
-                })?;
-                if *sender.get_or_insert(producer) != producer {
-                    return Err(Code::InvalidProducerEpoch.into());
+                    ))
                 }
-                heads.push((stream, sequences));
-                bodies.push(batch.bytes);
-                Ok(-1)
-            };
-            outcomes.push(checked.await);
+                Some((producer, _)) if *sender.get_or_insert(producer) != producer => {
+                    *batch = Err(Code::InvalidProducerEpoch.into())
+                }
+                Some(_) => {
+                    checked.held.set(checked.parts.iter().map(Batch::bytes).sum());
+                    parts.extend(
+                        checked.parts.iter().map(|part| (checked.stream.clone(), part.clone())),
+                    );
+                }
+            }
         }
-        let Some(sender) = sender else { return outcomes };
-        let staged = self.ask_transaction(id, Request::Stage(sender, heads), bodies).await;
-        for (nth, outcome) in outcomes.iter_mut().filter(|outcome| outcome.is_ok()).enumerate() {
-            let code = match &staged {
-                Ok(Answer::Staged(each)) => {
-                    each.get(nth).map_or(Some(Code::InvalidTxnState), |one| one.err())
+        let mut placed = Vec::new();
+        while let Some(sender) = sender.filter(|_| placed.len() < parts.len()) {
+            let mut bytes = 0;
+            let rest = &parts[placed.len()..];
+            let some = rest
+                .iter()
+                .take_while(|(_, part)| {
+                    bytes += part.bytes();
+                    bytes <= STAGE_BYTES
+                })
+                .count();
+            match self.stage_parts(id, sender, &rest[..some]).await {
+                Ok(each) if each.len() == some => placed.extend(each),
+                failed => {
+                    placed.resize(parts.len(), Err(failed.err().unwrap_or(Code::InvalidTxnState)))
                 }
-                Ok(_) => Some(Code::InvalidTxnState),
-                // Producers do not expect these codes from a partition.
-                Err(Code::CoordinatorNotAvailable | Code::ConcurrentTransactions) => {
-                    Some(Code::RequestTimedOut)
-                }
-                Err(code) => Some(*code),
-            };
-            *outcome = code.map_or(Ok(-1), |code| Err(code.into()));
+            }
         }
-        outcomes
+        let mut placed = placed.into_iter();
+        let ack = |batch: Result<Checked, Fault>| {
+            let batch = batch?;
+            let offset = placed
+                .by_ref()
+                .take(batch.parts.len())
+                .reduce(|first, later| first.and(later).and(first));
+            Ok(self.ack(&batch, offset.expect("each part has its outcome")?))
+        };
+        batches.into_iter().map(ack).collect()
     }
 
-    /// Refuses now what could not be appended at the commit, because a commit cannot be taken back.
-    async fn check_as_commit(&self, events: Vec<Event>) -> Result<(), Refusal> {
-        let gateway = self.gateway();
-        let stream = &events[0].stream;
-        if self.kafka.state().region(|region| region.retention().deleted().is_tombstoned(stream)) {
-            return Err(Refusal::Tombstoned { stream: stream.clone() });
+    /// Returns the offset of each part, if the coordinator tells it.
+    async fn stage_parts(
+        &self,
+        id: &str,
+        sender: Producer,
+        parts: &[(String, Batch)],
+    ) -> Result<Vec<Result<Option<u64>, Code>>, Code> {
+        let heads = parts
+            .iter()
+            .filter_map(|(stream, part)| Some((stream.clone(), part.producer?.1)))
+            .collect();
+        let bodies = parts.iter().map(|(_, part)| part.to_stage()).collect();
+        let request = if self.places_batches() {
+            Request::Place(sender, heads)
+        } else {
+            Request::Stage(sender, heads)
+        };
+        match self.ask_transaction(id, request, bodies).await {
+            Ok(Answer::Placed(each)) => Ok(each),
+            Ok(Answer::Staged(each)) => Ok(each.into_iter().map(|one| one.map(|_| None)).collect()),
+            Ok(_) => Err(Code::InvalidTxnState),
+            // Producers do not expect these codes from a partition.
+            Err(Code::CoordinatorNotAvailable | Code::ConcurrentTransactions) => {
+                Err(Code::RequestTimedOut)
+            }
+            Err(code) => Err(code),
         }
-        gateway.check_payloads(gateway.shard_of_access(), &self.pass.account, &events).await?;
-        self.pass.check_streams(gateway.shards(), gateway.shard_of_access(), &events).await?;
-        check(&submission(None, events).into(), &gateway.settings().limits)?;
-        Ok(())
     }
 }
 
@@ -161,10 +185,24 @@ pub(super) async fn add_partitions(
 ) -> Read<bool> {
     let id = from.text()?;
     let producer = read_producer(&mut from)?;
-    let topics = from.by_topic(|_| Ok(()))?;
-    let checked = wire::map(topics, |topic, partition, ()| {
-        session.kafka.partition(&session.pass, &[Verb::Append], topic, partition)
-    });
+    let mut checked = Vec::new();
+    for (topic, partitions) in from.structs(|from| Ok((from.text()?, from.list(In::i32)?)))? {
+        // Producers ask again after this code.
+        let created = session.create_announced(&topic).await.map_err(|fault| match fault.0 {
+            Code::RequestTimedOut | Code::NotEnoughReplicas => Code::UnknownTopicOrPartition,
+            code => code,
+        });
+        let check = |partition| {
+            (
+                partition,
+                created.and_then(|()| {
+                    session.kafka.partition(&session.pass, &[Verb::Append], &topic, partition)
+                }),
+            )
+        };
+        let partitions = partitions.into_iter().map(check).collect();
+        checked.push((topic, partitions));
+    }
     // The coordinator learns of a partition with its first batch.
     let added = session.ask_transaction(&id, Request::Add(producer, None), Vec::new()).await.err();
     out.throttle(0).by_topic(checked, |out, checked| out.code(checked.err().or(added)));

@@ -9,6 +9,7 @@ use anabranch_base::admission::Outcome;
 use anabranch_core::codec::Put;
 use anabranch_core::kafka::Code;
 use bytes::{Buf, Bytes};
+use tokio::sync::mpsc;
 
 use super::counted::of_code;
 
@@ -65,11 +66,45 @@ pub(super) struct In {
     pub(super) is_flexible: bool,
     bytes: Bytes,
     elements: usize,
+    /// Further pieces of a request that is too large to be held whole.
+    pub(super) pieces: Option<mpsc::Receiver<Bytes>>,
 }
 
 impl In {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Self { version: 0, is_flexible: false, bytes, elements: 0 }
+        Self { version: 0, is_flexible: false, bytes, elements: 0, pieces: None }
+    }
+
+    /// Waits until this many bytes can be read, or the request has no more.
+    pub(super) async fn fill(&mut self, wanted: usize) {
+        let Some(pieces) = self.pieces.as_mut().filter(|_| self.bytes.len() < wanted) else {
+            return;
+        };
+        let mut length = self.bytes.len();
+        let mut all = vec![std::mem::take(&mut self.bytes)];
+        while length < wanted
+            && let Some(piece) = pieces.recv().await
+        {
+            length += piece.len();
+            all.push(piece);
+        }
+        self.bytes = all.concat().into();
+    }
+
+    /// Reads bytes that may still be on their way. Beyond `limit`, passes over them and returns their number.
+    pub(super) async fn bytes_up_to(&mut self, limit: usize) -> Read<Result<Bytes, usize>> {
+        let length = self.length()?.unwrap_or_default();
+        if length <= limit {
+            self.fill(length).await;
+            return take(&mut self.bytes, length).map(Ok);
+        }
+        let mut left = length;
+        while left > 0 {
+            self.fill(1).await;
+            let some = self.bytes.len().clamp(1, left);
+            left -= take(&mut self.bytes, some)?.len();
+        }
+        Ok(Err(length))
     }
 
     pub(super) fn i8(&mut self) -> Read<i8> {
@@ -86,6 +121,9 @@ impl In {
     }
     pub(super) fn bool(&mut self) -> Read<bool> {
         Ok(self.i8()? != 0)
+    }
+    pub(super) fn uuid(&mut self) -> Read<[u8; 16]> {
+        Ok(self.bytes.try_get_u128()?.to_be_bytes())
     }
 
     /// Reads a field that exists from a version on.
@@ -115,16 +153,21 @@ impl In {
         take(&mut self.bytes, length)
     }
 
+    /// Reads the length of an array, which may be null.
+    pub(super) fn elements(&mut self) -> Read<Option<usize>> {
+        let length = self.length()?;
+        self.elements = self.elements.saturating_add(length.unwrap_or_default());
+        if self.elements > ELEMENTS_MAX {
+            return Err(Broken::Malformed("its arrays have more than 32,768 elements"));
+        }
+        Ok(length)
+    }
     /// Reads an array of numbers or strings, which may be null.
     pub(super) fn optional_list<T>(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Read<T>,
     ) -> Read<Option<Vec<T>>> {
-        let Some(length) = self.length()? else { return Ok(None) };
-        self.elements = self.elements.saturating_add(length);
-        if self.elements > ELEMENTS_MAX {
-            return Err(Broken::Malformed("its arrays have more than 32,768 elements"));
-        }
+        let Some(length) = self.elements()? else { return Ok(None) };
         (0..length).map(|_| read(self)).collect::<Read<_>>().map(Some)
     }
     pub(super) fn list<T>(&mut self, read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
@@ -225,6 +268,10 @@ impl Out {
         self.bytes.len()
     }
 
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
+    }
+
     fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.bytes.put(bytes);
         self
@@ -243,6 +290,9 @@ impl Out {
     }
     pub(super) fn bool(&mut self, value: bool) -> &mut Self {
         self.i8(value.into())
+    }
+    pub(super) fn uuid(&mut self, value: [u8; 16]) -> &mut Self {
+        self.raw(&value)
     }
 
     /// Writes a field that exists from a version on.

@@ -14,10 +14,10 @@ use anabranch_base::keys::{may_be_encrypted, names_in, plain};
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Bundle, Context, Dot, EventRef, ReadOrder, Refusal};
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_log::store::StoreError;
 use anabranch_proto::v1::RecordedEvent;
 use anabranch_views::read::{
-    self, Content, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted, is_deleted_in,
+    self, Content, Frame, ReadError, Reader, Span, Spec, Target, is_cut, is_deleted_in,
 };
 use bytes::Bytes;
 
@@ -142,8 +142,18 @@ pub fn leased(
 
 /// Returns the payload of an event for a caller who may read its whole category; `None` if the event is deleted.
 #[inline]
-pub fn payload(state: &ShardState, one: &PlacedEvent) -> Result<Option<Plain>, StoreError> {
-    if is_deleted(state, one) { Ok(None) } else { plain(state.keys(), &one.event).map(Some) }
+pub fn payload(
+    state: &ShardState,
+    bundle: &Bundle,
+    event: &EventRef<'_>,
+) -> Result<Option<Plain>, StoreError> {
+    if is_deleted_in(state, bundle, event) {
+        return Ok(None);
+    }
+    if !may_be_encrypted(event.payload) {
+        return Ok(Some(Plain::AsStored));
+    }
+    plain(state.keys(), &bundle.view(event)).map(Some)
 }
 
 /// Puts a payload into the message that was made of the stored event, or marks the event as forgotten.

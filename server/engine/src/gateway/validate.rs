@@ -9,7 +9,7 @@ use anabranch_core::happened::{TIME_KEY, parse_time};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
-use anabranch_core::{Limits, groups};
+use anabranch_core::{Limits, groups, kafka};
 
 use super::{Append, subjects};
 
@@ -119,7 +119,13 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     at_most(payload, "bytes", limits.payload_bytes, event.payload.len())?;
     let metadata = format_args!("events[{nth}].metadata");
     let bytes: usize = event.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
-    at_most(metadata, "bytes", limits.metadata_bytes, bytes)?;
+    // The key and the headers of a Kafka record may fill the room that its value leaves, in base64.
+    let spare = if event.kind == kafka::RECORD {
+        (limits.payload_bytes - event.payload.len()) / 3 * 4
+    } else {
+        0
+    };
+    at_most(metadata, "bytes", limits.metadata_bytes + spare, bytes)?;
     at_most(metadata, "entries", limits.metadata_entries, event.metadata.len())?;
     if event.metadata.keys().any(|key| key.is_empty() || key.chars().any(char::is_control)) {
         let problem = "has a key that is empty or holds a control character";

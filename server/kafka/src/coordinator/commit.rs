@@ -16,7 +16,7 @@ use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
 use anabranch_core::kafka::{COMMIT_PREFIX, Code, STAGED_PREFIX, STAGED_STREAM, group};
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::{Event, Limits, Refusal, RegionName};
+use anabranch_core::{Event, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
 use anabranch_engine::shard::ShardState;
 use anabranch_views::conflicts::COMMIT_BEGAN;
@@ -31,7 +31,7 @@ use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby,
 use crate::batch::Batch;
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
-use crate::record::events_of;
+use crate::record::{events_of, timed};
 
 /// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
 const PAGE_EVENTS: usize = 5_000;
@@ -113,6 +113,7 @@ impl Coordinator {
         let now_ms = gateway.clock().unix_ms();
         state.correct_time(now_ms);
         let answer = state.handle(asked.asked_ms.min(now_ms), asked.request.clone());
+        let placed = placed(gateway, state, &asked.request, &answer);
         if *state == before {
             open.confirm(gateway).await?;
         } else {
@@ -138,7 +139,7 @@ impl Coordinator {
             self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
         }
         *slot = Some(open);
-        Ok(answer)
+        Ok(placed.map_or(answer, Ok))
     }
 
     /// Carries a commit out, if one is under way. Nothing of it was copied before `since`.
@@ -259,6 +260,23 @@ impl Coordinator {
     }
 }
 
+/// Returns the offsets that staged batches get if no other producer comes first. This node holds the copies of earlier commits.
+fn placed(
+    gateway: &Gateway,
+    state: &Transaction,
+    request: &Request,
+    answer: &Result<Answer, Code>,
+) -> Option<Answer> {
+    let (Request::Place(_, heads), Ok(Answer::Staged(outcomes))) = (request, answer) else {
+        return None;
+    };
+    let log = gateway.shard_of_access().state();
+    let offsets = heads.iter().zip(outcomes).map(|((stream, batch), outcome)| {
+        outcome.map(|_| Some(events_in(log, stream) + state.records_before(stream, *batch)?))
+    });
+    Some(Answer::Placed(offsets.collect()))
+}
+
 /// Returns the events that go with the change that a request has made.
 fn along(
     gateway: &Gateway,
@@ -267,7 +285,9 @@ fn along(
     asked: Asked,
     answer: &Result<Answer, Code>,
 ) -> Along {
-    let (Request::Stage(_, heads), Ok(Answer::Staged(outcomes))) = (asked.request, answer) else {
+    let (Request::Stage(_, heads) | Request::Place(_, heads), Ok(Answer::Staged(outcomes))) =
+        (asked.request, answer)
+    else {
         let began = state.commit().map(|_| {
             Event::bare(stream_of_kind(COMMIT_PREFIX, id, state), COMMIT_BEGAN, Bytes::new())
         });
@@ -356,11 +376,8 @@ fn read_page(
         let batch = found.and_then(|one| {
             let (_, stream) =
                 one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM)?;
-            let records = Batch::decode(one.event.payload, &Limits::DEFAULT)
-                .ok()?
-                .records(&Limits::DEFAULT)
-                .ok()?;
-            Some((stream.to_string(), events_of(&stream, records).ok()?))
+            let batch = Batch::decode(one.event.payload).ok()?;
+            Some((stream.to_string(), timed(&batch, events_of(&stream, batch.records().ok()?))))
         });
         let (stream, batch) = batch.ok_or_else(|| Trouble::Damaged(staging.to_owned()))?;
         events += batch.len();
