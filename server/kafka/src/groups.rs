@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::kafka::group::{Answer, By, Group, Join, Member, Request};
+use anabranch_core::kafka::group::{Answer, By, Group, Instance, Join, Member, Request};
 use anabranch_core::kafka::{Code, category_of};
 use anabranch_engine::gateway::Pass;
 use base64::Engine;
@@ -13,8 +13,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::connection::{REQUEST_BYTES, Session};
-use super::coordinator::{self, known_groups};
+use super::connection::Session;
+use super::coordinator::{self, Known, current, group_names};
 use super::topics::{NOT_TOLD, permitted};
 use super::wire::{In, Out, Read};
 
@@ -25,11 +25,22 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Number of characters of a client's name that its member keeps.
 const CLIENT_CHARACTERS: usize = 64;
+/// Bytes of an answer from which further groups are refused.
+pub(super) const ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// Type of the groups whose members assign the partitions.
+const CLASSIC: &str = "classic";
 
-/// Reads the generation and the id of a member, and from a version on its instance id, which is ignored.
+/// Reads the generation and the id of a member, and from a version on its instance id.
 pub(super) fn read_by(from: &mut In, instance_since: i16) -> Read<By> {
-    let by = By { generation: from.i32()?, member: from.text()? };
-    from.since(instance_since, In::optional_text).map(|_| by)
+    Ok(By {
+        generation: from.i32()?,
+        member: from.text()?,
+        instance: read_instance(from, instance_since)?,
+    })
+}
+
+fn read_instance(from: &mut In, since: i16) -> Read<Option<String>> {
+    Ok(from.since(since, In::text)?.filter(|name| !name.is_empty()))
 }
 
 fn read_named_bytes(from: &mut In) -> Read<(String, String)> {
@@ -46,7 +57,7 @@ fn topics_in(subscription: &str) -> Vec<String> {
     from.i16().and_then(|_version| from.list(In::text)).unwrap_or_default()
 }
 
-fn may_consume<'a>(pass: &Pass, topics: impl IntoIterator<Item = &'a str>) -> bool {
+pub(super) fn may_consume<'a>(pass: &Pass, topics: impl IntoIterator<Item = &'a str>) -> bool {
     let may = |topic| {
         category_of(topic)
             .is_ok_and(|category| pass.may(&Verb::Consume.on(Streams::Category(category))))
@@ -111,6 +122,20 @@ impl Session {
         self.await_others(group, |since| Request::Join(Join { since, ..join.clone() })).await
     }
 
+    /// Removes a member. Tools name a static one by its instance id alone.
+    async fn remove(&self, group: &str, id: &str, instance: Option<&str>) -> Result<Answer, Code> {
+        let mut id = id.to_owned();
+        if let Some(name) = instance
+            && let Some((holder, _)) = self.described(group).await?.holder(name)
+        {
+            if !id.is_empty() && id != *holder {
+                return Err(Code::FencedInstanceId);
+            }
+            id.clone_from(holder);
+        }
+        self.ask_group(group, Request::Leave(id)).await
+    }
+
     async fn described(&self, group: &str) -> Result<Group, Code> {
         let Answer::Described(group) = self.ask_group(group, Request::Describe).await? else {
             return Err(Code::InvalidRequest);
@@ -124,7 +149,8 @@ pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> 
     let session_ms = from.i32()?.cast_unsigned();
     let rebalance_ms = from.since(1, In::i32)?.map_or(session_ms, |ms| ms.max(0).cast_unsigned());
     let mut id = from.text()?;
-    let _instance = from.since(5, In::optional_text)?;
+    let asked_ms = session.gateway().clock().unix_ms();
+    let instance = read_instance(&mut from, 5)?.map(|name| Instance { name, asked_ms });
     let kind = from.text()?;
     let protocols = from.structs(read_named_bytes)?;
     let client = format!("{:.CLIENT_CHARACTERS$}", session.client);
@@ -133,8 +159,8 @@ pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> 
         id = format!("{client}-{:032x}", session.gateway().seeds().next_u128());
         session.new_member = Some(id.clone());
     }
-    // A client that knows its id leaves no ghost behind if it has to ask again.
-    let joined = if has_no_id && from.version >= 4 {
+    // A client that knows its id leaves no ghost behind if it has to ask again. A static member replaces its ghost.
+    let joined = if has_no_id && instance.is_none() && from.version >= 4 {
         Err(Code::MemberIdRequired)
     } else {
         let topics = protocols
@@ -151,21 +177,27 @@ pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> 
             topics,
             protocols,
             assignment: String::new(),
+            instance,
         };
         let is_new = session.new_member.take().is_some_and(|new| new == id);
-        session.join_group(&group, Join { id: id.clone(), is_new, since: None, kind, member }).await
+        let join = Join { id: id.clone(), is_new, since: None, kind: kind.clone(), member };
+        session.join_group(&group, join).await
     };
     out.throttle(2).code(joined.as_ref().err().copied());
     match joined {
-        Ok(Answer::Joined { generation, protocol, leader, members }) => {
-            out.i32(generation).text(&protocol).text(&leader).text(&id).structs(
-                members,
-                |out, (id, subscription)| {
-                    out.text(&id).since(5, Out::null_text).bytes(&decoded(&subscription))
-                },
-            )
+        Ok(Answer::Joined { generation, protocol, leader, members, instances, is_assigned }) => {
+            out.i32(generation).since(7, |out| out.text(&kind)).text(&protocol).text(&leader);
+            out.since(9, |out| out.bool(is_assigned && leader == id)).text(&id);
+            out.structs(members, |out, (id, subscription)| {
+                let instance = instances.get(&id).map(String::as_str);
+                out.text(&id).since(5, |out| out.optional_text(instance));
+                out.bytes(&decoded(&subscription))
+            })
         }
-        _ => out.i32(-1).text("").text("").text(&id).length(0),
+        _ => {
+            out.i32(-1).since(7, Out::null_text).text("").text("");
+            out.since(9, |out| out.bool(false)).text(&id).length(0)
+        }
     };
     Ok(true)
 }
@@ -173,10 +205,14 @@ pub(super) async fn join(session: &mut Session, mut from: In, out: &mut Out) -> 
 pub(super) async fn sync(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let group = from.text()?;
     let by = read_by(&mut from, 3)?;
+    let kind = from.since(5, In::optional_text)?.flatten();
+    let protocol = from.since(5, In::optional_text)?.flatten();
     let parts = BTreeMap::from_iter(from.structs(read_named_bytes)?);
     let synced = session.await_others(&group, |_| Request::Sync(by.clone(), parts.clone())).await;
     let part = if let Ok(Answer::Assigned(part)) = &synced { decoded(part) } else { Vec::new() };
-    out.throttle(1).code(synced.err()).bytes(&part);
+    out.throttle(1).code(synced.err());
+    out.since(5, |out| out.optional_text(kind.as_deref()).optional_text(protocol.as_deref()));
+    out.bytes(&part);
     Ok(true)
 }
 
@@ -194,11 +230,14 @@ pub(super) async fn leave(session: &mut Session, mut from: In, out: &mut Out) ->
         out.code(session.ask_group(&group, Request::Leave(from.text()?)).await.err());
         return Ok(true);
     }
-    let members = from.structs(|from| Ok((from.text()?, from.optional_text()?)))?;
+    let members = from.structs(|from| {
+        let member = (from.text()?, from.optional_text()?);
+        from.since(5, In::text).map(|_reason| member)
+    })?;
     out.code(None).length(members.len());
     for (id, instance) in members {
-        let left = session.ask_group(&group, Request::Leave(id.clone())).await;
-        out.text(&id).optional_text(instance.as_deref()).code(left.err());
+        let left = session.remove(&group, &id, instance.as_deref()).await;
+        out.text(&id).optional_text(instance.as_deref()).code(left.err()).tags();
     }
     Ok(true)
 }
@@ -207,7 +246,7 @@ pub(super) async fn describe(session: &mut Session, mut from: In, out: &mut Out)
     let names = BTreeSet::from_iter(from.list(In::text)?);
     out.throttle(1).length(names.len());
     for name in names {
-        let group = if out.len() < REQUEST_BYTES {
+        let group = if out.len() < ANSWER_BYTES {
             session.described(&name).await
         } else {
             Err(Code::InvalidRequest)
@@ -216,28 +255,50 @@ pub(super) async fn describe(session: &mut Session, mut from: In, out: &mut Out)
         let group = group.unwrap_or_default();
         out.text(&name).text(group.state()).text(group.kind()).text(group.protocol());
         out.structs(group.members(), |out, (id, member)| {
-            out.text(id).since(4, Out::null_text).text(&member.client).text(&member.host);
+            out.text(id).since(4, |out| out.optional_text(member.instance_name()));
+            out.text(&member.client).text(&member.host);
             out.bytes(&decoded(member.subscription(group.protocol()).unwrap_or_default()))
                 .bytes(&decoded(&member.assignment))
         });
-        out.since(3, |out| out.i32(NOT_TOLD));
+        out.since(3, |out| out.i32(NOT_TOLD)).tags();
     }
     Ok(true)
 }
 
-pub(super) async fn list(session: &mut Session, _: In, out: &mut Out) -> Read<bool> {
+pub(super) async fn list(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let states = from.since(4, |from| from.list(In::text))?.unwrap_or_default();
+    let types = from.since(5, |from| from.list(In::text))?.unwrap_or_default();
+    let admits = |filter: &[String], word: &str| {
+        filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(word))
+    };
     // Clients ask every broker, and some of them do not remove duplicates.
     let is_leader = session.gateway().shard_of_access().raft().leadership().borrow().mine;
     let gateway = session.gateway().clone();
     let pass = Arc::clone(&session.pass);
     let list = move |_: &_| {
-        let visible = known_groups(&gateway)
-            .filter(|(_, group)| group.exists() && may_consume(&pass, group.topics()));
-        visible.map(|(name, group)| (name, group.kind().to_owned())).collect()
+        group_names(&gateway)
+            .into_iter()
+            .filter_map(|name| Known::read(&gateway, name, None))
+            .filter(|known| may_consume(&pass, known.group.topics()))
+            .map(|Known { name, group, .. }| (name, group.kind().to_owned(), group.state()))
+            .collect()
     };
-    let groups: Vec<_> =
-        if is_leader { session.pass.account.long_work(list).await } else { Vec::new() };
-    out.throttle(1).code(None).structs(groups, |out, (name, kind)| out.text(&name).text(&kind));
+    let mut groups: Vec<_> = if is_leader && admits(&types, CLASSIC) {
+        session.pass.account.long_work(list).await
+    } else {
+        Vec::new()
+    };
+    let active = groups.iter().filter(|(.., state)| from.version >= 4 && *state != "Empty");
+    let names = active.map(|(name, ..)| name.clone()).collect();
+    let now = current(session.kafka.gateway(), names, Group::state).await;
+    groups.retain_mut(|(name, _, state)| {
+        *state = now.get(name).copied().unwrap_or(*state);
+        admits(&states, state)
+    });
+    out.throttle(1).code(None).structs(groups, |out, (name, kind, state)| {
+        out.text(&name).text(&kind).since(4, |out| out.text(state));
+        out.since(5, |out| out.text(CLASSIC))
+    });
     Ok(true)
 }
 
@@ -250,7 +311,7 @@ pub(super) async fn delete(session: &mut Session, mut from: In, out: &mut Out) -
             session.ask_group(&name, Request::Delete).await
         };
         let code = deleted.await.err();
-        out.text(&name).code(code);
+        out.text(&name).code(code).tags();
     }
     Ok(true)
 }

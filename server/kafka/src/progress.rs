@@ -1,24 +1,27 @@
 //! Committed offsets of groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group::{Answer, By, Offset, Offsets, Pending, Request};
 use anabranch_core::kafka::transaction;
 use tokio::time::{Instant, sleep};
 
+use super::Kafka;
 use super::connection::Session;
 use super::coordinator::ask_transaction;
 use super::epochs::{NO_EPOCH, read_epoch};
-use super::groups::read_by;
+use super::groups::{ANSWER_BYTES, read_by};
+use super::topics::Partition;
 use super::transactions::read_producer;
 use super::wire::{self, ByTopic, In, Out, Read};
 
 /// Bytes of the text that goes with an offset.
-const METADATA_BYTES: usize = 1024;
+const METADATA_BYTES: usize = 4096;
 /// Longest wait for open transactions in one request, and the pause between two looks.
 const DECIDED_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -28,7 +31,47 @@ const LOST_AFTER_MS: u64 = 15 * 60 * 1_000;
 /// Committed offsets, and those of transactions by ticket.
 type Progress = (Offsets, BTreeMap<String, Pending>);
 
+impl Kafka {
+    /// Removes the offsets that were committed before their topic was deleted.
+    pub(super) fn drop_void(&self, offsets: &mut Offsets) {
+        offsets.retain(|topic, partitions| {
+            let life = self.life(topic);
+            partitions.retain(|_, offset| offset.life.unwrap_or_default() >= life);
+            !partitions.is_empty()
+        });
+    }
+}
+
 impl Session {
+    /// Finds the partitions of a request that exist, and that the caller may consume.
+    async fn existing<T>(&self, topics: ByTopic<T>) -> ByTopic<Result<(Partition, T), Code>> {
+        let mut doubtful = BTreeSet::new();
+        let placed = wire::map(topics, |topic, partition, one| {
+            let place = self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition)?;
+            // Any name can be a category.
+            if matches!(place, Partition::Category(..)) {
+                doubtful.insert(topic.to_owned());
+            }
+            Ok((place, one))
+        });
+        if doubtful.is_empty() {
+            return placed;
+        }
+        let kafka = Arc::clone(&self.kafka);
+        let pass = Arc::clone(&self.pass);
+        let counted = kafka.await_counted().await;
+        let count = move |topic: String| (topic.clone(), kafka.partitions(&pass, &topic, counted));
+        let counts: BTreeMap<_, _> =
+            blocking(move || doubtful.into_iter().map(count).collect()).await;
+        wire::map(placed, |topic, partition, one| match counts.get(topic) {
+            Some(Err(code @ Code::UnknownTopicOrPartition)) => Err(*code),
+            Some(Ok(count)) if partition.cast_unsigned() >= *count => {
+                Err(Code::UnknownTopicOrPartition)
+            }
+            _ => one,
+        })
+    }
+
     /// Reads the offsets of a request. Returns those that may be committed, and the outcome of that check for each partition.
     async fn read_offsets(
         &self,
@@ -39,13 +82,10 @@ impl Session {
         let topics = from.by_topic(|from| {
             let next = from.i64()?;
             let epoch = read_epoch(from, leader_epoch_since)?;
-            Ok(Offset { next, metadata: from.text()?, asked_ms, epoch, asked_epoch: None })
+            Ok(Offset { next, metadata: from.text()?, asked_ms, epoch, ..Offset::default() })
         })?;
         let mut offsets = Offsets::new();
-        let mut placed = wire::map(topics, |topic, partition, offset| {
-            let place = self.kafka.partition(&self.pass, &[Verb::Consume], topic, partition);
-            place.map(|place| (place, offset))
-        });
+        let mut placed = self.existing(topics).await;
         let mut asked = Vec::new();
         for (_, partitions) in &mut placed {
             for (_, one) in partitions {
@@ -60,6 +100,7 @@ impl Session {
             let (place, mut offset) = one?;
             // An epoch that is not known here may be of another cluster. Java's consumers would wait for it.
             offset.epoch = offset.epoch.filter(|epoch| *epoch <= self.kafka.epoch(&place));
+            offset.life = Some(self.kafka.life(topic)).filter(|life| *life > 0);
             if offset.metadata.len() > METADATA_BYTES {
                 return Err(Code::OffsetMetadataTooLarge);
             }
@@ -94,6 +135,7 @@ impl Session {
     }
 
     async fn rewound(&self, mut offsets: Offsets) -> Result<Offsets, Code> {
+        self.kafka.drop_void(&mut offsets);
         if !self.kafka.has_epochs() {
             return Ok(offsets);
         }
@@ -165,9 +207,11 @@ pub(super) async fn commit_in_transaction(
     let id = from.text()?;
     let group = from.text()?;
     let producer = read_producer(&mut from)?;
-    let by = from
-        .since(3, |from| read_by(from, 3))?
-        .unwrap_or(By { member: String::new(), generation: -1 });
+    let by = from.since(3, |from| read_by(from, 3))?.unwrap_or(By {
+        member: String::new(),
+        generation: -1,
+        instance: None,
+    });
     let (offsets, checked) = session.read_offsets(&mut from, 2).await?;
     let committed = match session.add_group(&id, producer, &group).await {
         Ok(ticket) => {
@@ -179,19 +223,62 @@ pub(super) async fn commit_in_transaction(
     Ok(true)
 }
 
-pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+pub(super) async fn delete(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let group = from.text()?;
+    let placed = session.existing(from.by_topic(|_| Ok(()))?).await;
+    let mut partitions = Vec::new();
+    let checked = wire::map(placed, |topic, partition, place| {
+        place.map(|_| partitions.push((topic.to_owned(), partition)))
+    });
+    let forgotten = async {
+        session.check_group(&group).await?;
+        session.ask_group(&group, Request::Forget(partitions)).await
+    };
+    let forgotten = forgotten.await;
+    out.code(forgotten.as_ref().err().copied()).throttle(0);
+    let codes = match forgotten {
+        Ok(Answer::Subscribed(kept)) => wire::map(checked, |topic, _, checked| {
+            checked.err().or(kept.contains(topic).then_some(Code::GroupSubscribedToTopic))
+        }),
+        _ => Vec::new(),
+    };
+    out.by_topic(codes, Out::code);
+    Ok(true)
+}
+
+/// Reads the name of a group, and its partitions that are asked for. `None` stands for all.
+fn read_asked(from: &mut In) -> Read<(String, Option<ByTopic<()>>)> {
+    let group = from.text()?;
+    let _member_of_new_protocol = from.since(9, |from| Ok((from.text()?, from.i32()?)))?;
     let asked = from.optional_list(|from| {
         let topic = (from.text()?, from.list(|from| Ok((from.i32()?, ())))?);
         from.tags().map(|()| topic)
     })?;
-    let progress = if from.since(7, In::bool)?.unwrap_or(true) {
-        session.stable_progress(&group).await
-    } else {
-        session.progress(&group).await.map(|(offsets, _)| (offsets, BTreeMap::new()))
-    };
+    Ok((group, asked))
+}
+
+pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
+    let groups =
+        if from.version >= 8 { from.structs(read_asked)? } else { vec![read_asked(&mut from)?] };
+    let must_be_stable = from.since(7, In::bool)?.unwrap_or(true);
+    out.throttle(3).since(8, |out| out.length(groups.len()));
+    for (group, asked) in groups {
+        let progress = if out.len() >= ANSWER_BYTES {
+            Err(Code::CoordinatorLoadInProgress)
+        } else if must_be_stable {
+            session.stable_progress(&group).await
+        } else {
+            session.progress(&group).await.map(|(offsets, _)| (offsets, BTreeMap::new()))
+        };
+        write_progress(out.since(8, |out| out.text(&group)), asked, progress);
+        out.since(8, Out::tags);
+    }
+    Ok(true)
+}
+
+fn write_progress(out: &mut Out, asked: Option<ByTopic<()>>, progress: Result<Progress, Code>) {
     // Older versions do not know the code for offsets that are pending. They try again if the coordinator is loading.
-    let knows_pending = from.version >= 7;
+    let knows_pending = out.version >= 7;
     // After the usual code for a home that is away, librdkafka never asks again.
     let is_away = progress == Err(Code::CoordinatorNotAvailable);
     let mut code = match &progress {
@@ -225,12 +312,11 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     if is_any_pending && !knows_pending {
         code = Some(Code::CoordinatorLoadInProgress);
     }
-    out.throttle(3).by_topic(found, |out, found| {
+    out.by_topic(found, |out, found| {
         let offset = found.unwrap_or_default().filter(|_| code.is_none());
         out.i64(offset.map_or(-1, |offset| offset.next));
         out.since(5, |out| out.i32(offset.and_then(|offset| offset.epoch).unwrap_or(NO_EPOCH)));
         out.text(offset.map_or("", |offset| &offset.metadata)).code(code.or(found.err()))
     });
     out.since(2, |out| out.code(code));
-    Ok(true)
 }

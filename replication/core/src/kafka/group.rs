@@ -8,6 +8,10 @@
 //!
 //! After each request, the caller must store a group that [has changed](Group::take_change) before it passes the answer on.
 
+mod instance;
+
+pub use instance::Instance;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,17 +21,21 @@ use serde::{Deserialize, Serialize};
 use super::Code;
 use crate::planted::{self, Bug};
 
+/// Beginning of a group's name where it stands beside our own groups, which cannot have a colon.
+pub const SHOWN_PREFIX: &str = "kafka:";
 /// Largest number of members.
 pub const MEMBERS_MAX: usize = 1024;
 /// Bytes of what all members say about themselves. The whole group must fit into one event.
 const MEMBERS_BYTES: usize = 512 * 1024;
+/// The same, if that event is compressed.
+const PACKED_MEMBERS_BYTES: usize = 7 * 1024 * 1024;
 /// Largest number of protocols of a member.
 const PROTOCOLS_MAX: usize = 16;
 /// Time-outs that a member may ask for, in milliseconds.
 const SESSION_MS: RangeInclusive<u32> = 1_000..=1_800_000;
 /// Time for which a group without members waits for more, so that members that start together need one rebalance.
 const GATHER: Duration = Duration::from_secs(1);
-/// Times by which a commit can be overtaken. A larger difference comes from a wrong clock.
+/// Times by which a request can be overtaken. A larger difference comes from a wrong clock.
 const LATE_MS: RangeInclusive<u64> = 1..=60_000;
 /// Generations that are left to an old home that may still be at work.
 const LEFT_TO_OLD_HOME: i32 = 1 << 16;
@@ -50,6 +58,9 @@ pub struct Offset {
     /// Leader epoch in which a node got the request, if the client has named none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked_epoch: Option<i32>,
+    /// Life of the topic, unless it is the first. An offset of a deleted life does not count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<u32>,
 }
 
 /// Member of a group. Only clients read subscriptions and assignments; here they are text.
@@ -69,6 +80,9 @@ pub struct Member {
     pub protocols: Vec<(String, String)>,
     /// Its part in this generation.
     pub assignment: String,
+    /// Identity of a static member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<Instance>,
 }
 
 impl Member {
@@ -80,7 +94,8 @@ impl Member {
     fn bytes(&self) -> usize {
         let protocols = self.protocols.iter().map(|(name, text)| 8 + name.len() + text.len());
         let topics = self.topics.iter().map(|topic| 3 + topic.len());
-        256 + self.client.len() + protocols.chain(topics).sum::<usize>()
+        let instance = self.instance_name().map_or(0, |name| 64 + name.len());
+        256 + instance + self.client.len() + protocols.chain(topics).sum::<usize>()
     }
 }
 
@@ -100,6 +115,9 @@ pub struct By {
     pub member: String,
     /// Generation that it knows. Negative for a client that is not a member.
     pub generation: i32,
+    /// Instance id of a static member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
 }
 
 /// Request to join.
@@ -142,6 +160,8 @@ pub enum Request {
     Describe,
     /// Forgets the offsets of a group without members.
     Delete,
+    /// Forgets the offsets of these partitions, unless their topic has subscribers.
+    Forget(Vec<(String, i32)>),
 }
 
 /// Answer of the coordinator of a group.
@@ -161,6 +181,12 @@ pub enum Answer {
         leader: String,
         /// Subscriptions of all members. Only the leader gets them.
         members: BTreeMap<String, String>,
+        /// Instance ids of the static ones among them.
+        #[serde(default)]
+        instances: BTreeMap<String, String>,
+        /// True if the generation has its parts already.
+        #[serde(default)]
+        is_assigned: bool,
     },
     /// The member's part.
     Assigned(String),
@@ -175,6 +201,8 @@ pub enum Answer {
     },
     /// The stored part of the group.
     Described(Box<Group>),
+    /// The offsets are forgotten, except those of these topics.
+    Subscribed(BTreeSet<String>),
 }
 
 /// State of a group. The JSON of this type is a stored format.
@@ -203,6 +231,7 @@ struct Round {
     heard: BTreeMap<String, Duration>,
     joined: BTreeMap<String, Member>,
     is_changed: bool,
+    is_packed: bool,
 }
 
 impl Group {
@@ -252,6 +281,7 @@ impl Group {
             }
             Request::Describe => return Ok(Answer::Described(Box::new(self.clone()))),
             Request::Delete => self.delete()?,
+            Request::Forget(partitions) => return self.forget(partitions),
         }
         Ok(Answer::Done)
     }
@@ -259,6 +289,11 @@ impl Group {
     /// Returns true if the group must be stored, and forgets that.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.round.is_changed)
+    }
+
+    /// Gives the members more room, because the caller compresses the group.
+    pub fn expect_packing(&mut self) {
+        self.round.is_packed = true;
     }
 
     /// Takes the group over from a home that was not asked. No generation of that home gets its number a second time. The next
@@ -298,10 +333,18 @@ impl Group {
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
+    /// Returns the committed offsets.
+    pub fn offsets(&self) -> &Offsets {
+        &self.offsets
+    }
     /// Returns the topics that have offsets or subscribers, some of them several times.
     pub fn topics(&self) -> impl Iterator<Item = &str> {
         let subscribed = self.everyone().flat_map(|(_, member)| &member.topics);
         self.offsets.keys().chain(subscribed).map(String::as_str)
+    }
+
+    fn is_stable(&self) -> bool {
+        self.is_assigned && !self.is_rebalancing
     }
 
     /// Returns those who have joined the next generation, and the members who have not done so yet.
@@ -372,19 +415,25 @@ impl Group {
             .get(&self.leader)
             .and_then(|leader| shared_protocol(leader, || self.members.values()));
         self.protocol = shared.unwrap_or_default().to_owned();
+        // Members bring their other subscriptions again for the next generation.
+        for (name, text) in self.members.values_mut().flat_map(|member| &mut member.protocols) {
+            if *name != self.protocol {
+                *text = String::new();
+            }
+        }
     }
 
-    fn join(
-        &mut self,
-        now: Duration,
-        Join { id, is_new, since, kind, member }: Join,
-    ) -> Result<Answer, Code> {
+    fn join(&mut self, now: Duration, join: Join) -> Result<Answer, Code> {
         // A member that was removed must learn that it owns nothing any more.
-        if !is_new && !self.members.contains_key(&id) {
-            return Err(Code::UnknownMemberId);
+        if !join.is_new && !self.members.contains_key(&join.id) {
+            return Err(self.stranger(&join.id, join.member.instance_name()));
         }
+        let has_part = self.succeed(now, &join)?;
+        let Join { id, since, kind, member, .. } = join;
         let since = since.unwrap_or(self.generation);
-        let has_joined = |group: &Self| group.generation > since && group.members.contains_key(&id);
+        let has_joined = |group: &Self| {
+            has_part || (group.generation > since && group.members.contains_key(&id))
+        };
         if !has_joined(self) && self.round.joined.get(&id) != Some(&member) {
             self.check_join(&id, &kind, &member)?;
             self.kind = kind;
@@ -399,22 +448,24 @@ impl Group {
         let subscription = |(id, member): (&String, &Member)| {
             Some((id.clone(), member.subscription(&self.protocol)?.to_owned()))
         };
+        let instance = |(id, member): (&String, &Member)| {
+            Some((id.clone(), member.instance_name()?.to_owned()))
+        };
+        let told = || self.members.iter().filter(|_| id == self.leader);
         Ok(Answer::Joined {
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
-            members: self
-                .members
-                .iter()
-                .filter(|_| id == self.leader)
-                .filter_map(subscription)
-                .collect(),
+            members: told().filter_map(subscription).collect(),
+            instances: told().filter_map(instance).collect(),
+            is_assigned: self.is_assigned,
         })
     }
 
     fn check_join(&self, id: &str, kind: &str, member: &Member) -> Result<(), Code> {
         let others = || self.everyone().filter(|(other, _)| *other != id).map(|(_, member)| member);
         let is_other_kind = others().next().is_some() && kind != self.kind;
+        let room = if self.round.is_packed { PACKED_MEMBERS_BYTES } else { MEMBERS_BYTES };
         if !SESSION_MS.contains(&member.session_ms) {
             Err(Code::InvalidSessionTimeout)
         } else if kind.is_empty()
@@ -424,7 +475,7 @@ impl Group {
         {
             Err(Code::InconsistentGroupProtocol)
         } else if others().count() >= MEMBERS_MAX
-            || others().chain([member]).map(Member::bytes).sum::<usize>() > MEMBERS_BYTES
+            || others().chain([member]).map(Member::bytes).sum::<usize>() > room
         {
             Err(Code::GroupMaxSizeReached)
         } else {
@@ -458,7 +509,7 @@ impl Group {
     /// Refuses unless the sender is a member of this generation.
     fn hear(&mut self, now: Duration, by: &By) -> Result<(), Code> {
         if !self.members.contains_key(&by.member) {
-            return Err(Code::UnknownMemberId);
+            return Err(self.stranger(&by.member, by.instance.as_deref()));
         }
         if by.generation != self.generation {
             return Err(Code::IllegalGeneration);
@@ -487,6 +538,24 @@ impl Group {
         let pending = self.pending.remove(ticket);
         self.round.is_changed |= pending.is_some();
         pending.unwrap_or_default().offsets
+    }
+
+    fn forget(&mut self, partitions: Vec<(String, i32)>) -> Result<Answer, Code> {
+        if !self.exists() {
+            return Err(Code::GroupIdNotFound);
+        }
+        // Only the subscriptions of consumers can be read.
+        if self.kind != "consumer" && self.everyone().next().is_some() {
+            return Err(Code::NonEmptyGroup);
+        }
+        let subscribed: BTreeSet<_> =
+            self.everyone().flat_map(|(_, member)| &member.topics).cloned().collect();
+        for (topic, partition) in partitions {
+            let known = self.offsets.get_mut(&topic).filter(|_| !subscribed.contains(&topic));
+            self.round.is_changed |= known.and_then(|known| known.remove(&partition)).is_some();
+        }
+        self.offsets.retain(|_, partitions| !partitions.is_empty());
+        Ok(Answer::Subscribed(subscribed))
     }
 
     fn delete(&mut self) -> Result<(), Code> {
@@ -518,6 +587,9 @@ fn merge(known: &mut Offsets, new: Offsets) -> bool {
         for (partition, new) in partitions {
             let known = known.entry(topic.clone()).or_default();
             let is_news = known.get(&partition).is_none_or(|old| {
+                if new.life != old.life {
+                    return new.life > old.life;
+                }
                 let is_overtaken = new.next < old.next
                     && LATE_MS.contains(&old.asked_ms.saturating_sub(new.asked_ms));
                 let is_later = new.epoch.or(new.asked_epoch) > old.epoch.or(old.asked_epoch);

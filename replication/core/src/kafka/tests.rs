@@ -16,7 +16,7 @@ struct Table {
 }
 
 fn by(member: &str, generation: i32) -> By {
-    By { member: member.to_owned(), generation }
+    By { member: member.to_owned(), generation, instance: None }
 }
 
 fn offsets(next: i64, asked_ms: u64) -> Offsets {
@@ -169,6 +169,59 @@ fn the_protocol_is_one_that_all_members_know() {
         panic!()
     };
     assert_eq!((&*protocol, &*members["a"], members.len()), ("range", "a range", 2));
+}
+
+/// Returns the first request of a process with the instance id `pod`.
+fn start(id: &str, asked_ms: u64, since: Option<i32>, topic: &str) -> group::Request {
+    let group::Request::Join(mut join) = join(id, true, since, &["range"]) else { panic!() };
+    join.member.instance = Some(group::Instance { name: "pod".to_owned(), asked_ms });
+    join.member.topics.insert(topic.to_owned());
+    group::Request::Join(join)
+}
+
+/// Returns a group in generation 1, whose static leader `a` has not assigned the parts yet.
+fn with_static_leader() -> Table {
+    let mut table = Table::default();
+    table.ask(start("a", 0, None, "t")).unwrap();
+    table.join("b", true, None).unwrap();
+    table.now_ms += 1_000;
+    assert_eq!(table.joined("b", 0), (1, 0));
+    table
+}
+
+#[test]
+fn a_static_member_takes_the_place_of_its_predecessor_and_fences_it() {
+    let mut table = with_static_leader();
+    table.sync("a", 1).unwrap();
+    for _repeated in 0..2 {
+        let answer = table.ask(start("next", 90_000, None, "t"));
+        let Ok(Answer::Joined { generation: 1, is_assigned: true, leader, instances, .. }) = answer
+        else {
+            panic!("{answer:?}")
+        };
+        assert_eq!((&*leader, &*instances["next"]), ("next", "pod"));
+        table.change_leader();
+    }
+    for late in [start("a", 89_000, None, "t"), start("a", 0, Some(0), "t")] {
+        assert_eq!(table.ask(late), Err(Code::CoordinatorLoadInProgress));
+    }
+    assert_eq!(table.sync("next", 1), Ok(Answer::Assigned("a by a".to_owned())));
+    assert_eq!(table.beat("b", 1), Ok(Answer::Done));
+    let old = By { instance: Some("pod".to_owned()), ..by("a", 1) };
+    assert_eq!(table.commit(old, 5, 0), Err(Code::FencedInstanceId));
+}
+
+#[test]
+fn a_static_member_causes_a_rebalance_if_the_old_part_cannot_be_its_own() {
+    for (is_assigned, topic) in [(false, "t"), (true, "other")] {
+        let mut table = with_static_leader();
+        if is_assigned {
+            table.sync("a", 1).unwrap();
+        }
+        assert_eq!(table.ask(start("next", 1, None, topic)), Ok(Answer::Wait(1)));
+        assert_eq!(table.joined("b", 1), (2, 0), "nobody waits for the predecessor");
+        assert_eq!(Vec::from_iter(table.group.members().keys()), ["b", "next"]);
+    }
 }
 
 #[test]

@@ -1,15 +1,13 @@
 //! Groups at their coordinator: storing what they decide, and changing their home.
 
-use std::collections::BTreeSet;
-
 use anabranch_base::env::blocking;
 use anabranch_core::RegionName;
-use anabranch_core::kafka::group::{self, Group};
-use anabranch_core::kafka::{Code, GROUP_PREFIX};
+use anabranch_core::kafka::Code;
+use anabranch_core::kafka::group;
 use anabranch_engine::gateway::Gateway;
 use tokio::time::Instant;
 
-use super::ledger::{self, Along, Head, Ledger};
+use super::ledger::{self, Along, Head};
 use super::question::{Place, Question};
 use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
 
@@ -17,8 +15,6 @@ use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
 const HEARD_WITHIN_MS: u64 = 30_000;
 /// Distance between the epochs of two forced moves.
 const EPOCHS_OF_A_MOVE: u32 = 1 << 17;
-/// Largest number of groups in a list.
-const LISTED_MAX: usize = 16_384;
 
 impl Coordinator {
     pub(super) async fn handle_group(
@@ -51,6 +47,9 @@ impl Coordinator {
         let began = *open
             .began
             .get_or_insert(leading.map_or_else(Instant::now, |(_, since)| since.max(quiet_since)));
+        if ledger::may_pack(gateway) {
+            open.ledger.state.expect_packing();
+        }
         let is_heartbeat = matches!(request, group::Request::Heartbeat(_));
         let answer = open.ledger.state.handle(began.elapsed(), request);
         // A leader that was replaced may still say these things: they give nobody a partition or an offset.
@@ -110,19 +109,6 @@ fn check_heard_of(gateway: &Gateway, name: &str, head: &Head) -> Result<(), Trou
         .into_iter()
         .find(|link| link.connected && is_member(&link.region) && !has_heard(&link.region));
     behind.map_or(Ok(()), |link| Err(Trouble::Unheard(link.region)))
-}
-
-/// Returns the groups that this node can read in its log. Waits for the disk.
-pub(crate) fn known_groups(gateway: &Gateway) -> impl Iterator<Item = (String, Group)> {
-    let log = gateway.shard_of_access().state();
-    let listing = log.region(|region| region.listing());
-    let names = listing.within(GROUP_PREFIX).filter_map(|(stream, _)| {
-        Some(stream.strip_prefix(GROUP_PREFIX)?.rsplit_once('/')?.0.to_owned())
-    });
-    names.take(LISTED_MAX).collect::<BTreeSet<_>>().into_iter().filter_map(|name| {
-        let ledger = format!("{GROUP_PREFIX}{name}");
-        Some((name, Ledger::load(gateway, &ledger, Head::of(log, &ledger).ok()?).ok()?.state))
-    })
 }
 
 #[cfg(test)]

@@ -4,10 +4,12 @@
 //! region, only one can write. A region that takes a ledger over copies the state into its stream, under the next *epoch*.
 //! The stream with the highest epoch counts; if two regions took over at once, the one whose name sorts last.
 //!
-//! An event holds the whole state as JSON, or the changes to it as a merge patch (RFC 7396). This is a stored format.
+//! An event holds the whole state as JSON, or the changes to it as a merge patch (RFC 7396). A large one is compressed
+//! with zstd. This is a stored format.
 
 use std::sync::Arc;
 
+use anabranch_core::format::Feature;
 use anabranch_core::kafka::WHOLE_EVERY;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Event, RegionName, Request};
@@ -25,6 +27,10 @@ const STATE: &str = "State";
 const CHANGE: &str = "Change";
 const EPOCH: &str = "epoch";
 const HOME: &str = "home";
+/// Bytes of JSON that may be compressed. A state must also fit into an answer to another region.
+const UNPACKED_BYTES: usize = 7 * 1024 * 1024 + 512 * 1024;
+/// First bytes of a zstd frame.
+const PACKED: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// Last event of the stream that counts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,8 +136,7 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
                 }
                 apply(
                     &mut stored,
-                    serde_json::from_slice(&event.payload)
-                        .map_err(|_| Trouble::Damaged(stream.clone()))?,
+                    unpack(&event.payload).ok_or_else(|| Trouble::Damaged(stream.clone()))?,
                 );
             }
         }
@@ -151,17 +156,12 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         let own = gateway.identity().region();
         let state =
             serde_json::to_value(&self.state).expect("states have only texts and numbers as keys");
-        let whole = state.to_string();
-        if whole.len() > gateway.settings().limits.payload_bytes {
-            return Err(Trouble::TooLarge);
-        }
+        let whole = pack(gateway, &state).ok_or(Trouble::TooLarge)?;
         let continued = self.head.as_ref().filter(|head| head.writer == *own);
-        let (kind, payload) = if continued.is_some() && !self.own_events.is_multiple_of(WHOLE_EVERY)
-        {
-            (CHANGE, difference(&self.stored, &state).to_string())
-        } else {
-            (STATE, whole)
-        };
+        let change = continued
+            .filter(|_| !self.own_events.is_multiple_of(WHOLE_EVERY))
+            .and_then(|_| pack(gateway, &difference(&self.stored, &state)));
+        let (kind, payload) = change.map_or((STATE, whole), |change| (CHANGE, change));
         let epoch = along.epoch.unwrap_or(
             self.head
                 .as_ref()
@@ -200,6 +200,32 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         self.stored = state;
         self.own_events += 1;
         Ok(())
+    }
+}
+
+/// Returns true if all nodes read compressed states.
+pub(super) fn may_pack(gateway: &Gateway) -> bool {
+    gateway
+        .shard_of_access()
+        .state()
+        .region(|region| region.format().allows(Feature::PACKED_LEDGERS))
+}
+
+/// Returns the payload for a state or a change, if it fits into an event.
+fn pack(gateway: &Gateway, json: &Value) -> Option<Vec<u8>> {
+    let room = gateway.settings().limits.payload_bytes;
+    let mut payload = serde_json::to_vec(json).ok()?;
+    if (room + 1..=UNPACKED_BYTES).contains(&payload.len()) && may_pack(gateway) {
+        payload = zstd::bulk::compress(&payload, 1).ok()?;
+    }
+    (payload.len() <= room).then_some(payload)
+}
+
+fn unpack(payload: &[u8]) -> Option<Value> {
+    if payload.starts_with(&PACKED) {
+        serde_json::from_slice(&zstd::bulk::decompress(payload, UNPACKED_BYTES).ok()?).ok()
+    } else {
+        serde_json::from_slice(payload).ok()
     }
 }
 

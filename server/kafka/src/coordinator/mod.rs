@@ -11,12 +11,13 @@ mod commit;
 mod fence;
 mod frontier;
 mod groups;
+mod known;
 mod ledger;
 mod question;
 mod slots;
 
 pub(super) use frontier::frontier_of;
-pub(super) use groups::known_groups;
+pub(super) use known::{Known, current, group_names};
 pub(super) use question::{ask_group, ask_transaction};
 
 use std::collections::BTreeSet;
