@@ -36,6 +36,9 @@ pub struct Group {
     upcast: bool,
 }
 
+/// Number of Kafka's groups on a page. The node reads its log for each.
+const KAFKA_PAGE: u32 = 100;
+
 impl Client {
     /// Returns the consumer group with this name. Sends nothing yet.
     pub fn group(&self, name: impl Into<String>) -> Group {
@@ -86,6 +89,37 @@ impl Client {
                 })
                 .await?;
             let is_last = page.groups.len() < PAGE as usize;
+            groups.extend(page.groups);
+            if is_last {
+                return Ok(groups);
+            }
+        }
+    }
+
+    /// Returns the groups of Kafka's clients with their lag, by name. With a name, returns only that group, with its members
+    /// and partitions. Nodes of release 0.2.0 show none.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn kafka_groups(&self, name: Option<&str>) -> Result<Vec<v1::KafkaGroup>, ReadError> {
+        let mut groups: Vec<v1::KafkaGroup> = Vec::new();
+        loop {
+            let request = &v1::ListKafkaGroupsRequest {
+                after: groups.last().map(|last| last.group.clone()).unwrap_or_default(),
+                limit: KAFKA_PAGE,
+                group: name.unwrap_or_default().to_owned(),
+            };
+            let page = self
+                .ask(self.asking(true), |channel| async {
+                    match service(channel).list_kafka(request.clone()).await {
+                        Err(status) if status.code() == tonic::Code::Unimplemented => {
+                            Ok(tonic::Response::new(v1::ListKafkaGroupsResponse::default()))
+                        }
+                        answer => answer,
+                    }
+                })
+                .await?;
+            let is_last = page.groups.len() < KAFKA_PAGE as usize;
             groups.extend(page.groups);
             if is_last {
                 return Ok(groups);

@@ -205,6 +205,20 @@ impl Groups for Api {
             .map(Response::new)
     }
 
+    async fn list_kafka(
+        &self,
+        request: Request<v1::ListKafkaGroupsRequest>,
+    ) -> Result<Response<v1::ListKafkaGroupsResponse>, Status> {
+        let pass = self.pass(request.extensions());
+        let mut asked = request.into_inner();
+        asked.limit = page_size(asked.limit)? as u32;
+        let groups = match self.gateway.kafka_groups() {
+            Some(kafka) => kafka.list(pass, asked).await,
+            None => Vec::new(),
+        };
+        Ok(Response::new(v1::ListKafkaGroupsResponse { groups }))
+    }
+
     async fn savepoint(
         &self,
         request: Request<v1::SavepointRequest>,

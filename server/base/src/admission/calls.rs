@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 50] = [
+const METHODS: [(&str, &str); 51] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -38,6 +38,7 @@ const METHODS: [(&str, &str); 50] = [
     ("Groups", "Change"),
     ("Groups", "List"),
     ("Groups", "Describe"),
+    ("Groups", "ListKafka"),
     ("Groups", "Savepoint"),
     ("Transactions", "Prepare"),
     ("Transactions", "Decide"),

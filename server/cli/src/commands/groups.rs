@@ -1,12 +1,14 @@
 //! `anabranch groups`.
 
 mod consume;
+mod kafka;
 mod show;
 
 use std::time::Duration;
 
 use anabranch_client::{Client, Dot, Filter, From, Group};
-use anyhow::{Context as _, Result};
+use anabranch_core::kafka::group::SHOWN_PREFIX;
+use anyhow::{Context as _, Result, ensure};
 
 use super::Exit;
 use super::connect::{Connect, explain};
@@ -19,7 +21,7 @@ pub enum Command {
     /// Create a consumer group; does nothing if it exists with the same settings
     Create(Create),
     Consume(consume::Args),
-    /// Show all groups
+    /// Show all groups; those of Kafka's clients are named kafka:NAME
     List {
         /// Print JSON, one group per line
         #[arg(long)]
@@ -89,7 +91,28 @@ pub struct Named {
 
 impl Named {
     async fn open(&self) -> Result<Group> {
-        Ok(self.connect.client().await?.group(&self.name))
+        Ok(self.connect.client().await?.group(self.own()?))
+    }
+
+    /// Returns the name, unless it is that of a Kafka group.
+    fn own(&self) -> Result<&str> {
+        ensure!(
+            !self.name.starts_with(SHOWN_PREFIX),
+            "change a Kafka group with Kafka's tools, or with anabranch kafka move"
+        );
+        Ok(&self.name)
+    }
+
+    async fn describe(&self, is_json: bool) -> Result<String> {
+        let Some(name) = self.name.strip_prefix(SHOWN_PREFIX).filter(|name| !name.is_empty())
+        else {
+            return show::one(show::described(&self.open().await?).await?, is_json);
+        };
+        let found = self.connect.client().await?.kafka_groups(Some(name)).await.map_err(explain)?;
+        let group = found.first().with_context(|| {
+            format!("there is no Kafka group {name} that you may see; see anabranch groups list")
+        })?;
+        Ok(kafka::lines(group, is_json))
     }
 }
 
@@ -186,11 +209,11 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Consume(args) => return consume::run(args).await,
         Command::Create(args) => create(args).await?,
         Command::List { json, connect } => {
-            show::list(&connect.client().await?.groups().await.map_err(explain)?, json)
+            let client = connect.client().await?;
+            let own = client.groups().await.map_err(explain)?;
+            show::list(&own, &client.kafka_groups(None).await.map_err(explain)?, json)
         }
-        Command::Describe { group, json } => {
-            show::one(show::described(&group.open().await?).await?, json)?
-        }
+        Command::Describe { group, json } => group.describe(json).await?,
         Command::Park { group, stream, why } => {
             let group = group.open().await?;
             let failing = group.describe(None).await.map_err(explain)?.failing;
@@ -213,7 +236,7 @@ pub async fn run(command: Command) -> Result<Exit> {
         }
         Command::Reset { group, to } => {
             let client = group.connect.client().await?;
-            client.group(&group.name).reset(to.find(&client).await?).await.map_err(explain)?;
+            client.group(group.own()?).reset(to.find(&client).await?).await.map_err(explain)?;
             format!("{} begins anew", group.name)
         }
         Command::Savepoint { group, savepoint } => {

@@ -1,6 +1,9 @@
 //! Consumer groups, as this region knows them.
 
-use anabranch_proto::v1::{DescribeGroupRequest, GroupSummary, ListGroupsRequest, ParkedEvent};
+use anabranch_proto::v1::{
+    DescribeGroupRequest, GroupSummary, KafkaGroup, ListGroupsRequest, ListKafkaGroupsRequest,
+    ParkedEvent,
+};
 use serde_json::{Value, json};
 
 use super::events::dot;
@@ -9,13 +12,42 @@ use super::{Answer, Asked, Data, Json};
 /// Number of groups, or of parked events, on a page.
 const PAGE: u32 = 100;
 
-/// Returns a page of the groups.
+/// Returns a page of our groups and one of Kafka's. If a Kafka group is named, its page has only that one, in detail.
 pub(super) async fn list(data: Data, asked: Asked) -> Answer {
     let request =
         ListGroupsRequest { after: asked.text("after"), limit: PAGE, ..Default::default() };
     let groups = data.groups().list(request).await?.into_inner().groups;
     let next = groups.get(PAGE as usize - 1).map(|last| last.group.clone());
-    Ok(Json(json!({ "groups": groups.into_iter().map(shown).collect::<Value>(), "next": next })))
+    let request = ListKafkaGroupsRequest {
+        after: asked.text("kafkaAfter"),
+        limit: PAGE,
+        group: asked.text("kafka"),
+    };
+    let kafka = data.groups().list_kafka(request).await?.into_inner().groups;
+    Ok(Json(json!({
+        "groups": groups.into_iter().map(shown).collect::<Value>(),
+        "next": next,
+        "kafka": kafka.iter().map(of_kafka).collect::<Value>(),
+        "kafkaNext": kafka.get(PAGE as usize - 1).map(|last| &last.group),
+    })))
+}
+
+fn of_kafka(group: &KafkaGroup) -> Value {
+    let partitions = group.partitions.iter();
+    let partitions =
+        partitions.map(|one| json!([one.topic, one.partition, one.committed, one.end, one.lag]));
+    let members = group.members.iter().map(|one| json!([one.client, one.host, one.instance]));
+    json!({
+        "name": group.group,
+        "home": group.home,
+        "state": group.state,
+        "size": group.member_count,
+        "events": group.lag_events,
+        "ms": group.lag_ms,
+        "partial": group.lag_is_partial,
+        "partitions": partitions.collect::<Value>(),
+        "members": members.collect::<Value>(),
+    })
 }
 
 /// Returns the lag of one group, and its first parked and failing events.

@@ -12,7 +12,8 @@ export function page({ draw, asked, overview }) {
   const change = (changes) => {
     const { found, error } = Object.assign(state, changes);
     const controls = { button, change, savepoint: state.savepoint, here: overview()?.here.region };
-    draw(error ? failed(error, load) : asked.group ? one(found, controls) : all(found), notice(state, { change, act }));
+    const view = asked.group ? one : asked.kafka ? oneOfKafka : all;
+    draw(error ? failed(error, load) : view(found, controls), notice(state, { change, act }));
   };
   const load = async () => {
     if (isAsking) return;
@@ -44,7 +45,7 @@ export function page({ draw, asked, overview }) {
 const headline = (text, ...more) => h("header", { class: "headline" }, h("h1", {}, text), h("p", {}, more));
 const dispatcher = (group) => (group.regional ? "each region" : region(group.home));
 
-const all = ({ groups, next }) => [
+const all = ({ groups, next, kafka, kafkaNext }) => [
   headline("Consumer groups", "The members of a group share its events, and each stream stays in order."),
   groups.length
     ? h("table", { class: "rows" },
@@ -53,15 +54,38 @@ const all = ({ groups, next }) => [
         h("td", {}, h("a", { href: address("/groups", { group: group.name }) }, group.name)),
         h("td", {}, dispatcher(group)),
         h("td", { class: "number" }, number(group.parked))))))
-    : empty("There are no groups here", command("anabranch groups create billing --category order")),
+    : kafka.length === 0 && empty("There are no groups here", command("anabranch groups create billing --category order")),
   next && h("p", {}, h("a", { href: address("/groups", { after: next }) }, "More groups")),
+  kafka.length > 0 && h("section", { "data-key": "kafka" },
+    h("h2", {}, "Groups of Kafka's clients"),
+    grid([["Group"], ["Home"], ["State", "wide"], ["Members", "number"], ["Lag", "number"]], kafka.map((group) =>
+      [h("a", { href: address("/groups", { kafka: group.name }) }, group.name), region(group.home), group.state, group.size, group.events]))),
+  kafkaNext && h("p", {}, h("a", { href: address("/groups", { kafkaAfter: kafkaNext }) }, "More of Kafka's groups")),
 ];
+
+const grid = (columns, rows) =>
+  h("table", { class: "rows" }, head(...columns), h("tbody", {}, rows.map((row) => h("tr", {},
+    row.map((cell, nth) => h("td", { class: columns[nth][1] ?? "" }, typeof cell === "number" ? number(cell) : cell))))));
+
+const standing = ({ events, partial }) => (events || partial ? `is ${partial ? "at least " : ""}${count(events, "event")} behind` : "has caught up");
+
+function oneOfKafka({ kafka: [group] }) {
+  if (!group) return empty("There is no such Kafka group here", command("anabranch groups list"));
+  const { name, partitions, members } = group;
+  return [
+    headline(`${name} ${partitions.length || group.partial ? standing(group) : "has committed no offset"}`,
+      group.ms > 0 && `The oldest event has waited ${span(group.ms)}. `, `Its state is ${group.state}, and its home is `, region(group.home), "."),
+    partitions.length > 0 && grid([["Topic"], ["Partition", "number"], ["Committed", "number wide"], ["End", "number wide"], ["Lag", "number"]], partitions),
+    members.length > 0 && h("section", { "data-key": "members" },
+      h("h2", {}, count(members.length, "member")),
+      grid([["Client"], ["Host"], ["Instance id"]], members)),
+  ];
+}
 
 function one({ group, parked, failing, ...lag }, controls) {
   const { button, here } = controls;
-  const behind = `is ${lag.partial ? "at least " : ""}${count(lag.events, "event")} behind`;
   return [
-    headline(`${group.name} ${lag.events || lag.partial ? behind : "has caught up"}`,
+    headline(`${group.name} ${standing(lag)}`,
       lag.bytes > 0 && `That is ${bytes(lag.bytes)}. The oldest event has waited ${span(lag.ms)}. `,
       "Events are handed out by ", dispatcher(group), "."),
     failing.length > 0 && h("section", { "data-key": "failing" },

@@ -1,6 +1,6 @@
 //! Words of `anabranch groups list` and `describe`.
 
-use anabranch_client::wire::{DescribeGroupResponse, GroupSummary, ParkedEvent};
+use anabranch_client::wire::{DescribeGroupResponse, GroupSummary, KafkaGroup, ParkedEvent};
 use anabranch_client::{Dot, Group};
 use anabranch_proto::convert::required;
 use anyhow::Result;
@@ -26,13 +26,14 @@ pub async fn described(group: &Group) -> Result<DescribeGroupResponse> {
     Ok(all)
 }
 
-pub fn list(groups: &[GroupSummary], is_json: bool) -> String {
-    if groups.is_empty() && !is_json {
+pub fn list(groups: &[GroupSummary], of_kafka: &[KafkaGroup], is_json: bool) -> String {
+    if groups.is_empty() && of_kafka.is_empty() && !is_json {
         return "there are no groups yet; see anabranch groups create --help".to_owned();
     }
     let line =
         |group| if is_json { harmless(&as_json(group).to_string()) } else { headline(group) };
-    groups.iter().map(line).collect::<Vec<_>>().join("\n")
+    let of_kafka = of_kafka.iter().map(|group| super::kafka::lines(group, is_json));
+    groups.iter().map(line).chain(of_kafka).collect::<Vec<_>>().join("\n")
 }
 
 pub fn one(group: DescribeGroupResponse, is_json: bool) -> Result<String> {
@@ -91,7 +92,7 @@ fn headline(GroupSummary { group, settings, home, parked }: &GroupSummary) -> St
     clean(&format!("{group}: {parts}{scope}home {home}, {parked} parked"))
 }
 
-fn as_json(GroupSummary { group, settings, home, parked }: &GroupSummary) -> Value {
+pub fn as_json(GroupSummary { group, settings, home, parked }: &GroupSummary) -> Value {
     let settings = settings.clone().unwrap_or_default();
     let filter = settings.filter.unwrap_or_default();
     json!({

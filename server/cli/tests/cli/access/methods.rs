@@ -185,7 +185,10 @@ async fn no_method_changes_or_shows_the_streams_of_others() {
         Transactions::new(root.clone()).prepare(prepare).await.unwrap().into_inner().ticket;
 
     let mut untested = methods();
-    let status: Vec<Asked> = calls! { nobody, None; Cluster.status StatusRequest {}; };
+    let status: Vec<Asked> = calls! { nobody, None;
+        Cluster.status StatusRequest {};
+        Groups.list_kafka ListKafkaGroupsRequest {};
+    };
     for (calls, code) in [
         (forbidden(&alice, &ticket), Code::PermissionDenied),
         (of_writers(&reader), Code::PermissionDenied),
