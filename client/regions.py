@@ -139,7 +139,7 @@ class Regions:
         eventually(f"{region} is sealed", lambda: self.operate(by, f"regions seal {region}").returncode == 0)
 
     def destroy(self, region: str) -> None:
-        """Kills a region and deletes its data. Its nodes get new ids, as a restore requires."""
+        """Kills a region and deletes its data. Its nodes get new ids."""
         self.kill(region)
         self.used_ids[region] = self.used_ids.get(region, 0) + len(self.nodes(region))
         for node in self.nodes(region):

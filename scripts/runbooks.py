@@ -44,6 +44,8 @@ def main() -> None:
             # Region us is in the configuration, but does not run.
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
+            answers.check("backups", "failed to open the folder")
+
             answers.check("signatures", "members have to agree to the next one")
 
             answers.of("anabranch groups create billing --attempts 1; anabranch groups consume billing --limit 1 --run false")
@@ -92,6 +94,9 @@ class Cluster(regions.Regions):
 
     certs = "certs"
     tuning = ""
+
+    def settings_of(self, region: str) -> str:
+        return f'backup.to = "{self.folder}/not-mounted"'
 
     def listens_at(self, region: str, node: int) -> list[str]:
         return [f"{HOST}.{node if region == 'eu' else 4}:{7101 + nth}" for nth in range(4)]
