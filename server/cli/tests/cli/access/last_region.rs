@@ -20,7 +20,8 @@ async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone()
     eu.user("alice", &["consume orders", "append orders"]).await;
     us.done("append orders-1 Placed");
     us.done("groups create billing --category orders");
-    eu.await_done("verify --wait 60");
+    asia.await_done("append probe Probed --regions 3");
+    eventually("eu has the group", || eu.done("groups list").contains("billing"));
     drop((asia, us));
 
     let cause = "access.cut-off-limit; restore the links, or raise the limit";
