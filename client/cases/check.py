@@ -3,6 +3,8 @@
 scripts/clients.sh prepares the current folder, and runs this.
 """
 import json
+import os
+import re
 import select
 import signal
 import sys
@@ -56,12 +58,20 @@ def check_cases(cluster, program, steps):
 
 
 def check_readme(cluster, program, file):
-    """Runs the code of the README, with only its addresses changed. The second run meets the conflict."""
+    """Runs the code of the README, with only its addresses changed.
+
+    The second run meets the conflict. It names no authority, and finds it among the system's.
+    """
     code = Path(file).read_text().replace("http://127.0.0.1:7101", cluster.endpoints["us"][0])
     code = code.replace("http://127.0.0.1:7201", cluster.endpoints["us"][0])
     Path(file).write_text(code.replace("https://localhost:7101", cluster.endpoints["eu"][0]))
-    for wanted in ["5 books\nshelf-1", "placed already"]:
-        with running(program, file) as process:
+    bare, removed = re.subn(r'ca[=:][^,]*"ca.pem"[^,]*, ', "", Path(file).read_text())
+    assert removed == 1
+    Path(f"bare-{file}").write_text(bare)
+    system = os.environ | {"SSL_CERT_FILE": "ca.pem", "NODE_OPTIONS": "--use-openssl-ca"}
+    system.pop("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", None)
+    for wanted, name, env in [("5 books\nshelf-1", file, None), ("placed already", f"bare-{file}", system)]:
+        with running(program, name, env=env) as process:
             output, _ = process.communicate(timeout=SOON)
             assert process.returncode == 0 and wanted in output, output
     print("ok  the code of the README runs")
