@@ -37,7 +37,10 @@ pub struct Node {
 
 /// Returns at least one region, sorted by name.
 pub fn parse(text: &str) -> Result<Vec<Region>> {
-    let mut common: Table = text.parse()?;
+    let mut common = text.parse::<Table>().or_else(|error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        bail!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+    })?;
     let tables: BTreeMap<String, Table> = take(&mut common, "regions")?;
     ensure!(!tables.is_empty(), "there is no region; add [regions.NAME] with hosts = [\"HOST\"]");
     let mut regions = Vec::new();

@@ -26,6 +26,14 @@ const MONTH: Duration = Duration::from_secs(30 * 86_400);
 /// Reads the files without which a node does not start. Commands that print keys are not run, because they may have effects.
 pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigError> {
     Certificates::read(valid)?.check(valid)?;
+    // A node starts without its archive, but not without the root certificates and options of the store's client.
+    if let Some(archive) = config.archive.as_ref().filter(|archive| archive.to.contains("://")) {
+        Place::open(&archive.to).map_err(|error| ConfigError::Invalid {
+            key: "archive.to".to_owned(),
+            value: archive.to.clone(),
+            allowed: format!("{:#}", anyhow::Error::from(error)),
+        })?;
+    }
     for (key, file, most) in [
         ("master-key-file", &config.master_key_file, 1),
         ("disk-key-file", &config.disk_key_file, usize::MAX),
