@@ -193,8 +193,7 @@ async fn report_health(api: &Api, health: &HealthReporter) {
         born.iter_mut().for_each(|applied| drop(applied.borrow_and_update()));
         let why_not = api.gateway.why_not_ready();
         let all_born = shards.iter().all(Shard::is_born);
-        let has_left = shards.iter().any(|shard| shard.raft().has_left());
-        api.gateway.set_left(has_left || shards.iter().any(|shard| shard.why_withheld().is_some()));
+        api.gateway.update_left();
         let expiry = api.gateway.certificate_problem();
         if let Some(problem) = expiry.as_ref().filter(|_| expiry != said_expiry) {
             tracing::warn!("{problem}");

@@ -99,7 +99,7 @@ async fn confirm(raft: &Raft, node: u64) -> Option<(Vote, u64)> {
         return Some((metrics.vote, metrics.last_log_index? + 1));
     }
     // Without a quorum, each attempt would leave an entry in the log.
-    raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
+    let _confirmed = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
     let entry = raft.write_blank().await.ok()?.log_id;
     Some((Vote { leader_id: entry.leader_id, committed: true }, index_of(&entry)))
 }

@@ -252,7 +252,11 @@ fn refuse(error: &Misdirected) -> Status {
 }
 
 fn forgot(error: &Forgotten) -> Status {
-    Status::failed_precondition(error.to_string())
+    match error {
+        // This node has logged it. A candidate would do so at each attempt.
+        Forgotten::Lost | Forgotten::Healing => Status::unavailable(error.to_string()),
+        _ => Status::failed_precondition(error.to_string()),
+    }
 }
 
 /// Returns the refusal of an append, as a [plea](super::healing::Plea) if the leader can help.

@@ -142,13 +142,6 @@ impl TestNode {
         self.start().await;
     }
 
-    /// Waits until the shard has stopped by itself, and returns the reason.
-    pub async fn stopped_because(&self) -> String {
-        let mut fatal = self.group().fatal();
-        let raised = timeout(SOON, fatal.wait_for(Option::is_some)).await;
-        raised.expect("it stops soon").expect("the group is there").clone().expect("waited for")
-    }
-
     /// Simulates a power failure: data that was not synced is lost.
     pub async fn crash(&mut self) {
         self.disk.crash();

@@ -255,6 +255,10 @@ impl Gateway {
     /// # Errors
     /// [`Refusal::NotMember`], or the reason why a member withholds its history.
     pub fn check_member(&self) -> Result<(), Refusal> {
+        // A node serves from the moment at which it says that it is ready.
+        if *self.inner.has_left.borrow() {
+            self.update_left();
+        }
         if *self.inner.has_left.borrow() { Err(self.not_member()) } else { Ok(()) }
     }
     /// Waits until calls that have no end of their own must end, and returns why.
@@ -275,7 +279,9 @@ impl Gateway {
         self.inner.stopping.cancel();
     }
     /// Notes whether the region goes on without this node.
-    pub fn set_left(&self, has_left: bool) {
+    pub fn update_left(&self) {
+        let is_out = |shard: &Shard| shard.raft().has_left() || shard.why_withheld().is_some();
+        let has_left = self.shards().iter().any(is_out);
         self.inner
             .has_left
             .send_if_modified(|known| std::mem::replace(known, has_left) != has_left);

@@ -48,7 +48,7 @@ impl Shard {
             return Some(why);
         }
         if !self.is_born() {
-            return Some("the region is not born yet");
+            return Some("the region is not born yet; it waits until all of its first nodes run");
         }
         if self.raft().has_left() {
             return Some("this node is not a member of its region, and shows the past");
