@@ -121,8 +121,12 @@ impl Told {
 /// Checks all laws.
 pub fn check(told: &Told) -> Vec<Verdict> {
     let (offsets, logs) = offsets(told);
-    let keys = compaction::check(&told.keyed, told.ends.keys());
-    vec![owners(told), commits(told), offsets, records(told, &logs), recovery(told, &logs), keys]
+    let mut verdicts =
+        vec![owners(told), commits(told), offsets, records(told, &logs), recovery(told, &logs)];
+    if !told.keyed.written.is_empty() {
+        verdicts.push(compaction::check(&told.keyed, told.ends.keys()));
+    }
+    verdicts
 }
 
 fn owners(told: &Told) -> Verdict {

@@ -27,6 +27,7 @@ pub(super) fn check<'a>(keyed: &Keyed, regions: impl Iterator<Item = &'a String>
     let end = keyed.written.keys().next_back();
     for region in regions {
         let scan = keyed.scans.get(region);
+        verdict.check(scan.is_some(), || format!("{region} cannot read the whole partition"));
         for (offset, (key, value)) in &keyed.written {
             // A tombstone stays while no record follows it.
             if keyed.in_doubt.contains(key) || (value.is_empty() && Some(offset) == end) {
