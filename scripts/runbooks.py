@@ -45,6 +45,7 @@ def main() -> None:
             answers.check("region-silent", "`down`", "the global order waits for it", "global order is final up to …, waits for …")
 
             answers.check("backups", "failed to open the folder")
+            answers.of("sed -i /not-mounted/d node.toml")
 
             answers.check("signatures", "members have to agree to the next one")
 
