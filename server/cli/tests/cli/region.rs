@@ -113,13 +113,6 @@ impl Region {
         drop(self.process.take().unwrap());
     }
 
-    /// Waits until the node stops by itself, and returns the exit code.
-    pub fn exit_code(&mut self) -> Option<i32> {
-        let process = &mut self.process.as_mut().unwrap().0;
-        eventually("the node stops", || process.try_wait().unwrap().is_some());
-        process.wait().unwrap().code()
-    }
-
     /// Sends SIGTERM, and returns the exit code.
     pub fn stop(&mut self) -> Option<i32> {
         self.process.take().unwrap().terminate().unwrap().code()

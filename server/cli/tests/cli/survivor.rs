@@ -26,7 +26,7 @@ fn the_last_node_outlives_two_empty_ones_and_continues_with_its_keys() {
     let key = dir.path().join("master.key");
     fs::write(&key, "ab".repeat(32)).unwrap();
     nodes.iter().for_each(|node| node.configure(&format!("master-key-file = {key:?}")));
-    let [one, two, three, four] = &mut nodes;
+    let [one, two, three, _] = &mut nodes;
     spawn(one);
     spawn(two);
     three.start();
@@ -49,7 +49,13 @@ fn the_last_node_outlives_two_empty_ones_and_continues_with_its_keys() {
         try_at(one, "read --stream pay-1").unwrap_err().contains("holds no log")
     });
     spawn(three);
-    assert_eq!([one.exit_code(), two.exit_code()], [Some(4); 2]);
+    for empty in [&*one, &*two] {
+        eventually("an empty node names the remedy", || {
+            try_at(empty, "read --stream pay-1").unwrap_err().contains("`anabranch recover`")
+        });
+    }
+    one.kill();
+    two.kill();
     refused(one, "recover --as installation", "holds no log");
     three.kill();
 
@@ -57,9 +63,10 @@ fn the_last_node_outlives_two_empty_ones_and_continues_with_its_keys() {
     follow("--as installation", three);
     three.start();
     at(three, "append pay-1 Again --expect 9");
-    spawn(four);
-    at(four, "members --voters 3,4");
-    begins_with(four, "regional", &saved);
+    spawn(one);
+    spawn(two);
+    at(three, "members --voters 1,2,3 --within 600");
+    begins_with(one, "regional", &saved);
 }
 
 #[test]
