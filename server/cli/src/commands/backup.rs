@@ -207,7 +207,7 @@ async fn verify_all(place: &Place, keys: Option<&SavedKeys>) -> Result<()> {
 async fn verify_shards(first: &Place, keys: Option<&SavedKeys>) -> Result<()> {
     let manifest = verify(first, keys).await?;
     for shard in 1..shards_in(first, &manifest).await? {
-        verify(&first.of_shard(shard), keys).await?;
+        verify(&first.of_shard(shard), keys).await.with_context(|| format!("shard-{shard}"))?;
     }
     Ok(())
 }

@@ -65,7 +65,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut backups = Vec::new();
     for shard in 0..config.shards() {
         let place = backup.of_shard(shard);
-        let manifest = place.manifest_at(until_ms).await.map_err(with_times)?;
+        let manifest = place.manifest_at(until_ms).await.map_err(with_times);
+        let manifest =
+            if shard == 0 { manifest? } else { manifest.context(format!("shard-{shard}"))? };
         manifest.check_owner(&owner)?;
         if args.scope == Scope::Node {
             check_may_join(&args.config, node, shard, &manifest).await?;

@@ -1,6 +1,7 @@
 //! Backups that the nodes make by themselves.
 
 use anabranch_backup::Place;
+use anabranch_server::config::{Config, Span};
 use anabranch_server::env::{Clock, SystemClock};
 
 use super::*;
@@ -69,8 +70,13 @@ async fn three_nodes_with_shards_outlive_each_other_and_are_restored_under_their
     fs::create_dir(&place).unwrap();
     let mut nodes: [Region; 3] = Region::nodes(dir.path());
     for node in &mut nodes {
-        edit_config(node, |config| config.replace("shards = 1\n", ""));
-        node.configure(&format!("shards = 2\nbackup = {{ to = {place:?}, every = '300ms' }}"));
+        let mut config = Config::read(node.config().as_ref()).unwrap();
+        config.shards = 2;
+        // A busy machine must not cause elections.
+        config.raft.election_min = Span::millis(1_000);
+        config.raft.election_max = Span::millis(2_000);
+        edit_config(node, |_| config.to_toml());
+        node.configure(&format!("backup = {{ to = {place:?}, every = '300ms' }}"));
         node.spawn(anabranch::<&str>([]));
     }
     let append = |node: &Region, stream: usize| {
