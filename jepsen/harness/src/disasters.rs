@@ -143,7 +143,6 @@ impl Trial<'_> {
         self.await_whole([(region, survivor)]).await.context("the last copy is destroyed")?;
         for node in [one, other] {
             self.regions[region].wipe(node).await?;
-            self.regions[region].renumber(node)?;
         }
         Ok(())
     }
@@ -173,11 +172,11 @@ impl Trial<'_> {
         region.restart(first)
     }
 
-    /// Gives the region new nodes, and has it admitted. All nodes of all regions must then show all events.
+    /// Gives the region its empty nodes, and has it admitted. All nodes of all regions must then show all events.
     async fn renew(&mut self, region: usize, [first, one, other]: [usize; NODES]) -> Result<()> {
         self.network.links.set_isolated(region, false);
         self.regions[region].restart(one)?;
-        let replaced = self.regions[region].replace(other, self.settings.patience).await?;
+        let replaced = self.regions[region].enlist(other, self.settings.patience).await?;
         ensure!(replaced, "the new nodes do not become voters, see operator.log");
         self.await_whole(all_places()).await?;
         let by = (region + 1) % REGIONS.len();

@@ -81,7 +81,7 @@ fn happened(findings: &Findings) -> Table {
     let events =
         evidence.regions.values().map(|read| read.regional.len()).max().unwrap_or_default();
     let rows = [
-        ("wiped nodes that came back, noticed it and stopped", findings.done.noticed as usize),
+        ("wiped nodes that healed under their old ids", findings.done.healed as usize),
         ("wiped nodes that a new voter replaced", findings.done.replaced as usize),
         ("faults left out for lack of time", findings.done.left_out as usize),
         ("packets lost between regions", findings.packets.stopped as usize),

@@ -29,8 +29,8 @@ pub struct Done {
     pub struck: BTreeMap<Kind, u32>,
     /// Number of faults for which there was no time left.
     pub left_out: u32,
-    /// Number of nodes that came back under their old id without their data, noticed it and stopped.
-    pub noticed: u32,
+    /// Number of nodes that came back under their old id without their data, and caught up.
+    pub healed: u32,
     /// Number of nodes that replaced a wiped node and are voters now.
     pub replaced: u32,
     /// Number of times that each command of `anabranch regions` succeeded.
@@ -50,7 +50,7 @@ struct Stage<'a> {
     began: Instant,
     /// Time after which no fault begins.
     over: Instant,
-    /// Longest time until a new node is a voter, or until a command succeeds.
+    /// Longest time until a new node is a voter, or until a command succeeds once the faults are over.
     patience: Duration,
     done: Mutex<Done>,
 }
@@ -210,8 +210,8 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Wipes a node and replaces it after a while. With `returns`, the old node is first started again.
-    /// Returns false if the new node does not become a voter.
+    /// Wipes a node and replaces it after a while. With `returns`, it heals under its old id instead.
+    /// Returns false if the node does not become a voter.
     async fn replace(
         &self,
         region: &mut Region,
@@ -223,13 +223,18 @@ impl Stage<'_> {
         self.begins(&fault.what, region.name(node));
         sleep(fault.lasts).await;
         let patience = self.patience;
-        if returns && region.notices(node, patience).await? {
-            self.done.lock().noticed += 1;
-        } else if returns {
+        if returns {
+            let has_healed = region.rejoin(node, patience).await?;
             let name = region.name(node);
-            self.fails(format!(
-                "{name} came back without its data and has not stopped after {patience:?}"
-            ));
+            if has_healed {
+                self.done.lock().healed += 1;
+                self.say(&format!("{name} has healed"));
+            } else {
+                self.fails(format!(
+                    "{name} came back without its data and has not healed after {patience:?}"
+                ));
+            }
+            return Ok(has_healed);
         }
         let votes = region.replace(node, patience).await?;
         let id = self.network.sight.id((region.number(), node));

@@ -106,8 +106,7 @@ impl Region {
         self.nodes[node].process.signal(Signal::CONT)
     }
 
-    /// Kills a node and deletes its data folder. The node has then forgotten its votes and acknowledgements,
-    /// so another node must [replace](Self::replace) it.
+    /// Kills a node and deletes its data folder.
     ///
     /// # Errors
     /// The node cannot be killed, or the folder cannot be deleted.
@@ -118,16 +117,20 @@ impl Region {
         tokio::fs::remove_dir_all(data).await.with_context(deleting)
     }
 
-    /// Starts a wiped node under its old id, and then wipes it again. Returns true if the node stopped by
-    /// itself within this time, with the exit code that says that it cannot continue.
+    /// Starts a wiped node under its old id. Returns true if it has caught up within this time.
     ///
     /// # Errors
-    /// The process cannot be started or killed, or the folder cannot be deleted.
-    pub async fn notices(&mut self, node: usize, within: Duration) -> anyhow::Result<bool> {
+    /// The process cannot be started.
+    pub async fn rejoin(&mut self, node: usize, within: Duration) -> anyhow::Result<bool> {
         self.restart(node)?;
-        let ended = self.nodes[node].process.end(within).await?;
-        self.wipe(node).await?;
-        Ok(ended.and_then(|status| status.code()) == Some(CANNOT_GO_ON))
+        let deadline = Instant::now() + within;
+        while !self.sight.has_caught_up((self.number, node)).await {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(ASK_AGAIN).await;
+        }
+        Ok(true)
     }
 
     /// Replaces a wiped node by a new one. The new node starts with an empty folder, under an id that was
@@ -139,6 +142,11 @@ impl Region {
     /// A file or process cannot be created.
     pub async fn replace(&mut self, node: usize, within: Duration) -> anyhow::Result<bool> {
         self.renumber(node)?;
+        self.enlist(node, within).await
+    }
+
+    /// Starts a node, and makes all nodes voters. Returns false if that fails for this time.
+    pub(crate) async fn enlist(&mut self, node: usize, within: Duration) -> anyhow::Result<bool> {
         self.restart(node)?;
         let config = self.papers.file((self.number, node));
         let deadline = Instant::now() + within;

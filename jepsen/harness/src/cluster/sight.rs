@@ -65,6 +65,13 @@ impl Sight {
         let Place { url, client, .. } = &self.places[&at];
         timeout(STATUS_WAIT, client.status_at(url)).await.ok()?.ok()
     }
+    /// Returns true if a node is ready, or holds the log of a guest that still waits for its invitation.
+    pub(super) async fn has_caught_up(&self, at: NodeAt) -> bool {
+        self.status(at).await.is_some_and(|status| {
+            status.not_ready.is_empty()
+                || (status.applied_index > 0 && status.not_ready.contains("not born"))
+        })
+    }
     /// Returns the node that a fault should hit now.
     pub async fn find(&self, region: usize, victim: Victim) -> NodeAt {
         match victim {

@@ -141,15 +141,13 @@ pub enum What {
         /// Node that is attacked.
         victim: Victim,
     },
-    /// Kills a node and deletes its data folder. At the end, a new node with an id that was never used
-    /// replaces it.
+    /// Kills a node and deletes its data folder. At the end, it starts again.
     Wipe {
         /// Region of the node.
         region: usize,
         /// Node that is wiped.
         victim: Victim,
-        /// True if the node first comes back under its old id, as if nothing had happened. It must notice
-        /// that its data is missing, and stop.
+        /// True if the node comes back under its old id, and must heal by itself. Otherwise a new id replaces it.
         returns: bool,
     },
     /// Fills a node's disk until the end.

@@ -80,7 +80,8 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Runs a command until it succeeds. Fails if that takes longer than the patience of the run.
+    /// Runs a command until it succeeds. The patience of the run counts from the end of the faults, because
+    /// they may leave no gap: `join` needs some seconds in which all three regions work.
     async fn command(
         &self,
         change: &Change,
@@ -91,11 +92,12 @@ impl Stage<'_> {
         let what = format!("`regions {verb} {name}` in {}", REGIONS[change.by]);
         let words = [&[verb, name], options].concat();
         let began = Instant::now();
+        let deadline = began.max(self.over) + self.patience;
         let mut failed = 0;
         // A command uses the routes of the node whose configuration it reads. That node may be cut off.
         while !self.network.change_regions((change.by, failed % NODES), &words).await? {
             let waited = began.elapsed();
-            ensure!(waited < self.patience, "{what} fails after {waited:.0?}, see operator.log");
+            ensure!(Instant::now() < deadline, "{what} fails after {waited:.0?}, see operator.log");
             failed += 1;
             sleep(ASK_AGAIN).await;
         }

@@ -250,8 +250,8 @@ pub enum What {
         /// Number of the region.
         region: usize,
     },
-    /// Deletes a node's disk. The node comes back under its old id, and the region's spare node then replaces
-    /// it.
+    /// Deletes a node's disk. The node comes back under its old id, and heals. In one case of three, the region's
+    /// spare node replaces it meanwhile.
     LostDisk(NodeAt),
     /// Makes an operator in one region ask for a change of another one, until it is made. At the end, a parked
     /// region returns unless it is lost, and one on standby is promoted.

@@ -46,6 +46,8 @@ pub struct Nemesis {
     overload: watch::Sender<bool>,
     /// Nodes that were replaced by another node.
     replaced: BTreeSet<NodeAt>,
+    /// Node that has lost its disk, until it is healthy again.
+    healing: Option<NodeAt>,
     /// Voters that a region should have, for regions where a fault changed them.
     voters: BTreeMap<usize, BTreeSet<NodeAt>>,
     /// Copies of the disks of a region, from the time when the copy was made.
@@ -77,6 +79,7 @@ impl Nemesis {
             pressing: BTreeSet::new(),
             overload,
             replaced: BTreeSet::new(),
+            healing: None,
             voters: BTreeMap::new(),
             copies: BTreeMap::new(),
             renewal: None,
@@ -165,6 +168,7 @@ impl Nemesis {
         let mut replaced = self.replaced.iter().filter(|at| !left_to.contains(&at.0));
         touched.all(|(region, wanted)| &voters_of(cluster, *region) == wanted)
             && replaced.all(|at| self.gone.contains(at))
+            && self.healing.is_none()
             && self.operators_are_done(cluster)
     }
 
@@ -172,7 +176,9 @@ impl Nemesis {
     /// leave.
     fn is_whole(&self, cluster: &Cluster, region: usize) -> bool {
         let voters = voters_of(cluster, region);
-        voters.len() == cluster.shape().nodes[region] && voters == self.wanted(cluster, region)
+        voters.len() == cluster.shape().nodes[region]
+            && voters == self.wanted(cluster, region)
+            && self.healing.is_none_or(|at| at.0 != region)
     }
 
     fn is_up(&self, cluster: &Cluster, at: NodeAt) -> bool {
@@ -426,7 +432,7 @@ impl Nemesis {
     }
 
     /// Deletes a node's disk and starts the node again under its old id, as an orchestrator does when it
-    /// gives the node a new volume. A spare node replaces the node.
+    /// gives the node a new volume.
     fn lose_disk(&mut self, cluster: &mut Cluster, nth: usize, at: NodeAt) -> bool {
         if !self.is_whole(cluster, at.0) {
             return false;
@@ -434,7 +440,10 @@ impl Nemesis {
         self.take_down(cluster, nth, at, true);
         cluster.seat(at).storage.lose();
         self.bring_up(cluster, nth, at);
-        self.replace(cluster, at);
+        self.healing = Some(at);
+        if nth.is_multiple_of(3) {
+            self.replace(cluster, at);
+        }
         true
     }
 
@@ -456,6 +465,7 @@ impl Nemesis {
 
     fn tend(&mut self, cluster: &mut Cluster) {
         self.help_renewal(cluster);
+        self.healing.take_if(|at| self.gone.contains(at) || is_healthy(cluster, *at));
         let seats: Vec<_> = cluster.seats().cloned().collect();
         for seat in &seats {
             let held = self.down.get(&seat.at).is_some_and(|faults| !faults.is_empty());
@@ -490,6 +500,13 @@ impl Nemesis {
             }
         }
     }
+}
+
+fn is_healthy(cluster: &Cluster, at: NodeAt) -> bool {
+    let said = cluster
+        .seat(at)
+        .with(|node| node.shards().values().all(|shard| shard.why_not_healthy().is_none()));
+    said == Some(true)
 }
 
 /// Starts all nodes of a region again, with empty disks.

@@ -531,6 +531,9 @@ impl Run {
 
     fn deaths(&self) -> Vec<Death> {
         let excuse = |at: NodeAt, why: &str| {
+            if self.wear.excuses(at, why) {
+                return Some("damaged heads of purged events".to_owned());
+            }
             let mut faults = self.nemesis.plan().active();
             faults.find_map(|(_, fault)| match fault.what {
                 What::FailedSync(node) if node == at && why.contains("injected sync failure") => {
@@ -538,9 +541,6 @@ impl Run {
                 }
                 What::RottenBit(node, _) if node == at && why.contains("damaged") => {
                     Some("a flipped bit".to_owned())
-                }
-                What::LostDisk(node) if node == at && why.contains("its disk was lost") => {
-                    Some("a lost disk".to_owned())
                 }
                 _ => None,
             })

@@ -1,6 +1,7 @@
 //! Damages derived files during a run, and counts how often the run has reached the code for large stores.
 //!
-//! The damage is not in the plan of faults: it stops no node, and no client may notice it.
+//! The damage is not in the plan of faults: no client may notice it. It stops a node only if it hits the heads of
+//! purged events. The node then fetches a snapshot from the others.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use crate::cluster::{Cluster, NodeAt, Seat};
-use crate::nemesis::{Kind, Plan};
+use crate::nemesis::{Kind, Plan, What};
 use crate::world::seeds;
 
 /// Folder within a shard's, ending of the files, and the name under which their damage is counted.
@@ -23,6 +24,7 @@ const DERIVED: [(&str, &str, &str); 3] = [
 /// Chance in each turn that a file of one kind is damaged, on a node that runs and on one that is down.
 const WHILE_UP: f64 = 0.05;
 const WHILE_DOWN: f64 = 0.3;
+const PINNED: &str = "a damaged file of heads beside a snapshot";
 const DELAYED: &str = "an append that waited for another region";
 const PURGED: &str = "a purge";
 const INSTALLED: &str = "an installed snapshot";
@@ -45,22 +47,33 @@ impl Wear {
             || plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
         for seat in cluster.seats().cloned().collect::<Vec<_>>() {
             let is_up = cluster.runs(seat.at);
-            let may_lack_events = may_lack_events || cluster.shape().purges_in(seat.at.0);
+            let purges = cluster.shape().purges_in(seat.at.0);
+            let may_lack_events =
+                may_lack_events || (purges && (is_up || !can_refetch(cluster, plan, seat.at)));
             let kinds =
                 DERIVED.iter().filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
             for &(folder, ending, what) in kinds {
                 let mut files = seat.storage.snapshot_files();
+                let what = if folder == "heads" && !files.is_empty() { PINNED } else { what };
                 files.retain(|file| file.to_string_lossy().ends_with(ending));
                 files.extend(seat.storage.files(folder, ending));
+                // The start must find the damage. A task that meets it later unwinds, and that ends the simulator.
+                let may_flip = !(purges && folder == "heads");
                 let count = self.counts.entry((what, seat.at, 0)).or_default();
                 if self.random.random_bool(if is_up { WHILE_UP } else { WHILE_DOWN })
-                    && let Some(done) = spoil(&seat, &files, is_up, &mut self.random)
+                    && let Some(done) = spoil(&seat, &files, is_up, may_flip, &mut self.random)
                 {
                     cluster.journal().note(format!("{}: {done}", seat.at));
                     *count += 1;
                 }
             }
         }
+    }
+
+    /// Returns true if damage that the log cannot repair explains the end of a process.
+    pub fn excuses(&self, at: NodeAt, why: &str) -> bool {
+        let was_hit = self.counts.get(&(PINNED, at, 0)).is_some_and(|count| *count > 0);
+        was_hit && why.contains("did not start") && why.contains("damaged")
     }
 
     /// Reads the counts of all running nodes.
@@ -104,13 +117,27 @@ impl Wear {
     }
 }
 
+/// Returns true for the first node of a region, if the others keep a quorum with whole disks.
+fn can_refetch(cluster: &Cluster, plan: &Plan, NodeAt(region, node): NodeAt) -> bool {
+    let costs_a_voter = plan.active().any(|(_, fault)| {
+        matches!(fault.what, What::Membership(at) | What::LostDisk(at) if at.0 == region)
+    });
+    node == 0 && cluster.shape().nodes[region] >= 3 + usize::from(costs_a_voter)
+}
+
 /// Damages one of the files, if there is one, and says how.
-fn spoil(seat: &Seat, files: &[PathBuf], is_up: bool, random: &mut SmallRng) -> Option<String> {
+fn spoil(
+    seat: &Seat,
+    files: &[PathBuf],
+    is_up: bool,
+    may_flip: bool,
+    random: &mut SmallRng,
+) -> Option<String> {
     let disk = &seat.storage.disk;
     let file = files.choose(random)?;
     let content = disk.content(file).filter(|content| !content.is_empty())?;
     let bit = random.random_range(0..content.len() * 8);
-    let how = match if is_up { 0 } else { random.random_range(0..3) } {
+    let how = match if is_up { 0 } else { random.random_range(i32::from(!may_flip)..3) } {
         0 => {
             disk.flip_bit(file, bit as u64);
             format!("has bit {bit} flipped")

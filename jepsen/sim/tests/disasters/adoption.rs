@@ -33,7 +33,7 @@ impl Trial {
         self.cluster.seat(at).with(|node| holds(&node.shards()[&ShardId(0)])).unwrap_or(false)
     }
 
-    fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    pub(super) fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let until = self.cluster.elapsed() + Duration::from_secs(60);
         while !holds(self) {
             assert!(self.cluster.elapsed() < until, "never happens: {what}");

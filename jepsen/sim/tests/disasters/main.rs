@@ -4,6 +4,7 @@
 //! `DISASTER_SEEDS=100..500` runs other seeds.
 
 mod adoption;
+mod healing;
 mod purged;
 mod regions;
 mod restores;
@@ -254,7 +255,7 @@ fn check(usual: Range<u64>, fates: &[Fate]) {
         let mut trial = Trial::start(seed, 1);
         trial.strike(fates);
         let survivor = trial.stir_and_recover(Scope::Installation);
-        // The old nodes come back too, although the runbook forbids it.
+        // The old nodes come back too, although the runbook empties them first.
         trial.restart(&trial.nodes.clone());
         trial.append_some(survivor);
         trial.assert_whole(survivor);
@@ -311,7 +312,8 @@ fn recovery_keeps_an_event_that_is_newer_than_the_commit_mark() {
 fn every_planted_bug_is_found() {
     for bug in Bug::OF_DISASTERS {
         let mut tests = std::process::Command::new(std::env::current_exe().unwrap());
-        let ran = tests.arg("older_disks").env("DISASTER_BUG", bug.name()).output().unwrap();
+        let test = if *bug == Bug::ForgivenWithoutQuorum { "deposed" } else { "older_disks" };
+        let ran = tests.arg(test).env("DISASTER_BUG", bug.name()).output().unwrap();
         assert!(String::from_utf8_lossy(&ran.stdout).contains("1 failed"), "{bug:?} is not found");
     }
 }
