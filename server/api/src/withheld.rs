@@ -5,13 +5,15 @@ use std::time::Duration;
 use anabranch_engine::gateway::Gateway;
 use anabranch_proto::convert::refused;
 use anabranch_proto::v1::refusal::{NotMember, Reason};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::refusal::not_leader;
 
-/// Longest time that a call waits for the first command of a new log.
+/// Longest time that a call waits for a new log to be applied.
 const BIRTH_WITHIN: Duration = Duration::from_secs(3);
+/// Pause between two looks at a node that has nearly caught up.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Beginning of the paths with which operators find out what is wrong.
 const OF_OPERATORS: &str = "/anabranch.v1.Cluster/";
 
@@ -22,6 +24,16 @@ pub(super) async fn check(gateway: &Gateway, path: &str) -> Result<(), Status> {
     }
     let node = gateway.identity().node().0;
     for shard in gateway.shards().iter() {
+        // A new voter holds its entries a moment before it has applied them.
+        let is_applying = || shard.raft().is_catching_up() && !shard.raft().is_healing();
+        if is_applying() {
+            let applied = async {
+                while is_applying() {
+                    sleep(LOOK_EVERY).await;
+                }
+            };
+            let _ = timeout(BIRTH_WITHIN, applied).await;
+        }
         if let Some(why) = shard.why_withheld() {
             return Err(refused(Code::Unavailable, why, Reason::NotMember(NotMember { node })));
         }

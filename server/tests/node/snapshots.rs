@@ -116,6 +116,7 @@ impl Purging {
         let leading = self.shard(leader(&self.nodes).await);
         let buckets = |shard: &Shard| shard.state().region(|region| *region.buckets());
         until("the node catches up", async || buckets(&self.shard(at)) == buckets(&leading)).await;
+        until("it serves", async || self.shard(at).why_withheld().is_none()).await;
         let address = format!("http://{}", self.configs[at].nodes[at].api);
         let client = Client::builder().region("eu", [address]).timeout(SOON).build().unwrap();
         let read = client.read_stream(KEPT).collect().await.unwrap();
