@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::ahead::Ahead;
+use super::aliases::Aliases;
 use super::counted::{method_of, of_broken};
 use super::login::Sasl;
 use super::sequences::Outcomes;
@@ -114,6 +115,7 @@ pub(super) struct Session {
     pub(super) outcomes: Outcomes,
     /// Number of fetches so far.
     pub(super) fetches: usize,
+    pub(super) aliases: Aliases,
     pub(super) ahead: Ahead,
 }
 
@@ -129,6 +131,7 @@ pub(super) async fn serve(kafka: Arc<Kafka>, stream: Connection) {
         new_member: None,
         outcomes: Outcomes::default(),
         fetches: 0,
+        aliases: Aliases::default(),
         ahead: Ahead::default(),
     };
     let mut stream = BufReader::new(stream);

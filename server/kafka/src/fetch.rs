@@ -79,12 +79,13 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
         let _first_offset = from.since(5, In::i64)?;
         Ok((epoch, offset, from.i32()?.max(1) as usize))
     })?;
+    session.learn_aliases(&asked).await;
     session.fetches += 1;
     let kafka = Arc::clone(&session.kafka);
     let fetched = loop {
         kafka.gateway().renew(&mut session.pass)?;
         let wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
-            let partition = session.readable(topic, partition)?;
+            let partition = session.readable(session.topic_named(topic)?, partition)?;
             let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
             Ok(Wanted {
                 inquiry: session.ahead.of(&partition, offset),

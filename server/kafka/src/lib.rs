@@ -8,6 +8,7 @@
 
 mod admin;
 mod ahead;
+mod aliases;
 mod batch;
 mod brokers;
 mod checked;
