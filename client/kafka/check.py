@@ -12,6 +12,7 @@ import traceback
 from inspect import isgenerator
 from threading import Semaphore, Thread
 
+import apps
 import epochs
 import fences
 import groups
@@ -19,19 +20,22 @@ import kinds
 import logins
 import lost
 import offsets
+import operators
 import producers
 import purges
 import quotas
 import records
 import restores
+import sizes
 import tools
+import topics
 import tours
 from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [fences, epochs, lost, restores, purges, logins, quotas]
-MODULES += [groups, offsets, producers, tours, kinds, records, tools]
+MODULES = [apps, fences, epochs, lost, restores, purges, sizes, logins, quotas]
+MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.
 TURNS = Semaphore(12)
@@ -94,6 +98,8 @@ def main(words):
         begin("eu is away", runs)
         cluster.start("eu")
         begin("eu is back", runs)
+        world.settle(*world.regions)
+        begin(apps.STAGE, runs)
         world.eu.anabranch("verify", f"--wait={SOON}")
     return [run.name for run in runs if not run.passed]
 

@@ -106,6 +106,9 @@ def lack_permissions(cluster, topic):
     refused(lambda: fetch(writer, topic), denied)
     refused(lambda: stranger.write(topic, ["intruder"], enable_idempotence=False), denied)
     assert topic not in stranger.admin.list_topics(timeout=SOON).topics
+    for user, sees in [("carol", True), ("reader", False)]:
+        flags = [flag.replace("/eu", f"/users/{user}") for flag in cluster.endpoint_flags("eu", cluster.ports["eu"])]
+        assert ("kafka:keepers" in subprocess.check_output([BINARY, "groups", "list", *flags], text=True)) == sees
     carol.transactional("carols")
     refused(
         lambda: cluster.with_password("PLAIN", "pat", PASSWORD).transactional("carols"),

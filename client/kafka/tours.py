@@ -128,9 +128,17 @@ def output(*command, **options):
     return done.stdout
 
 
-def kafkajs(tour: Tour, _):
-    version, records = json.loads(output("node", "tour.mjs", json.dumps(tour._asdict())))
+def in_node(script, tour):
+    version, records = json.loads(output("node", script, json.dumps(tour._asdict())))
     return version, [Record(*record) for record in records]
+
+
+def kafkajs(tour: Tour, _):
+    return in_node("tour.mjs", tour)
+
+
+def platformatic(tour: Tour, _):
+    return in_node("platformatic.mjs", tour)
 
 
 def kcat(tour: Tour, _):
@@ -154,4 +162,4 @@ def tour_of(client):
     return run
 
 
-CHECKS = [tour_of(client) for client in [confluent, kafka_python, aio_kafka, kafkajs, kcat]]
+CHECKS = [tour_of(client) for client in [confluent, kafka_python, aio_kafka, kafkajs, platformatic, kcat]]
