@@ -210,7 +210,11 @@ impl History {
             return entry > log_id(before) || (index == before.index && entry != log_id(before));
         }
         let id = || log.archived_id(index).or_else(|| Some(record(log, index)?.id()));
+        // The other log has only Raft's own entries after its command. A leader writes those at any time, so they may
+        // have the ids of commands in this log.
+        let is_command = |at| record(log, at).is_some_and(|it| it.kind == RecordKind::Command);
         !log.range().contains(&index)
+            || (command.index > 0 && (command.index..=index).skip(1).any(is_command))
             || id().is_some_and(|id| log_id(id) != entry)
             || record(log, command.index).is_some_and(|record| Anchor::of(&record) != command)
     }

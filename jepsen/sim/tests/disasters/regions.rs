@@ -35,6 +35,16 @@ impl Trial {
     }
 }
 
+/// In this seed, older disks elect the same leader in the same term again, and it forgives an empty node.
+#[test]
+fn blank_entries_do_not_pass_for_the_commands_of_the_survivor() {
+    for_seeds(50..51, |seed| {
+        let mut trial = Trial::start(seed, 3);
+        trial.strike(&[Fate::Lost, Fate::RolledBack, Fate::RolledBack, Fate::RolledBack]);
+        trial.stir_and_recover(Scope::Region);
+    });
+}
+
 #[test]
 fn a_recovered_region_brings_its_events_to_the_others_or_stays_out() {
     for_seeds(40..42, |seed| {
