@@ -39,19 +39,14 @@ pub struct Wear {
 
 impl Wear {
     pub fn new(seed: u64) -> Self {
-        Self {
-            random: seeds::rng(seed, "wear"),
-            counts: BTreeMap::new(),
-        }
+        Self { random: seeds::rng(seed, "wear"), counts: BTreeMap::new() }
     }
 
     /// Flips bits. On a node that is down, also cuts files short and deletes them.
     pub fn damage(&mut self, cluster: &mut Cluster, plan: &Plan) {
         // A node must stop if it can read neither a head nor the events behind it.
         let may_lack_events = cluster.shape().archives
-            || plan
-                .active()
-                .any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
+            || plan.active().any(|(_, fault)| fault.what.kind() == Kind::RottenBit);
         for seat in cluster.seats().cloned().collect::<Vec<_>>() {
             let purges = cluster.shape().purges_in(seat.at.0);
             let may_lack_events =
@@ -64,25 +59,18 @@ impl Wear {
             }
             let is_up = cluster.runs(seat.at);
             let may_lack_events = may_lack_events || (purges && is_up);
-            let kinds = DERIVED
-                .iter()
-                .filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
+            let kinds =
+                DERIVED.iter().filter(|(folder, ..)| !(may_lack_events && *folder == "heads"));
             for &(folder, ending, what) in kinds {
                 let mut files = seat.storage.snapshot_files();
-                let what = if has_snapshot && folder == "heads" {
-                    PINNED
-                } else {
-                    what
-                };
+                let what = if has_snapshot && folder == "heads" { PINNED } else { what };
                 files.retain(|file| file.to_string_lossy().ends_with(ending));
                 files.extend(seat.storage.files(folder, ending));
                 // The start must find the damage. A task that meets it later unwinds, and that ends the simulator.
                 let may_flip = !(purges && folder == "heads");
                 let count = self.counts.entry((what, seat.at, 0)).or_default();
                 if (what == PINNED
-                    || self
-                        .random
-                        .random_bool(if is_up { WHILE_UP } else { WHILE_DOWN }))
+                    || self.random.random_bool(if is_up { WHILE_UP } else { WHILE_DOWN }))
                     && let Some(done) = spoil(&seat, &files, is_up, may_flip, &mut self.random)
                 {
                     cluster.journal().note(format!("{}: {done}", seat.at));
@@ -94,10 +82,7 @@ impl Wear {
 
     /// Returns true if damage that the log cannot repair explains the end of a process.
     pub fn excuses(&self, at: NodeAt, why: &str) -> bool {
-        let was_hit = self
-            .counts
-            .get(&(PINNED, at, 0))
-            .is_some_and(|count| *count > 0);
+        let was_hit = self.counts.get(&(PINNED, at, 0)).is_some_and(|count| *count > 0);
         was_hit && why.contains("did not start") && why.contains("damaged")
     }
 
@@ -111,10 +96,7 @@ impl Wear {
                     ("a block of heads read from the disk", heads.blocks_read),
                     ("a merge of files of heads", heads.merges),
                     ("a repair of a file of heads", heads.repairs),
-                    (
-                        "a summary of the index",
-                        shard.state().store().index().summaries() as u64,
-                    ),
+                    ("a summary of the index", shard.state().store().index().summaries() as u64),
                     (DELAYED, shard.throttle().delayed()),
                     (PURGED, shard.state().tally().purges()),
                     (INSTALLED, shard.state().tally().snapshots_installed()),
@@ -127,10 +109,7 @@ impl Wear {
                     _ => true,
                 };
                 if is_possible {
-                    let most = self
-                        .counts
-                        .entry((what, seat.at, seat.lives()))
-                        .or_default();
+                    let most = self.counts.entry((what, seat.at, seat.lives())).or_default();
                     *most = count.max(*most);
                 }
             }
@@ -139,10 +118,7 @@ impl Wear {
 
     /// Returns how often the run has reached each situation.
     pub fn reached(&self, cluster: &Cluster) -> BTreeMap<&'static str, u64> {
-        let compressed = cluster
-            .seats()
-            .map(|seat| seat.storage.compressed() as u64)
-            .sum();
+        let compressed = cluster.seats().map(|seat| seat.storage.compressed() as u64).sum();
         let mut reached = BTreeMap::from([("a compressed segment", compressed)]);
         for ((what, ..), count) in &self.counts {
             *reached.entry(*what).or_default() += count;
@@ -171,11 +147,7 @@ fn spoil(
     let file = files.choose(random)?;
     let content = disk.content(file).filter(|content| !content.is_empty())?;
     let bit = random.random_range(0..content.len() * 8);
-    let how = match if is_up {
-        0
-    } else {
-        random.random_range(i32::from(!may_flip)..3)
-    } {
+    let how = match if is_up { 0 } else { random.random_range(i32::from(!may_flip)..3) } {
         0 => {
             disk.flip_bit(file, bit as u64);
             format!("has bit {bit} flipped")

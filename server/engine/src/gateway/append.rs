@@ -246,7 +246,7 @@ impl Gateway {
             }
         };
         if let Err(failed) = &mut result {
-            if let AppendError::Refused(Refusal::NotLeader { leader }) = &mut failed.error
+            if let AppendError::Refused(Refusal::NotLeader { leader }) = &mut *failed.error
                 && let Some(advertised) = self.for_clients(shard, leader)
             {
                 *leader = advertised;
