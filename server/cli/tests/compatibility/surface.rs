@@ -45,7 +45,11 @@ pub fn flags(site: &Site) -> Facts {
                 if line.starts_with("Usage:") {
                     let required = line.split(' ').filter(|word| word.starts_with('<'));
                     let required = required.filter(|word| !word.contains(">|"));
-                    facts.add(&subject, format!("requires={}", required.count()));
+                    // Each fact is an upper bound: a command may come to require fewer arguments.
+                    let count = required.count();
+                    for bound in count..=count.max(4) {
+                        facts.add(&subject, format!("requires={bound}"));
+                    }
                 }
                 continue;
             };
