@@ -34,7 +34,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 32] = files! {
+static FILES: [(&str, &str, &str); 34] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -52,6 +52,7 @@ static FILES: [(&str, &str, &str); 32] = files! {
     "/proof.js", SCRIPT, "pages/proof.js";
     "/access.js", SCRIPT, "pages/access.js";
     "/runbook.js", SCRIPT, "pages/runbook.js";
+    "/runbooks/backups.md", TEXT, "../../../docs/runbooks/backups.md";
     "/runbooks/calls-fail.md", TEXT, "../../../docs/runbooks/calls-fail.md";
     "/runbooks/certificates.md", TEXT, "../../../docs/runbooks/certificates.md";
     "/runbooks/clock.md", TEXT, "../../../docs/runbooks/clock.md";
@@ -59,6 +60,7 @@ static FILES: [(&str, &str, &str); 32] = files! {
     "/runbooks/disk-full.md", TEXT, "../../../docs/runbooks/disk-full.md";
     "/runbooks/does-not-start.md", TEXT, "../../../docs/runbooks/does-not-start.md";
     "/runbooks/groups.md", TEXT, "../../../docs/runbooks/groups.md";
+    "/runbooks/last-region.md", TEXT, "../../../docs/runbooks/last-region.md";
     "/runbooks/lost-disk.md", TEXT, "../../../docs/runbooks/lost-disk.md";
     "/runbooks/lost-majority.md", TEXT, "../../../docs/runbooks/lost-majority.md";
     "/runbooks/node-hangs.md", TEXT, "../../../docs/runbooks/node-hangs.md";
