@@ -30,6 +30,7 @@ pub mod cursor;
 pub mod declared;
 pub mod digest;
 pub mod durations;
+pub mod errors;
 pub mod event;
 mod fingerprint;
 pub mod format;

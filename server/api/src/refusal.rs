@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::Context;
+use anabranch_core::errors::causes;
 use anabranch_core::refusal::WriteLost;
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{self, refusal_status, refused};
@@ -66,12 +67,7 @@ pub fn of_read(error: ReadError) -> Status {
 }
 
 fn of_store(message: String, error: &StoreError) -> Status {
-    let mut text = message;
-    let mut source: Option<&dyn std::error::Error> = Some(error);
-    while let Some(error) = source {
-        text = format!("{text}: {error}");
-        source = error.source();
-    }
+    let text = format!("{message}: {}", causes(error));
     let page = if error.is_out_of_files() {
         "docs/runbooks/open-files.md"
     } else if error.is_of_archive() {

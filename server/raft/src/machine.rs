@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_base::keys::Keys;
+use anabranch_core::errors::causes;
 use anabranch_core::region::Outcome;
 use anabranch_core::{Command, DecodeError};
 use anabranch_log::RecordId;
@@ -21,7 +22,7 @@ use tokio::sync::Notify;
 use super::encoding::{resume_bytes, resume_from};
 use super::fatal::Fatal;
 use super::passage::Passages;
-use super::snapshot::{Snapshots, Staged, causes};
+use super::snapshot::{Snapshots, Staged};
 use super::storage::record_id;
 use super::types::{Entry, LogId, Payload, Snapshot, StoredMembership, TypeConfig, index_of};
 

@@ -55,9 +55,3 @@ pub struct Staged {
     /// Replaces the machine's state durably, and sets [`Log::before`](anabranch_log::Log::before).
     pub install: Box<dyn FnOnce() -> Result<(), SnapshotFailed> + Send>,
 }
-
-/// Returns the messages of an error and of all its causes.
-pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
-}

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anabranch_core::errors::causes;
 use anabranch_core::{RegionName, ShardId};
 use bytes::Bytes;
 use quinn::{AsyncUdpSocket, ConnectionError, Endpoint, Runtime, TokioRuntime, VarInt};
@@ -127,13 +128,7 @@ impl LinkError {
 
     /// Returns the message with its causes, for logs and for the other side.
     fn report(&self) -> String {
-        let mut text = self.to_string();
-        let mut cause = std::error::Error::source(self);
-        while let Some(next) = cause {
-            text = format!("{text}: {next}");
-            cause = next.source();
-        }
-        text
+        causes(self)
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::errors::causes;
 use anabranch_core::order::{Finality, Mark, Merge, Mergeable, OrderHash};
 use anabranch_core::{Chain, Context, Stamp};
 use anabranch_log::store::{BundleSlice, Store, StoreError};
@@ -233,23 +234,12 @@ pub(super) async fn follow(state: Arc<ShardState>, mut stop: watch::Receiver<boo
 /// Logs why the order cannot be followed, each reason once. Too many open files and a failing archive are
 /// not faults of the log.
 fn say_stopped(state: &ShardState, error: &StoreError) {
-    let why = chain(error);
+    let why = causes(error);
     if error.is_out_of_files() || error.is_of_archive() {
         tracing::warn!(why, "the global order will be followed later");
     } else if state.set_order_stopped(Some(why.clone())).as_ref() != Some(&why) {
         tracing::error!(why, "cannot read events, so the global order is not followed");
     }
-}
-
-/// Returns the text of an error and of all its causes.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
 }
 
 /// Encodes marks for a checkpoint.

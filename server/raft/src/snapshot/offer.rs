@@ -6,6 +6,7 @@ use std::time::Duration;
 use anabranch_base::env::blocking;
 use anabranch_core::DecodeError;
 use anabranch_core::codec::{Put, Reader};
+use anabranch_core::errors::causes;
 use bytes::Bytes;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkV2};
 use openraft::raft::AppendEntriesResponse;
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::transfer::{CHUNK_WITHIN, Fetcher};
-use super::{SnapshotFailed, Snapshots, causes};
+use super::{SnapshotFailed, Snapshots};
 use crate::encoding::{put_log_id, put_vote, resume_from, take_log_id, take_vote};
 use crate::network::{Factory, Peer};
 use crate::types::{AppendRequest, LogId, Raft, RpcError, Vote, index_of};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anabranch_base::env::{Net, blocking};
 use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::codec::Reader;
+use anabranch_core::errors::causes;
 use anabranch_core::{DecodeError, ShardId};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Log;
@@ -15,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{SnapshotFailed, SnapshotPart, SnapshotSink, Snapshots, Staged, causes};
+use super::{SnapshotFailed, SnapshotPart, SnapshotSink, Snapshots, Staged};
 use crate::encoding::{committed_from, put_maybe_log_id, resume_from, take_maybe_log_id};
 use crate::formats::region_and_format;
 use crate::history::Witness;

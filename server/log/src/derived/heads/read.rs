@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use anabranch_core::errors::causes;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Select, SortedHeads, StoredHead, StoredHeads, merge_heads};
 use xxhash_rust::xxh3::xxh3_64;
@@ -137,9 +138,7 @@ impl FileList {
 
     /// Ends the calling task, because any answer could be wrong. The owner of the files then stops the shard.
     fn give_up(&self, error: Lost) -> ! {
-        let causes =
-            std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-        let causes = Vec::from_iter(causes.map(ToString::to_string)).join(": ");
+        let causes = causes(&error);
         let reason = format!("a file of stream heads is damaged, and cannot be rebuilt: {causes}");
         self.shared.failure.get_or_init(|| reason.clone());
         std::panic::resume_unwind(Box::new(reason))
