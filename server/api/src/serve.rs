@@ -193,7 +193,7 @@ async fn report_health(api: &Api, health: &HealthReporter) {
         born.iter_mut().for_each(|applied| drop(applied.borrow_and_update()));
         let why_not = api.gateway.why_not_ready();
         let all_born = shards.iter().all(Shard::is_born);
-        api.gateway.update_left();
+        api.gateway.update_service();
         let expiry = api.gateway.certificate_problem();
         if let Some(problem) = expiry.as_ref().filter(|_| expiry != said_expiry) {
             tracing::warn!("{problem}");

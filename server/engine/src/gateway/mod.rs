@@ -134,8 +134,8 @@ struct Inner {
     /// Time at which the other regions last named no node of release 0.1.
     no_old_node_at: parking_lot::Mutex<Option<tokio::time::Instant>>,
     stopping: CancellationToken,
-    /// True once the region goes on without this node.
-    has_left: watch::Sender<bool>,
+    /// True while this node serves no history: it has left its region, or withholds its log.
+    is_out_of_service: watch::Sender<bool>,
 }
 
 /// Reasons why this node ends calls that have no end of their own.
@@ -144,9 +144,9 @@ pub enum Over {
     /// The node is shutting down.
     #[error("the node is shutting down")]
     Stopping,
-    /// The region goes on without the node.
+    /// The node has left its region, or withholds its log.
     #[error(transparent)]
-    Left(Refusal),
+    OutOfService(Refusal),
 }
 
 impl Gateway {
@@ -168,7 +168,7 @@ impl Gateway {
             schemas: Schemas::default(),
             no_old_node_at: Default::default(),
             stopping: CancellationToken::new(),
-            has_left: watch::Sender::new(false),
+            is_out_of_service: watch::Sender::new(false),
             identity,
             shards: Shards::new(shards),
             gossip,
@@ -250,24 +250,24 @@ impl Gateway {
         asked.unwrap_or(SESSION_WAIT_DEFAULT).min(self.settings().session_wait_max)
     }
 
-    /// Refuses what only members can answer, once the region goes on without this node.
+    /// Refuses calls while this node has left its region, or withholds its log.
     ///
     /// # Errors
     /// [`Refusal::NotMember`], or the reason why a member withholds its history.
     pub fn check_member(&self) -> Result<(), Refusal> {
         // A node serves from the moment at which it says that it is ready.
-        if *self.inner.has_left.borrow() {
-            self.update_left();
+        if *self.inner.is_out_of_service.borrow() {
+            self.update_service();
         }
-        if *self.inner.has_left.borrow() { Err(self.not_member()) } else { Ok(()) }
+        if *self.inner.is_out_of_service.borrow() { Err(self.why_out_of_service()) } else { Ok(()) }
     }
     /// Waits until calls that have no end of their own must end, and returns why.
     pub async fn over(self) -> Over {
-        let mut has_left = self.inner.has_left.subscribe();
+        let mut is_out = self.inner.is_out_of_service.subscribe();
         tokio::select! {
             biased;
             () = self.inner.stopping.cancelled() => Over::Stopping,
-            _ = has_left.wait_for(|left| *left) => Over::Left(self.not_member()),
+            _ = is_out.wait_for(|is_out| *is_out) => Over::OutOfService(self.why_out_of_service()),
         }
     }
     /// Returns whether the gateway takes no more from other regions.
@@ -278,13 +278,11 @@ impl Gateway {
     pub fn stop(&self) {
         self.inner.stopping.cancel();
     }
-    /// Notes whether the region goes on without this node.
-    pub fn update_left(&self) {
+    /// Notes whether this node is out of service.
+    pub fn update_service(&self) {
         let is_out = |shard: &Shard| shard.raft().has_left() || shard.why_withheld().is_some();
-        let has_left = self.shards().iter().any(is_out);
-        self.inner
-            .has_left
-            .send_if_modified(|known| std::mem::replace(known, has_left) != has_left);
+        let now = self.shards().iter().any(is_out);
+        self.inner.is_out_of_service.send_if_modified(|known| std::mem::replace(known, now) != now);
     }
 
     /// Returns a handle that does not keep the gateway.
@@ -292,7 +290,7 @@ impl Gateway {
         WeakGateway(Arc::downgrade(&self.inner))
     }
 
-    fn not_member(&self) -> Refusal {
+    fn why_out_of_service(&self) -> Refusal {
         if self.shards().iter().any(|shard| shard.raft().has_left()) {
             return Refusal::NotMember { node: self.identity().node().0 };
         }
