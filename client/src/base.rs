@@ -66,11 +66,8 @@ impl Client {
     async fn return_if_healthy(&self) {
         let seen = self.session().seen();
         tokio::time::sleep(CHECK_EVERY).await;
-        let Ok(mut status) = self.status().await else { return };
         // Only the leader knows if its disk is full, or its clock is wrong.
-        if ![0, status.node].contains(&status.leader) {
-            status = self.status_of_leaders(&status.region).await.unwrap_or(status);
-        }
+        let Ok(status) = self.leaders_view(self.options().timeout).await else { return };
         if is_healthy(status, &seen) {
             *self.base().present.lock() = self.base().home;
         }

@@ -4,11 +4,11 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_proto::convert::{REGION, status_of_all, whole_status};
+use anabranch_proto::convert::{status_of_all, whole_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::ReadError;
@@ -125,25 +125,6 @@ impl Client {
     /// [`ReadError`] if no node answers in time.
     pub async fn status(&self) -> Result<v1::StatusResponse, ReadError> {
         self.ask_home(|cluster| async move { status_at(&cluster).await.map(Response::new) }).await
-    }
-
-    /// Returns the status as the leaders see it. The node passes the call on, since the client may not reach them.
-    pub(crate) async fn status_of_leaders(
-        &self,
-        region: &str,
-    ) -> Result<v1::StatusResponse, ReadError> {
-        self.ask_home(|cluster| async move {
-            let ask = |message: v1::StatusRequest| {
-                let mut cluster = cluster.clone();
-                let mut request = Request::new(message);
-                if let Ok(region) = region.parse() {
-                    request.metadata_mut().insert(REGION, region);
-                }
-                async move { cluster.status(request).await.map(Response::into_inner) }
-            };
-            status_of_all(ask).await.map(whole_status).map(Response::new)
-        })
-        .await
     }
 
     /// Returns the status as the node at `address` sees it. Asks no other node.

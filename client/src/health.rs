@@ -1,6 +1,8 @@
-//! The links of a region, as its leader sees them.
+//! The state of a region, as its leaders see it.
 
-use anabranch_proto::convert::REGION;
+use std::time::Duration;
+
+use anabranch_proto::convert::{REGION, status_of_all, whole_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
 use tonic::{Request, Response, Status};
@@ -13,23 +15,40 @@ use crate::login::Channel;
 impl Client {
     /// Returns the regions whose events do not arrive in the client's own region.
     pub(crate) async fn cut_off_from(self) -> Result<Vec<String>, ReadError> {
-        let patience = self.options().region_patience;
-        let status = self.ask(Asking { patience, ..self.asking(false) }, status_of_leader).await?;
+        let status = self.leaders_view(self.options().region_patience).await?;
         let down = status.regions.into_iter().filter(|region| region.link == "down");
         let mut names: Vec<_> = down.map(|region| region.region).collect();
         names.sort();
         Ok(names)
     }
+
+    /// Returns one status for all shards of the client's own region.
+    pub(crate) async fn leaders_view(
+        &self,
+        patience: Duration,
+    ) -> Result<v1::StatusResponse, ReadError> {
+        let ask = |channel: Channel| async move {
+            let ask = |request| status_of_leader(ClusterClient::new(channel.clone()), request);
+            status_of_all(ask).await.map(whole_status).map(Response::new)
+        };
+        self.ask(Asking { patience, ..self.asking(false) }, ask).await
+    }
 }
 
-async fn status_of_leader(channel: Channel) -> Result<Response<v1::StatusResponse>, Status> {
-    let mut cluster = ClusterClient::new(channel);
-    let mut status = cluster.status(v1::StatusRequest::default()).await?.into_inner();
+/// Returns the status of a shard's leader. The node passes the call on, since the caller may not reach the leader.
+///
+/// # Errors
+/// The node does not answer, or reaches no leader.
+pub async fn status_of_leader(
+    mut cluster: ClusterClient<Channel>,
+    request: v1::StatusRequest,
+) -> Result<v1::StatusResponse, Status> {
+    let mut status = cluster.status(request).await?.into_inner();
     if ![0, status.node].contains(&status.leader)
         && let Ok(region) = status.region.parse()
     {
         // A call that names the region is passed on to its leader.
-        let mut request = Request::new(v1::StatusRequest::default());
+        let mut request = Request::new(request);
         request.metadata_mut().insert(REGION, region);
         status = cluster.status(request).await?.into_inner();
     }
@@ -39,5 +58,5 @@ async fn status_of_leader(channel: Channel) -> Result<Response<v1::StatusRespons
             status.node, status.region
         )));
     }
-    Ok(Response::new(status))
+    Ok(status)
 }

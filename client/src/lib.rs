@@ -107,6 +107,8 @@ pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
+#[doc(hidden)]
+pub use health::status_of_leader;
 pub use login::{Channel, Login};
 pub use producer::Producer;
 pub use read::{Events, Filter, From, Read};

@@ -14,7 +14,7 @@ use tonic_health::pb::health_client::HealthClient;
 use super::Exit;
 use super::connect::{Connect, answered};
 use super::print::clean;
-use super::status::ask;
+use super::status::{ask, ask_leaders};
 
 /// Time that a node has to answer. Probes of containers often wait for 5 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -73,11 +73,18 @@ fn service(own: &RegionStatus) -> String {
     }
 }
 
-/// Returns what a node says of its own region, if it answers in time.
+/// Returns what a node says of its own region, if it answers in time. A leader that refuses appends counts instead,
+/// because the node forwards appends to it.
 async fn own_region(connect: &Connect, at: &str) -> Option<RegionStatus> {
-    let status =
-        whole_status(timeout(PROBLEM_WITHIN, ask(at, connect.cluster(at))).await.ok()?.ok()?);
-    status.regions.into_iter().find(|region| region.region == status.region)
+    let (node, leaders) = tokio::join!(
+        timeout(PROBLEM_WITHIN, ask(at, connect.cluster(at))),
+        timeout(PROBLEM_WITHIN, ask_leaders(connect, at)),
+    );
+    let [node, leaders] = [node, leaders].map(|answer| {
+        let status = whole_status(answer.ok()?.ok()?);
+        status.regions.into_iter().find(|region| region.region == status.region)
+    });
+    leaders.filter(|own| own.held).or(node)
 }
 
 /// Returns why a node does not serve clients; `None` if it does.

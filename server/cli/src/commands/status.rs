@@ -3,10 +3,9 @@
 use std::future::Future;
 use std::time::Duration;
 
-use anabranch_client::Channel;
-use anabranch_client::Stamp;
 use anabranch_client::wire::cluster_client::ClusterClient;
 use anabranch_client::wire::{Context, Dot, NodeStatus, RegionStatus, StatusResponse};
+use anabranch_client::{Channel, Stamp, status_of_leader};
 use anabranch_proto::convert::status_of_all;
 use anyhow::Result;
 use comfy_table::{Table, presets};
@@ -31,6 +30,9 @@ pub struct Args {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
+    /// Let each node pass the question on to its leader, as is needed behind a load balancer
+    #[arg(long)]
+    leader: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -40,7 +42,14 @@ pub async fn run(args: Args) -> Result<Exit> {
     args.connect.check()?;
     let mut found = Vec::new();
     let mut exit = Exit::Done;
-    for (endpoint, answer) in ask_all(&args.connect).await {
+    let connect = &args.connect;
+    let answers = if args.leader {
+        let ask = |at: String| async move { (at.clone(), ask_leaders(connect, &at).await) };
+        join_all(connect.endpoints().iter().cloned().map(ask)).await
+    } else {
+        ask_all(connect).await
+    };
+    for (endpoint, answer) in answers {
         match answer {
             Ok(shards) => found.extend(shards.into_iter().map(|shard| (endpoint.clone(), shard))),
             Err(error) => {
@@ -77,6 +86,20 @@ pub async fn ask(
         };
         status_of_all(ask).await.map_err(|status| answered(at, status))
     };
+    in_time(at, asking).await
+}
+
+/// Asks the leader of each shard, through the node `at`.
+pub async fn ask_leaders(connect: &Connect, at: &str) -> Result<Vec<StatusResponse>> {
+    let asking = async {
+        let cluster = connect.cluster(at).await?;
+        let ask = |request| status_of_leader(cluster.clone(), request);
+        status_of_all(ask).await.map_err(|status| answered(at, status))
+    };
+    in_time(at, asking).await
+}
+
+async fn in_time<T>(at: &str, asking: impl Future<Output = Result<T>>) -> Result<T> {
     let answer = timeout(ANSWER_WITHIN, asking).await;
     answer.unwrap_or_else(|_| Err(anyhow::anyhow!("{at}: no answer within {ANSWER_WITHIN:?}")))
 }
@@ -174,7 +197,7 @@ pub fn ask_the_leader(status: &StatusResponse) -> Option<String> {
     (*leader != 0 && leader != node).then(|| {
         format!(
             "only the leader knows links, problems and how far the nodes are: ask node {leader} at \
-             {leader_address}"
+             {leader_address}, or run `anabranch status --leader`"
         )
     })
 }
@@ -343,7 +366,7 @@ mod tests {
         let row = |start: &str| *lines.iter().find(|line| line.trim().starts_with(start)).unwrap();
         assert!(row("region ").chars().count() < 100, "{text}");
         assert!(
-            lines.last().unwrap().ends_with("how far the nodes are: ask node 1 at a:1"),
+            lines.last().unwrap().contains("how far the nodes are: ask node 1 at a:1"),
             "{text}"
         );
         assert!(!row("eu ").contains("never") && row("us ").contains("never"), "{text}");
