@@ -70,11 +70,10 @@ pub(super) async fn authenticate(session: &mut Session, mut from: In, out: &mut 
             return Err(Broken::Malformed("no mechanism was chosen"));
         }
     };
-    match session
-        .gateway()
-        .log_in(credentials.unwrap_or(Credentials::None), session.remote.address)
-        .await
-    {
+    let gateway = session.kafka.gateway();
+    let pass =
+        gateway.log_in(credentials.unwrap_or(Credentials::None), session.remote.address).await;
+    match gateway.check_member().and(pass) {
         Ok(pass) => {
             session.pass = pass;
             session.sasl = Sasl::Done;
@@ -84,7 +83,12 @@ pub(super) async fn authenticate(session: &mut Session, mut from: In, out: &mut 
             out.fault(0, Some(&Fault::new(Code::SaslAuthenticationFailed, &refusal))).bytes(&[]);
             session.sasl = Sasl::Failed(refusal);
         }
-        // Clients give up after an error, but try again after a lost connection.
+        // These causes last, and no later answer has room for words. Clients log them, and retry after this code.
+        Err(refusal) if gateway.is_isolated() || gateway.why_no_users().is_some() => {
+            out.fault(0, Some(&Fault::new(Code::LeaderNotAvailable, &refusal))).bytes(&[]);
+            session.sasl = Sasl::Failed(refusal);
+        }
+        // Some applications give up after any failed log-in, but all try again after a lost connection.
         Err(refusal) => return Err(refusal.into()),
     }
     out.since(1, |out| out.i64(0));

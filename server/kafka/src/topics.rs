@@ -24,6 +24,8 @@ use super::wire::{In, Out, Read};
 const LISTED_MAX: usize = 10_000;
 /// Longest wait for the offsets of events that are final.
 const COUNTED_WITHIN: Duration = Duration::from_secs(1);
+/// Time for which an isolated node names the same other node as the leader.
+const STAND_IN_MS: u64 = 3_000;
 /// Value for permissions that are not told.
 pub(super) const NOT_TOLD: i32 = i32::MIN;
 /// Id of a topic that is named instead.
@@ -200,12 +202,20 @@ impl Kafka {
         categories.iter().map(|category| topic_of(category)).collect()
     }
 
-    /// Returns the nodes of the region, with the leader first. Without a leader, this node stands in.
+    /// Returns the nodes of the region, with the leader first. During an election, this node stands in.
     pub(super) fn brokers(&self) -> Vec<Broker> {
         let own = self.gateway().identity().node().0;
         let mut nodes = self.gateway().neighbours();
-        nodes.retain(|node| node.is_alive);
-        nodes.sort_by_key(|node| (!node.is_leader, node.id != own));
+        if self.gateway().is_isolated() {
+            // Clients keep asking a node that answers. The others stand in by turns, since any of them may be down.
+            let turn = self.gateway().clock().unix_ms() / STAND_IN_MS;
+            nodes.sort_by_key(|node| node.id == own);
+            let others = nodes.len().saturating_sub(1);
+            nodes[..others].rotate_left(turn as usize % others.max(1));
+        } else {
+            nodes.retain(|node| node.is_alive);
+            nodes.sort_by_key(|node| (!node.is_leader, node.id != own));
+        }
         let broker = |node: &anabranch_engine::gateway::Neighbour| {
             let (address, distance) =
                 node.kafka.as_ref().map_or((&node.address, self.distance), |at| (at, 0));

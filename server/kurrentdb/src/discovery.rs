@@ -83,8 +83,12 @@ impl Gossip for KurrentDb {
     /// have such an address.
     async fn read(&self, _: Request<Empty>) -> Result<Response<wire::Members>, Status> {
         self.gateway().check_member().map_err(super::error::refused)?;
-        // Without a leader, the answer names none, and the client asks again.
-        let _ = self.gateway().await_leader(super::LEADER_WITHIN).await;
+        // During an election, the answer names no leader, and the client asks again. Only an error sends it to another node.
+        if let Err(refusal) = self.gateway().await_leader(super::LEADER_WITHIN).await
+            && self.gateway().is_isolated()
+        {
+            return Err(super::error::refused(refusal));
+        }
         let own = self.gateway().identity().node().0;
         let global = self.gateway().settings().advertised.global.of(own);
         let member = |node: Neighbour| {

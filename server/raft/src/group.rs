@@ -310,6 +310,10 @@ impl RaftGroup {
         let status = self.status();
         status.voters.len() == 1 || status.quorum_silent.is_none_or(|silent| silent <= patience)
     }
+    /// Returns true if this node is out of touch for longer than an election takes.
+    pub fn is_isolated(&self) -> bool {
+        !self.is_in_touch() && self.inner.heard.at().elapsed() > self.inner.patience
+    }
     /// Returns true if this node began with an empty or an older disk, and may not vote yet.
     pub fn is_healing(&self) -> bool {
         self.inner.debt.is_open()

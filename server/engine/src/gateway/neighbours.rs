@@ -57,6 +57,11 @@ impl Gateway {
         status.voters.iter().chain(&status.learners).map(neighbour).collect()
     }
 
+    /// Returns true if this node has heard no majority for a while. Its view of the other nodes is then out of date.
+    pub fn is_isolated(&self) -> bool {
+        self.shard_of_access().raft().is_isolated()
+    }
+
     /// Returns the address at which clients reach the shard's leader.
     pub(super) fn leader_of(&self, shard: &Shard) -> Option<String> {
         let leadership = shard.raft().leadership();
