@@ -62,6 +62,20 @@ impl Certificates {
         self.0.check(Duration::ZERO).map_err(|error| wrong(&config.tls, &error))
     }
 
+    /// Checks that `tls.api-cert` is still valid at the time `ahead` from now.
+    ///
+    /// # Errors
+    /// [`ConfigError::Invalid`]: it expires before, or one of its intermediates does.
+    pub fn check_api(&self, config: &ValidConfig, ahead: Duration) -> Result<(), ConfigError> {
+        let file = config.tls.api_cert.as_ref().filter(|_| self.0.api_expires_within(ahead));
+        let Some(file) = file else { return Ok(()) };
+        let problem = match ahead.as_secs().div_ceil(86_400) {
+            0 => "has expired".to_owned(),
+            days => format!("expires within {days} days"),
+        };
+        Err(ConfigError::invalid("tls.api-cert", file.display(), problem))
+    }
+
     /// Logs a warning if the certificate has expired or expires soon. The node starts anyway: other nodes do
     /// not talk to it, but clients may, and the clock of this machine may be wrong instead.
     pub(super) fn watch_their_end(&self, config: &ValidConfig) -> Result<(), ConfigError> {
@@ -129,6 +143,9 @@ impl Node {
             read.check(config)?
         } else {
             read.watch_their_end(config)?
+        }
+        if !tls.now().api_expires_within(Duration::ZERO) {
+            read.check_api(config, Duration::ZERO)?;
         }
         tls.replace(read.0);
         Ok(())

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -43,6 +44,12 @@ impl ResolvesServerCert for ByName {
 }
 
 impl TlsIdentity {
+    /// Returns true if the chain for clients has expired at the time `ahead` from now.
+    pub fn api_expires_within(&self, ahead: Duration) -> bool {
+        let then_s = self.now().map_or(0, |now| now.as_secs()) + ahead.as_secs();
+        self.expiries().any(|end| end.key == "tls.api-cert" && !end.is_root && end.unix_s < then_s)
+    }
+
     /// Reads a chain for clients, and its key. Any authority may have signed it.
     ///
     /// # Errors

@@ -25,7 +25,9 @@ const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
 /// Reads the files without which a node does not start. Commands that print keys are not run, because they may have effects.
 pub async fn files(config: &Config, valid: &ValidConfig) -> Result<(), ConfigError> {
-    Certificates::read(valid)?.check(valid)?;
+    let certificates = Certificates::read(valid)?;
+    certificates.check(valid)?;
+    certificates.check_api(valid, Duration::ZERO)?;
     // A node starts without its archive, but not without the root certificates and options of the store's client.
     if let Some(archive) = config.archive.as_ref().filter(|archive| archive.to.contains("://")) {
         Place::open(&archive.to).map_err(|error| ConfigError::Invalid {
@@ -116,6 +118,9 @@ fn certificate(config: &Config, valid: &ValidConfig) -> Vec<String> {
     let identity = TlsIdentity::from_files(&tls.ca, &tls.cert, &tls.key);
     if let Err(error) = identity.and_then(|identity| identity.check(MONTH)) {
         warnings.push(format!("tls.cert expires within 30 days: {error}"));
+    }
+    if let Err(error) = Certificates::read(valid).and_then(|read| read.check_api(valid, MONTH)) {
+        warnings.push(error.to_string());
     }
     if !tls.api {
         return warnings;
