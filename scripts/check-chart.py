@@ -16,10 +16,12 @@ OTHERS = [
     {"name": "us", "gossip": ["us-1.example.com:7103", "us-2.example.com:7103"]},
     {"name": "asia", "gossip": ["asia-1.example.com:7103"]},
 ]
+PAGE = (Path(__file__).parents[1] / "docs/kubernetes.md").read_text()
 # Values that must render, with the number of objects that come out.
 GOOD = {
     "defaults": ({}, 8),
     "one of three regions": ({"regions": OTHERS}, 8),
+    "outside clients, as in the manual": (yaml.safe_load(PAGE.split("```yaml")[1].split("```")[0]), 11),
     "no access control": ({"access": False}, 8),
     "jobs and one outside service": (
         {
@@ -75,7 +77,7 @@ BAD = [
     ({"config": 'data-dir = "/tmp"'}, "data-dir"),
     ({"config": "[access]\nenabled = false"}, "access.enabled"),
     ({"config": 'listen.http = "127.0.0.1:7106"'}, "listen.http"),
-    ({"external": {"protocols": ["http"]}}, "listen.http"),
+    ({"external": {"protocols": ["raft"]}}, "protocols"),
     ({"external": {"protocols": ["kafka"]}}, "external.host"),
     ({"external": {"host": "eu.example.com"}}, "host"),
     ({"external": {"protocols": ["api"], "type": "NodePort", "host": "eu"}}, "nodePorts.api"),

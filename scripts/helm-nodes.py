@@ -229,6 +229,8 @@ def main(root: Path) -> None:
             for pod in pods:
                 assert pod.run(f"read --stream order-1 {session}").count("order-1@") == 4 + paid
                 assert "Ada" in pod.run("read --stream user-1")
+            if restore:
+                pods[0].run("backup take-over --config /etc/anabranch/region.toml")
             await_backup(root)
         print(f"after the loss of volumes {lost}, three pods are ready, have all events and keys, and make backups")
 

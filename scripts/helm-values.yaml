@@ -1,4 +1,6 @@
 # Values for the tests of the chart, on top of those that `anabranch init` makes of helm-plan.toml.
+config: backup.keep = "7d"
+envFrom: []
 env: [{name: AWS_REGION, value: "{{ .Release.Name }}: #"}]
 volumes:
   - {name: backup, persistentVolumeClaim: {claimName: backup}}

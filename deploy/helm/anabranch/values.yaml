@@ -49,6 +49,11 @@ storage:
 # Pods and services get a port for each key of [listen], such as http = "0.0.0.0:7106".
 config: ""
 
+# Set by `anabranch init`. Your `config` and `envFrom` add to these, and win.
+plan:
+  config: ""
+  envFrom: []
+
 # For the pods of nodes and of jobs, as Kubernetes defines them.
 env: []
 envFrom: []
@@ -65,7 +70,7 @@ serviceAccount:
 
 # Services for clients outside the Kubernetes cluster.
 external:
-  # Any of api, http, kafka, global and console. The console has no TLS.
+  # Any of api (port 7101), console (7104, without TLS), kafka (7105), http (7106) and global (7107).
   protocols: []
   # LoadBalancer, NodePort, or ClusterIP behind a proxy of your own.
   type: LoadBalancer

@@ -1,7 +1,6 @@
 {{- /* The configuration file: the chart's keys, merged with those of `config`. Other templates read it with fromToml. */ -}}
 {{- define "anabranch.config" -}}
-{{- $given := fromToml (.Values.config | default "") -}}
-{{- with $given.Error }}{{ fail (printf "config is not TOML: %s" .) }}{{ end -}}
+{{- $given := include "anabranch.given" . | fromToml -}}
 {{- range $key, $value := dict "cluster" "cluster" "region" "region" "join" "join" "guest" "guest" "node" "firstNode" "data-dir" "storage" -}}
   {{- if hasKey $given $key }}{{ fail (printf "config cannot set %s: use the value %s" $key $value) }}{{ end -}}
 {{- end -}}
@@ -49,10 +48,20 @@
 {{- toToml $config -}}
 {{- end -}}
 
+{{- /* The keys of `config`, over those of the plan, as TOML. */ -}}
+{{- define "anabranch.given" -}}
+{{- $given := mustMergeOverwrite (fromToml ((.Values.plan).config | default "")) (fromToml (.Values.config | default "")) -}}
+{{- with $given.Error }}{{ fail (printf "config is not TOML: %s" .) }}{{ end -}}
+{{- toToml $given -}}
+{{- end -}}
+
 {{- /* Address of each listener, as JSON. */ -}}
 {{- define "anabranch.listen" -}}
 {{- $always := dict "api" "0.0.0.0:7101" "raft" "0.0.0.0:7102" "gossip" "0.0.0.0:7103" "console" "0.0.0.0:7104" -}}
-{{- mustMergeOverwrite $always ((fromToml (.Values.config | default "")).listen | default dict) | toJson -}}
+{{- range $name, $port := dict "kafka" 7105 "http" 7106 "global" 7107 -}}
+  {{- if has $name (($.Values.external).protocols | default list) }}{{ $_ := set $always $name (print "0.0.0.0:" $port) }}{{ end -}}
+{{- end -}}
+{{- mustMergeOverwrite $always ((include "anabranch.given" . | fromToml).listen | default dict) | toJson -}}
 {{- end -}}
 
 {{- /* Port of each listener, as JSON. */ -}}

@@ -107,7 +107,7 @@ spec:
         {{- range $values.env }}
         - {{ toJson . }}
         {{- end }}
-      {{- with $values.envFrom }}
+      {{- with concat (($values.plan).envFrom | default list) ($values.envFrom | default list) }}
       envFrom: {{ toJson . }}
       {{- end }}
       resources: {{ .resources | default dict | toJson }}

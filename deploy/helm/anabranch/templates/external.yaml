@@ -40,7 +40,7 @@ spec:
     {{- end }}
   ports:
     {{- range $protocols }}
-    {{- $port := get $ports . | required (printf "external.protocols has %s: set listen.%s in config" . .) }}
+    {{- $port := get $ports . }}
     - {name: {{ . }}, port: {{ $port }}, targetPort: {{ . }}
       {{- with get ($external.nodePorts | default dict) . }}, nodePort: {{ replace "{node}" $node . }}{{ end }}}
     {{- end }}

@@ -65,7 +65,7 @@ spec:
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}
-          {{- with .Values.envFrom }}
+          {{- with concat ((.Values.plan).envFrom | default list) (.Values.envFrom | default list) }}
           envFrom: {{ toJson . }}
           {{- end }}
           ports:

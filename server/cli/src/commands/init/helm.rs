@@ -78,9 +78,12 @@ fn values(region: &Region, withdrawn: &str) -> Value {
         "join": config.join,
         "guest": config.guest,
         "access": config.access.enabled,
-        "config": settings.to_string(),
+        // Helm replaces texts and lists whole, so `config` and `envFrom` are left to the operator.
+        "plan": {
+            "config": settings.to_string(),
+            "envFrom": [{"secretRef": {"name": format!("{name}-environment")}}],
+        },
         "tls": {"secret": format!("{name}-keys"), "withdrawn": withdrawn},
-        "envFrom": [{"secretRef": {"name": format!("{name}-environment")}}],
         "gossip": {"hosts": nodes.iter().map(|node| &node.host).collect::<Vec<_>>()},
     })
 }
