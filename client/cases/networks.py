@@ -1,4 +1,4 @@
-"""Real nodes behind nginx, and nodes that move. scripts/networks.sh prepares the current folder, and runs this.
+"""Real nodes behind nginx, and nodes that move or are cut off. scripts/networks.sh prepares the folder, and runs this.
 
 Clients trust only a stand-in for a public CA, which has signed `localhost`. Nodes know each other as 127.0.0.1, so a
 client that dials an inside address fails.
@@ -7,14 +7,18 @@ client that dials an inside address fails.
 import json
 import os
 import signal
+import socket
 import ssl
 import subprocess
 import sys
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+from threading import Thread
 from urllib.request import urlopen
 
-from cluster import BINARY, SOON, Regions, eventually, running
+from cluster import BINARY, SOON, Pipe, Regions, eventually, running
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
@@ -49,6 +53,38 @@ class Proxied(Regions):
             return super().endpoint_flags(region, ports)
         inside = (INSIDE["api"] + self.ports["eu"].index(port) + 1 for port in ports)
         return ["--ca", "root.pem", "--endpoint", ",".join(f"https://127.0.0.1:{port}" for port in inside)]
+
+
+class Relayed(Regions):
+    """One region, whose nodes reach each other through relays. Clients reach them directly."""
+
+    def __init__(self) -> None:
+        super().__init__("relayed", 21800, "kafka", {"eu": 3})
+        self.isolated = 0
+        self.pipes: list[tuple[set[int], Pipe]] = []
+
+    def config(self, region: str, node: int) -> str:
+        routes = []
+        for other in set(NODES) - {node}:
+            api = self.ports[region][other - 1]
+            for port in (api, api + 1):
+                listener = socket.create_server(("127.0.0.1", 0))
+                Thread(target=self.relay, args=(listener, port, {node, other}), daemon=True).start()
+                routes.append(f'{{to = "127.0.0.1:{port}", via = "127.0.0.1:{listener.getsockname()[1]}"}}')
+        return super().config(region, node) + f"routes = [{','.join(routes)}]"
+
+    def relay(self, listener: socket.socket, port: int, ends: set[int]) -> None:
+        while True:
+            with suppress(OSError):
+                near, _ = listener.accept()
+                far = socket.create_connection(("127.0.0.1", port))
+                self.pipes += [(ends, Pipe(near, far)), (ends, Pipe(far, near))]
+                self.mute()
+
+    def mute(self) -> None:
+        for ends, pipe in self.pipes:
+            if self.isolated in ends:
+                pipe.muted = True
 
 
 def issue(name: str, by: str = "", names: str = "") -> None:
@@ -199,6 +235,40 @@ def check_renewal() -> None:
     print("ok  the certificate for clients is renewed without a restart")
 
 
+def check_expiry(regions: Regions) -> None:
+    def sign(days: int) -> subprocess.CompletedProcess[str]:
+        for command in (
+            "req -new -key public-key.pem -subj /CN=public -addext subjectAltName=DNS:localhost -out csr",
+            f"x509 -req -in csr -copy_extensions copy -CA next-ca.pem -CAkey next-ca-key.pem -days {days} -out signed.pem",
+        ):
+            subprocess.run(["openssl", *command.split()], check=True, capture_output=True)
+        # A certificate for 0 days is valid during its first second.
+        time.sleep(0 if days else 1.1)
+        Path("signed.pem").replace("public.pem")
+        return regions.operate("eu", "serve --check")
+
+    soon = sign(10)
+    assert soon.returncode == 0 and "public.pem: expires within 30 days" in soon.stderr, soon
+    regions.kill_node("eu", 1)
+    with open("expiry.log", "w") as log:
+        regions.start_node("eu", 1, stdout=log, stderr=log)
+    regions.start("eu")
+    past = sign(0)
+    assert past.returncode == 2 and "public.pem: has expired" in past.stderr, past
+    eventually("the file is refused", lambda: "public.pem: has expired" in Path("expiry.log").read_text())
+    eventually("the node serves", lambda: outside(OUTSIDE["api"] + 1, "health", roots="next-ca.pem").returncode == 0)
+    print("ok  an expired certificate for clients does not replace a valid one")
+
+
+def check_status() -> None:
+    def shows_leader(node: int) -> bool:
+        shards = json.loads(outside(OUTSIDE["api"] + node, "status", "--leader", "--json").stdout)
+        return any(shard["node"] == shard["leader"] for shard in shards)
+
+    eventually("each node shows the leader's status", lambda: all(map(shows_leader, NODES)))
+    print("ok  status --leader")
+
+
 def check_proxy() -> None:
     settings = 'access.enabled = false\ntls.client-ca = "client-ca.pem"'
     regions = Proxied("proxied", 21800, sizes={"eu": 3, "us": 1}, settings=settings, folder=".")
@@ -209,6 +279,7 @@ def check_proxy() -> None:
         check_grpc(regions, OUTSIDE["api"], "tcp-1")
         check_grpc(regions, GRPC, "calls-1")
         check_http()
+        check_status()
         regions.kill("eu")
         for name in ("api", "kafka", "global"):
             regions.advertise += f'advertise.{name} = "localhost:{OUTSIDE[name] // 10}{{node}}"\n'
@@ -217,6 +288,7 @@ def check_proxy() -> None:
         check_kurrentdb()
         check_kafka(regions)
         check_renewal()
+        check_expiry(regions)
 
 
 def move(regions: Regions, ids: str) -> None:
@@ -263,6 +335,78 @@ def check_moves() -> None:
         print("ok  all nodes move at once, and need no routes afterwards")
 
 
+def check_isolated_leader() -> None:
+    with Relayed() as regions:
+        regions.start("eu")
+        leader = regions.leader("eu")
+        api, _, _, kafka = regions.listens_at("eu", leader)
+        settings = {"bootstrap.servers": kafka, "log_level": 0}
+        eventually("the topic exists", lambda: has_topic(AdminClient(settings)))
+        producer = Producer(settings | {"enable.idempotence": True})
+        consumer = Consumer(settings | {"group.id": "near", "auto.offset.reset": "earliest"})
+        consumer.subscribe(["sent"])
+
+        def deliver(value: bytes) -> None:
+            producer.produce("sent", value)
+            assert producer.flush(SOON) == 0
+            eventually("it is consumed", lambda: value in [record.value() for record in consumer.consume(1, 1)])
+
+        def append() -> bool:
+            seeds = ",".join([api, *(regions.listens_at("eu", node)[0] for node in NODES if node != leader)])
+            with suppress(KurrentDBClientError), KurrentDBClient(f"kurrentdb://{seeds}?tls=false") as client:
+                client.append_to_stream("near-1", current_version=StreamState.ANY, events=NewEvent("Sent", b"1"))
+                return True
+            return False
+
+        deliver(b"before")
+        regions.isolated = leader
+        regions.mute()
+        eventually("the leader is alone", lambda: regions.anabranch("eu", "health", node=leader).returncode, pause=1)
+        deliver(b"after")
+        consumer.close()
+        eventually("KurrentDB's client appends", append, pause=1)
+    print("ok  the clients of Kafka and KurrentDB leave an isolated leader")
+
+
+class Guarded(Regions):
+    """Regions with access control. Commands show the region's certificate."""
+
+    def endpoint_flags(self, region: str, ports: list[int]) -> list[str]:
+        own = self.folder / region
+        return f"-e https://127.0.0.1:{ports[0]} --ca {self.folder}/ca.pem --cert {own}.pem --key {own}-key.pem".split()
+
+
+def check_cut_off_region() -> None:
+    password = "correct horse battery"
+    with Guarded("guarded", 21880, "kafka", {"eu": 1, "us": 1, "asia": 1}, 'access.cut-off-limit = "5s"') as regions:
+        regions.start("eu", "us", "asia")
+        for change in ("allow admins administer", "assign ada admins", "password ada"):
+            regions.must("eu", "access", *change.split(), input=password)
+        regions.kill("us", "asia")
+        eventually("eu is cut off", lambda: "cut-off-limit" in regions.anabranch("eu", "health").stderr, pause=1)
+        errors: list[KafkaError] = []
+        producer = Producer(
+            {
+                "bootstrap.servers": regions.listens_at("eu", 1)[3],
+                "security.protocol": "SASL_SSL",
+                "ssl.ca.location": "guarded/ca.pem",
+                "sasl.mechanism": "PLAIN",
+                "sasl.username": "ada",
+                "sasl.password": password,
+                "error_cb": errors.append,
+                "log_level": 0,
+            }
+        )
+        eventually("the client names the cause", lambda: producer.poll(1) and "cut-off-limit" in str(errors))
+        regions.kill("eu")
+        regions.settings = ""
+        regions.start("eu")
+        assert producer.list_topics(timeout=SOON).brokers
+    print("ok  Kafka's client learns why a cut-off region refuses it, and returns")
+
+
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 check_proxy()
 check_moves()
+check_isolated_leader()
+check_cut_off_region()
