@@ -171,8 +171,8 @@ def stored(node: str) -> Counter[str]:
     return Counter(json.loads(line)["data"][0] for line in lines)
 
 
-def backed_up_until() -> float:
-    return max((int(file.read_text().split()[1]) for file in Path("shop-backups/eu").glob("*/whole")), default=0) / 1000
+def backed_up_until(region: str = "eu") -> float:
+    return max((int(file.read_text().split()[1]) for file in Path("shop-backups", region).glob("*/whole")), default=0) / 1000
 
 
 def edit_plan(old: str, new: str) -> None:
@@ -257,9 +257,9 @@ def everything(machines: Machines) -> Promise:
     return lambda ack: (ack.region == "eu" and ack.time < until) or ack.time > down
 
 
-def await_backup() -> None:
+def await_backup(region: str = "eu") -> None:
     now = time.time()
-    eventually("eu is backed up", lambda: backed_up_until() > now, PATIENCE)
+    eventually(f"{region} is backed up", lambda: backed_up_until(region) > now, PATIENCE)
 
 
 def drill(machines: Machines, load: Load) -> None:
@@ -287,7 +287,9 @@ def drill(machines: Machines, load: Load) -> None:
         gone |= lost
         assert all(acks.keys() - copy.keys() == gone for copy in copies), "the nodes differ"
         held = copies[-1]
-    await_backup()
+    for region, nodes in NODES.items():
+        at(nodes[0], "backup take-over")
+        await_backup(region)
 
 
 def main() -> None:

@@ -202,6 +202,8 @@ def restored_and_pruned(eu: Regions) -> None:
     eventually("all events are back", lambda: all(holds(eu, stream) for stream in range(STREAMS)))
     users = eu.must("eu", "read", "--stream", "user-1")
     assert "Lovelace" in users and "Hopper" not in users, users
+    await_problem(eu, "belongs to another installation")
+    eu.must_operate("eu", "backup take-over")
 
     def is_pruned() -> bool:
         with contextlib.suppress(OSError):

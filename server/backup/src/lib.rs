@@ -25,6 +25,7 @@ mod place;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use archive::RealArchive;
 pub use chunk::{Chunk, command_in, newest_stamp};
@@ -35,3 +36,4 @@ pub use manifest::{Anchor, Manifest, Owner};
 pub use objects::Version;
 pub use place::{Place, is_inside};
 pub use snapshot::Offered;
+pub use writer::Writer;

@@ -123,6 +123,12 @@ impl Place {
         Self::open(address)
     }
 
+    /// Makes a place within an address. That folder itself is never created: it may be an absent share.
+    pub fn create_in(address: &str, name: &str) -> Result<Self, Error> {
+        Self::open(address)?;
+        Self::create(&format!("{address}/{name}"))
+    }
+
     /// Reads and checks the manifest.
     ///
     /// # Errors

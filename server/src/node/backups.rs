@@ -8,7 +8,7 @@ mod source;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_backup::{Error, Generation, Place, copy};
+use anabranch_backup::{Error, Generation, Place, Writer, copy};
 use anabranch_core::Incarnation;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
@@ -117,6 +117,14 @@ impl Schedule {
         self.sources.catch_up().await?;
         let life = self.sources.life()?;
         let current = newest.filter(|(generation, _)| generation.life == life);
+        let is_chosen = self.sources.check_writer(to).await?;
+        ensure!(
+            is_chosen || current.is_some() || newest.is_none() || may_follow(life, &all),
+            "{to} has the backups of another log of this region; restore them, or name another place"
+        );
+        // A chosen log stays so until the newest generation is its own.
+        let before = (is_chosen && current.is_some()).then_some(Writer::Chosen(life));
+        self.sources.claim(to, before).await?;
         if let Some((generation, whole)) = current {
             self.update(&place, generation).await?;
             let keep_ms = u64::try_from(self.settings.keep.0.as_millis()).unwrap_or(u64::MAX);
@@ -125,12 +133,6 @@ impl Schedule {
             if whole.since_ms > from_ms {
                 return Ok(());
             }
-        } else {
-            ensure!(
-                newest.is_none() || may_follow(life, &all),
-                "{to} has the backups of another log of this region; restore them, or name another place"
-            );
-            self.sources.create_in(to)?;
         }
         let number = all.last().map_or(1, |last| last.number.saturating_add(1));
         let unfinished = all.last().filter(|last| last.life == life && last.whole.is_none());
@@ -209,6 +211,5 @@ impl Schedule {
 /// Returns true if a log may add to the generations of other logs, and later prune them. A region that was born
 /// again on empty disks may not. Nor may one whose successor has a backup.
 fn may_follow(life: Incarnation, all: &[Generation]) -> bool {
-    (life.is_of_guest() || life.is_of_restorer())
-        && !all.iter().any(|it| it.life == life && it.whole.is_some())
+    life.is_of_guest() && !all.iter().any(|it| it.life == life && it.whole.is_some())
 }

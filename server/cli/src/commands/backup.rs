@@ -5,7 +5,7 @@ mod remote;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, copy, is_inside};
+use anabranch_backup::{Copied, Error, Manifest, Owner, Place, Source, Writer, copy, is_inside};
 use anabranch_core::{Command as LogCommand, Stamp};
 use anabranch_log::RecordKind;
 use anabranch_server::config::Config;
@@ -49,6 +49,20 @@ pub enum Command {
         )]
         config: PathBuf,
     },
+    /// Give backup.to and backup.keys-to to this running region, after its installation was restored
+    ///
+    /// The region then adds its scheduled backups there, and later prunes the older ones. Never run it in a trial.
+    TakeOver {
+        /// Configuration file of a node of the region
+        #[arg(
+            long,
+            short,
+            env = "ANABRANCH_CONFIG",
+            value_name = "FILE",
+            default_value = "node.toml"
+        )]
+        config: PathBuf,
+    },
 }
 
 /// A region, and the places of its backup.
@@ -77,6 +91,7 @@ pub struct Create {
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
         Command::Create(args) => create(&args).await?,
+        Command::TakeOver { config } => take_over(&config).await?,
         Command::Verify { place, keys, config } => {
             let (place, keys) = match place {
                 Some(place) => (place, keys),
@@ -87,6 +102,20 @@ pub async fn run(command: Command) -> Result<Exit> {
         }
     }
     Ok(Exit::Done)
+}
+
+async fn take_over(config: &Path) -> Result<()> {
+    let Some(backup) = Config::read(config)?.backup else {
+        return Err(WrongUsage("the configuration has no backup.to".to_owned()).into());
+    };
+    let log = RemoteLog::open(&Region::read(config)?, 0, None).await?;
+    let region = log.owner().region.as_str();
+    for address in backup.keys_to.iter().chain([&backup.to]) {
+        Place::create_in(address, region)?.set_writer(Writer::Chosen(log.life())).await?;
+        println!("{address}/{region} is taken over");
+    }
+    println!("backups resume within {}", backup.every);
+    Ok(())
 }
 
 /// Returns the places of a region's scheduled backups and of their keys, unless other `keys` are named.
@@ -196,6 +225,11 @@ async fn verify_all(place: &Place, keys: Option<&SavedKeys>) -> Result<()> {
     for generation in &generations {
         println!("generation {}", generation.name());
         if let Err(error) = verify_shards(&place.child(&generation.name()), keys).await {
+            let oldest = place.restorable().await?.first().map(|it| it.number);
+            if oldest > Some(generation.number) && Some(generation) != generations.last() {
+                println!("this generation was pruned meanwhile");
+                continue;
+            }
             eprintln!("error: {error:#}");
             bad += 1;
         }

@@ -41,6 +41,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut config = Config::read(&args.config)?;
     args.overrides.apply(&mut config);
     ensure!(config.data_dir.is_dir(), "data folder {} does not exist", config.data_dir.display());
+    let has_schedule = config.backup.is_some();
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
@@ -64,6 +65,6 @@ pub async fn run(args: Args) -> Result<Exit> {
     };
     survivor.recover(scope).await?;
     println!("recovered region {region} with all these entries; node {node} is its only voter");
-    println!("{}", super::restore::next_step(scope, node, &region));
+    println!("{}", super::restore::next_step(scope, node, &region, has_schedule));
     Ok(Exit::Done)
 }

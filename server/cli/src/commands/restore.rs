@@ -56,6 +56,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     };
     let keys = saved_keys(keys.as_deref(), &args.config).await?;
     let data_dir = config.data_dir.clone();
+    let has_schedule = config.backup.is_some();
     let config = config.validate()?;
     let node = config.node();
     let region = config.region().clone();
@@ -110,7 +111,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     } else if has_keys || !subjects.is_empty() {
         println!("a backup has no keys of subjects: run `anabranch keys restore` first");
     }
-    println!("{}", next_step(args.scope, node, &region));
+    println!("{}", next_step(args.scope, node, &region, has_schedule));
     Ok(Exit::Done)
 }
 
@@ -122,14 +123,24 @@ fn with_times(error: Error) -> anyhow::Error {
 }
 
 /// Tells the operator how to go on with a finished data folder.
-pub(super) fn next_step(scope: Scope, node: NodeId, region: &RegionName) -> String {
+pub(super) fn next_step(
+    scope: Scope,
+    node: NodeId,
+    region: &RegionName,
+    has_schedule: bool,
+) -> String {
     match scope {
         Scope::Node => format!("start node {node}, and name it in `anabranch members --voters`"),
         Scope::Region => format!(
             "start node {node}, and run `anabranch regions renew {region}` in another region"
         ),
         Scope::Installation => {
-            format!("start node {node}; it seals all other regions, and accepts appends")
+            let mut steps =
+                format!("start node {node}; it seals all other regions, and accepts appends");
+            if has_schedule {
+                steps += "\nunless this is a trial, then run `anabranch backup take-over` in each region, to resume its backups";
+            }
+            steps
         }
     }
 }

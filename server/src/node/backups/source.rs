@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_backup::{Error, Offered, Owner, Place, Source};
+use anabranch_backup::{Error, Offered, Owner, Place, Source, Writer};
 use anabranch_core::Incarnation;
+use anabranch_core::atlas::members::{Change, Decided};
 use anabranch_gossip::LiveTls;
 use anabranch_log::Record;
 use anabranch_proto::internal::BeginRequest;
@@ -60,10 +61,37 @@ impl Sources {
         life_of(&self.shards[0])
     }
 
-    /// Makes the region's place within an address. That folder itself is never created: it may be an absent share.
-    pub fn create_in(&self, address: &str) -> Result<Place, Error> {
-        Place::open(address)?;
-        Place::create(&format!("{address}/{}", self.owner.region))
+    /// Returns the installation that this log belongs to. All its regions know the same last restore.
+    pub fn installation(&self) -> Writer {
+        let restorer = |vote: &Decided| match &vote.what {
+            Change::Restore { life } => Some(life.incarnation),
+            _ => None,
+        };
+        let state = self.shards[0].state();
+        let last = state.region(|it| it.membership().decided().iter().rev().find_map(restorer));
+        last.map_or(Writer::Original, Writer::Restored)
+    }
+
+    /// Returns true if an operator has chosen this log for a place. Fails if the place is another installation's.
+    pub async fn check_writer(&self, address: &str) -> Result<bool> {
+        let region = self.owner.region.as_str();
+        let writer = Place::open(address)?.child(region).writer().await?;
+        let is_chosen = writer == Some(Writer::Chosen(self.life()?));
+        ensure!(
+            is_chosen || writer.is_none_or(|writer| writer == self.installation()),
+            "{address}/{region} belongs to another installation. If this one replaces it, run \
+             `anabranch backup take-over` in this region; a trial needs other places"
+        );
+        Ok(is_chosen)
+    }
+
+    /// Names this installation as the writer of a place, if that has the writer `before`.
+    pub async fn claim(&self, address: &str, before: Option<Writer>) -> Result<()> {
+        let place = Place::create_in(address, self.owner.region.as_str())?;
+        if place.writer().await? == before {
+            place.set_writer(self.installation()).await?;
+        }
+        Ok(())
     }
 
     /// Waits until this node has applied every append that the region has acknowledged.
@@ -123,13 +151,12 @@ impl Sources {
         let mut saved = self.saved.lock().await;
         let save = async {
             let place = Place::open(to)?.child(self.owner.region.as_str());
-            if place.version(FILE).await?.is_none() {
-                ensure!(
-                    saved.is_none(),
-                    "their file is gone; is it mounted? To begin a new one, restart the nodes"
-                );
-                self.create_in(to)?;
-            }
+            ensure!(
+                saved.is_none() || place.version(FILE).await?.is_some(),
+                "their file is gone; is it mounted? To begin a new one, restart the nodes"
+            );
+            let is_chosen = self.check_writer(to).await?;
+            self.claim(to, is_chosen.then_some(Writer::Chosen(self.life()?))).await?;
             Ok(SavedObject { place, name: FILE.into() }.save(keys, saved.as_ref()).await?)
         };
         *saved = Some(save.await.with_context(|| format!("failed to save the keys to {to}"))?);

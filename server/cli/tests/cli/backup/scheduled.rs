@@ -22,7 +22,8 @@ async fn backed_up(place: &str) -> Vec<u32> {
 }
 
 #[tokio::test]
-async fn a_schedule_saves_keys_and_prunes_but_an_empty_region_leaves_its_backups_alone() {
+async fn a_schedule_saves_keys_and_prunes_but_an_empty_region_or_a_trial_leaves_its_backups_alone()
+{
     let (dir, mut eu) = one_region();
     let place = place_in(dir.path());
     let keys = dir.path().join("saved");
@@ -56,10 +57,28 @@ async fn a_schedule_saves_keys_and_prunes_but_an_empty_region_leaves_its_backups
     destroy(&mut eu);
     assert_eq!(at(&eu, "backup verify"), verified);
 
+    at(&eu, "restore --as installation");
+    eu.start();
+    eventually("the trial forgets", || try_at(&eu, "forget p2").is_ok());
+    let is_refused = |eu: &Region, place: &str| {
+        at(eu, "status").contains(&format!("{place}/eu belongs to another installation"))
+    };
+    eventually("the trial leaves the backups alone", || is_refused(&eu, &place));
+    eu.stop();
+    let own = format!("{place}-of-trial");
+    fs::create_dir(&own).unwrap();
+    edit_config(&eu, |text| text.replace(&place, &own));
+    eu.start();
+    eventually("the trial leaves the keys alone", || is_refused(&eu, keys.to_str().unwrap()));
+    destroy(&mut eu);
+    edit_config(&eu, |text| text.replace(&own, &place));
+    assert_eq!(at(&eu, "backup verify"), verified);
+
     assert!(at(&eu, "restore --as installation").contains(": 1\n"), "one key is left");
     eu.start();
     begins_with(&eu, "regional", &all);
     assert!(all.contains("Lovelace") && !all.contains("Hopper"));
+    eventually("it takes over", || try_at(&eu, "backup take-over").is_ok());
     backed_up(&place).await;
 }
 
@@ -100,6 +119,7 @@ async fn three_nodes_with_shards_outlive_each_other_and_are_restored_under_their
         eventually("all serve", || try_at(node, "health").is_ok());
     }
     append(&nodes[1], 6);
+    eventually("it takes over", || try_at(&nodes[1], "backup take-over").is_ok());
     assert_eq!(backed_up(&place).await, [1, 2]);
     for stream in 0..=6 {
         eventually("the event is back", || {
