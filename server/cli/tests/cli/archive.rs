@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anabranch_client::event;
+use anabranch_server::config::{Config, Size, Span};
 
 use crate::backup::{begins_with, destroy, edit_config, renumber};
 use crate::deleting::is_in_log;
@@ -141,4 +142,45 @@ fn a_new_node_does_not_take_an_empty_mount_point_for_the_archive_of_its_region()
     std::fs::remove_dir(&empty).unwrap();
     std::os::unix::fs::symlink(&share, &empty).unwrap();
     eventually("the share is found", || !at(new, "status").contains("moves no segments"));
+}
+
+#[tokio::test]
+async fn nodes_that_join_a_restored_region_leave_the_folder_of_its_former_life_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let archive = dir.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
+    let mut nodes: [Region; 3] = Region::nodes(dir.path());
+    for node in &mut nodes {
+        let mut config = Config::read(node.config().as_ref()).unwrap();
+        config.log.segment_size = Size(64 * 1024);
+        config.log.compact_every = Span::millis(100);
+        // A busy machine must not cause elections.
+        config.raft.election_min = Span::millis(1_000);
+        config.raft.election_max = Span::millis(2_000);
+        edit_config(node, |_| config.to_toml());
+        node.spawn(crate::anabranch::<&str>([]));
+    }
+    eventually("the region serves", || try_at(&nodes[0], "health").is_ok());
+    let client = client("eu", &nodes[0]);
+    for _ in 0..100 {
+        client.append("note-1", event("Noted").payload("x".repeat(200_000))).await.unwrap();
+    }
+    eventually("it is copied", || try_at(&nodes[0], &format!("backup create {backup}")).is_ok());
+    nodes.iter_mut().for_each(destroy);
+
+    at(&nodes[0], &format!("restore {backup} --as installation"));
+    for node in &mut nodes {
+        node.configure(&format!("archive = {{ to = {archive:?}, after = \"0s\" }}"));
+        node.spawn(crate::anabranch::<&str>([]));
+    }
+    eventually("the region begins its archive", || archive.join("eu/marker").exists());
+    eventually("all vote", || try_at(&nodes[0], "members --voters 1,2,3").is_ok());
+    for node in &nodes {
+        eventually("segments move", || {
+            try_at(node, "status").is_ok_and(|status| status.contains("moved to the archive"))
+        });
+    }
+    let all = std::fs::read_dir(archive.join("eu")).unwrap().flatten();
+    assert_eq!(all.filter(|it| it.path().is_dir()).count(), 1);
 }

@@ -304,7 +304,12 @@ impl Shard {
             clock: Arc::clone(&parts.clock),
             every: config.compact_every,
             archive_after: config.archive_after,
-            fellows: Fellows { raft: raft.clone(), net: parts.net, tls: parts.tls },
+            fellows: Fellows {
+                raft: raft.clone(),
+                configured: config.nodes.values().map(|it| it.raft_address.clone()).collect(),
+                net: parts.net,
+                tls: parts.tls,
+            },
         };
         let purging = Purging::new(&machine, &raft, &conflicts, stop.subscribe());
         tasks.spawn(upkeep.run(purging, stop.subscribe()));

@@ -24,7 +24,7 @@ use super::machine::Checkpointer;
 use super::rest::Rest;
 use compression::Compression;
 pub(super) use fellows::Fellows;
-use fellows::IfEmpty;
+use fellows::{Folder, IfEmpty};
 pub(super) use purge::Purging;
 
 /// Longest time for which compaction keeps its core from other threads. Left to itself, the system lets an append
@@ -94,6 +94,7 @@ struct Rounds {
     mover: Mover,
     compression: Compression,
     if_empty: IfEmpty,
+    folder: Folder,
     /// Deletions that wait until the events before them are final. Before that, they could be lost with this region,
     /// after it has sent stubs to the others.
     waiting: Option<(Deleted, Context)>,
@@ -115,6 +116,10 @@ impl Upkeep {
             let moves_next = rounds.phase == Phase::Archive && rounds.of.archive_after.is_some();
             if moves_next && !rounds.of.state.store().has_archive() {
                 rounds.if_empty = rounds.of.fellows.decide().await;
+            }
+            // An empty node does not know yet that it has to catch up.
+            if moves_next && rounds.of.state.region(|region| region.origin().is_some()) {
+                rounds.folder = rounds.of.fellows.folder(rounds.folder).await;
             }
             let (back, result, work) = step(rounds, Rounds::step).await;
             rounds = back;
@@ -154,6 +159,7 @@ impl Upkeep {
             mover: Mover::new(store()),
             compression: Compression::new(store().compressor(), now),
             if_empty: IfEmpty::Wait,
+            folder: Folder::Unknown,
             waiting: None,
             phase: Phase::Index { steps: 0 },
             saved: None,
@@ -253,7 +259,7 @@ impl Rounds {
             .of
             .state
             .region(|region| (region.origin().cloned(), region.retention().deleted().clone()));
-        let Some((life, after)) = life.zip(self.of.archive_after) else {
+        let Some((mut life, after)) = life.zip(self.of.archive_after) else {
             return Ok(Moved::Nothing);
         };
         if self.mover.would_begin(&life)? {
@@ -264,6 +270,11 @@ impl Rounds {
                 IfEmpty::Wait => return Ok(Moved::Nothing),
                 IfEmpty::Refuse(node) => return Err(RewriteError::Unmarked { node }),
             }
+        }
+        match self.folder {
+            Folder::Applied => {}
+            Folder::OfLeader(present) => life.incarnation = present,
+            Folder::Unknown => return Ok(Moved::Nothing),
         }
         self.mover.step(
             self.of.clock.unix_ms().saturating_sub(after.as_millis() as u64),
