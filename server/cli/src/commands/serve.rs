@@ -60,21 +60,23 @@ pub async fn run(args: Args) -> Result<Exit> {
     let config = config.with_memory_granted(memory_granted());
     if args.check {
         check::files(&effective, &config).await?;
+        let mut warnings = Vec::new();
         if is_open {
-            eprintln!("warning: {OPEN}");
+            warnings.push(OPEN.to_owned());
         } else if looks_inherited(&config, &RealStorage) {
-            eprintln!("warning: {INHERITED_OPEN}");
+            warnings.push(INHERITED_OPEN.to_owned());
             effective.access.enabled = false;
         }
         effective.tls.api |= effective.access.enabled || effective.tls.client_certificates;
-        let mut warnings = check::machine(&effective, &config);
+        warnings.extend(check::machine(&effective, &config));
         warnings.extend(check::surroundings(&effective, &config).await);
+        config.show_sizes(&mut effective);
+        print!("{}", effective.to_toml());
+        // Warnings come last, or the configuration would push them off the screen.
         for warning in &warnings {
             eprintln!("warning: {}", clean(warning));
         }
         let fails = args.strict && !(warnings.is_empty() && effective.access.enabled);
-        config.show_sizes(&mut effective);
-        print!("{}", effective.to_toml());
         return Ok(if fails { Exit::Failed } else { Exit::Done });
     }
     log_to_stderr(config.log_level(), log_format);

@@ -4,9 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use anabranch_gossip::DevCa;
 use anabranch_gossip::dev_ca::names_host;
 use anabranch_server::config::Config;
+use anabranch_server::env::{Clock, SystemClock};
 use tempfile::tempdir;
 
 use crate::{anabranch, text};
@@ -67,6 +70,25 @@ fn a_second_run_never_replaces_a_key() {
         assert!(init(dir, "", 1).contains(&format!("{key} is missing")));
     }
     assert_eq!(kept(), before);
+}
+
+#[test]
+fn a_certificate_near_its_end_is_renewed_or_named() {
+    let dir = tempdir().unwrap();
+    let dir = dir.path();
+    init(dir, "", 0);
+    let keys = dir.join("site/keys");
+    let now = Duration::from_secs(SystemClock::new().unix_ms() / 1000);
+    let day = Duration::from_secs(86_400);
+    let ca = DevCa::of_installation(&keys, now.saturating_sub(day)..now + day * 60).unwrap();
+    let old = ca.issue(&"us".parse().unwrap(), &["us-1.example".to_owned()]).unwrap();
+    let put_old = || old.write(&keys.join("us/tls.crt"), &keys.join("us/tls.key")).unwrap();
+    put_old();
+    init(dir, "", 0);
+    fs::remove_file(keys.join("ca-key.pem")).unwrap();
+    assert!(!init(dir, "", 0).contains("expires"));
+    put_old();
+    assert!(init(dir, "", 0).contains("us/tls.crt expires within 90 days"));
 }
 
 #[test]

@@ -87,7 +87,11 @@ impl Secrets {
         if !ca_key.exists() && (ca.exists() || !is_first_run) {
             let (cert, ca_key) = (cert.display(), ca_key.display());
             let refusal = || format!("{cert} cannot be used, or issued without {ca_key}");
-            return check(Duration::ZERO).with_context(refusal);
+            check(Duration::ZERO).with_context(refusal)?;
+            if check(DAY * RENEW_DAYS).is_err() {
+                eprintln!("warning: {cert} expires within {RENEW_DAYS} days; renew it at your CA");
+            }
+            return Ok(());
         }
         if check(DAY * RENEW_DAYS).is_ok() {
             return Ok(());
@@ -103,7 +107,9 @@ impl Secrets {
         let names = Vec::from_iter(region.names.iter().cloned());
         let issued = DevCa::of_installation(&self.0, validity)?.issue(&region.name, &names)?;
         issued.write(&cert, &key)?;
-        check(Duration::ZERO).with_context(|| format!("issue {}", cert.display()))
+        check(Duration::ZERO).with_context(|| format!("issue {}", cert.display()))?;
+        println!("issued {}, for {VALID_DAYS} days", cert.display());
+        Ok(())
     }
 }
 
