@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 
 use anabranch_client::Event;
-use anabranch_core::{Context, Dot};
+use anabranch_core::{Context, Dot, EventId, Stamp};
 
 use super::identity::meaning;
 use crate::history::Entry;
@@ -13,28 +13,40 @@ use crate::history::Entry;
 /// Events of a file that the region holds under their own dots.
 #[derive(Default)]
 pub struct Originals {
-    /// Stream and content of the lines whose dots the region holds. An edited line is another event.
-    wanted: HashMap<Dot, (String, blake3::Hash)>,
+    /// Stream, stamp and content of the lines whose dots the region holds. An edited line is another event.
+    wanted: HashMap<Dot, (String, Stamp, blake3::Hash)>,
     found: HashSet<Dot>,
+    /// Dots that name another event of the same stream here, because their region has forked.
+    reused: HashSet<Dot>,
 }
 
 impl Originals {
     /// Notes a line. Returns true if the region holds its dot, so that its stream must be read.
     pub fn note(&mut self, entry: &Entry, held: &Context) -> bool {
-        let Some(dot) = dot_of(entry).filter(|dot| held.covers_dot(dot)) else { return false };
-        let line = (entry.stream.clone(), meaning(&entry.kind, &entry.payload));
-        self.wanted.insert(dot.clone(), line);
+        let Some(source) = entry.source.as_ref().filter(|source| held.covers_dot(&source.dot))
+        else {
+            return false;
+        };
+        let line = (entry.stream.clone(), source.stamp, meaning(&entry.kind, &entry.payload));
+        self.wanted.insert(source.dot.clone(), line);
         true
     }
 
     /// Compares a stored event with the line of its dot.
     pub fn compare(&mut self, event: &Event) {
-        if let Some((stream, hash)) = self.wanted.remove(&event.dot)
-            && stream == event.stream
-            && (event.is_forgotten() || hash == meaning(&event.kind, &event.payload))
-        {
+        let line = self.wanted.remove(&event.dot).filter(|(stream, ..)| *stream == event.stream);
+        let Some((_, stamp, hash)) = line else { return };
+        if stamp != event.stamp {
+            self.reused.insert(event.dot.clone());
+        } else if event.is_forgotten() || hash == meaning(&event.kind, &event.payload) {
             self.found.insert(event.dot.clone());
         }
+    }
+
+    /// Returns true if the id of a line follows from its dot, and another event of its stream has that dot.
+    pub fn is_id_taken(&self, entry: &Entry) -> bool {
+        dot_of(entry)
+            .is_some_and(|dot| self.reused.contains(dot) && entry.id == Some(EventId::of_dot(dot)))
     }
 
     /// Returns true if the event of a line is here, or was here until it `is_deleted`.
