@@ -17,6 +17,7 @@ use crate::digest::Digest;
 use crate::id::{Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::region::{OriginHead, Region};
+use crate::signing::SignedHead;
 use crate::stamp::Stamp;
 use signed::Checks;
 pub use witnesses::{Testimony, Witnesses};
@@ -205,6 +206,8 @@ struct Queue {
     chain: Chain,
     /// Ends of the last bundles, oldest first.
     chains: VecDeque<(Seq, Chain)>,
+    /// End of the last bundle, if that was signed. The bundle may be on its way into the log.
+    signed: Option<SignedHead>,
     stamp: Stamp,
     bytes: usize,
     held: Option<Held>,
@@ -259,6 +262,13 @@ impl Importer {
         let held = region.head(origin).seq.next();
         let queue = self.queues.get(origin).filter(|_| !self.is_outdated(region, origin));
         queue.map_or(held, |queue| queue.next.max(held))
+    }
+
+    /// Returns the end of the last signed bundle of `origin` that is queued or in the log.
+    pub fn last_received(&self, region: &Region, origin: &Origin) -> Option<SignedHead> {
+        let queued = self.queues.get(origin).and_then(|queue| queue.signed.as_ref());
+        let logged = region.signed_heads().filter(|head| head.origin == *origin);
+        logged.chain(queued).max_by_key(|head| head.last).cloned()
     }
 
     /// Returns the size of all queued bundles in bytes.
@@ -596,6 +606,7 @@ impl Queue {
             next: seq.next(),
             chain,
             chains,
+            signed: None,
             stamp,
             bytes: 0,
             held: None,
@@ -610,6 +621,7 @@ impl Queue {
             self.chains.pop_front();
         }
         self.chains.push_back((bundle.last(), bundle.chain()));
+        self.signed = bundle.signed_head();
         self.stamp = bundle.stamp();
         self.bytes += bundle.signed_len();
         self.bundles.push_back(bundle);

@@ -9,11 +9,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anabranch_base::admission::Caller;
-use anabranch_core::RegionName;
+use anabranch_core::codec::Reader;
+use anabranch_core::{Origin, RegionName};
 use anabranch_engine::gateway::forward::{hops, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, Way};
 use anabranch_engine::gateway::{Gateway, Pass};
-use anabranch_engine::shard::Shard;
+use anabranch_engine::shard::{LAST_RECEIVED, Shard};
 use anabranch_proto::convert::{REGION, invalid};
 use anabranch_proto::internal::Call;
 use anabranch_proto::v1::access_server::AccessServer;
@@ -62,6 +63,8 @@ pub(super) const METHODS: [&str; 15] = [
     "/anabranch.v1.Classes/List",
     "/anabranch.v1.Classes/Get",
 ];
+/// Calls that only nodes may make.
+const OF_NODES: [&str; 2] = [COORDINATE, LAST_RECEIVED];
 
 /// Serves what `inner` serves, and passes on calls that name a region.
 #[derive(Clone)]
@@ -148,8 +151,8 @@ impl Api {
             may_relay: hops(request.metadata()) == 0,
         };
         let pass = self.pass(request.extensions());
-        if path == COORDINATE && (!pass.is_of_node || pass.permissions().is_some()) {
-            return Err(Status::permission_denied("only nodes may call a coordinator"));
+        if OF_NODES.contains(&path) && (!pass.is_of_node || pass.permissions().is_some()) {
+            return Err(Status::permission_denied(format!("only nodes may call {path}")));
         }
         let method = path.to_owned();
         let call = Call {
@@ -205,6 +208,15 @@ impl Api {
         if call.method == COORDINATE {
             return self.gateway.coordinate(region, call.message, way).await;
         }
+        if call.method == LAST_RECEIVED {
+            let origin = Origin::decode(&mut Reader::new(call.message.clone()))
+                .map_err(|error| invalid("origin", &error.to_string(), 0, 0))?;
+            let shard = self.gateway.shards().get(origin.shard)?;
+            return match self.gateway.ask_region(shard, region, &call, way).await? {
+                Routed::Answered(answer) => Ok(answer),
+                Routed::Here(_) => shard.last_received(&origin),
+            };
+        }
         let left = match self.gateway.ask_region(self.shard_of(&call)?, region, &call, way).await? {
             Routed::Answered(answer) => return Ok(answer),
             Routed::Here(left) => left,
@@ -255,7 +267,7 @@ pub fn answer_call(
 
 /// Refuses calls that are not passed on.
 fn check(call: &Call) -> Result<(), Status> {
-    if METHODS.contains(&&*call.method) || call.method == COORDINATE {
+    if METHODS.contains(&&*call.method) || OF_NODES.contains(&&*call.method) {
         return Ok(());
     }
     let method = &call.method;

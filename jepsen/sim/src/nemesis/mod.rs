@@ -52,6 +52,8 @@ pub struct Nemesis {
     voters: BTreeMap<usize, BTreeSet<NodeAt>>,
     /// Copies of the disks of a region, from the time when the copy was made.
     copies: BTreeMap<usize, Vec<MemoryDisk>>,
+    /// Region whose disks were reset to such copies.
+    rolled_back: Option<usize>,
     /// Time by which a region should be renewed, the region, and the one where the operator asks.
     renewal: Option<(Duration, usize, usize)>,
     tended: Duration,
@@ -82,6 +84,7 @@ impl Nemesis {
             healing: None,
             voters: BTreeMap::new(),
             copies: BTreeMap::new(),
+            rolled_back: None,
             renewal: None,
             tended: Duration::ZERO,
         }
@@ -94,6 +97,10 @@ impl Nemesis {
     /// Returns the number of times that each kind of fault really occurred.
     pub fn struck(&self) -> &BTreeMap<Kind, u32> {
         &self.struck
+    }
+    /// Returns the region whose disks were reset to older copies, if any.
+    pub fn rolled_back(&self) -> Option<usize> {
+        self.rolled_back
     }
     /// Returns the nodes that never come back.
     pub fn gone(&self) -> &BTreeSet<NodeAt> {
@@ -341,6 +348,7 @@ impl Nemesis {
             What::RestoredRegion(region) => {
                 let Some(copies) = self.copies.remove(region) else { return };
                 cluster.journal().note("the disks are reset to the old copy");
+                self.rolled_back = Some(*region);
                 for (at, copy) in cluster.region_nodes(*region).into_iter().zip(copies) {
                     cluster.power_off(at);
                     cluster.seat(at).storage.set_back(&copy);

@@ -1,5 +1,6 @@
 //! Runs one seed: work and faults, healing, agreement, and the checks.
 
+mod fork;
 mod guarded;
 mod hosts;
 mod kafka;
@@ -25,6 +26,7 @@ use crate::journal::Journal;
 use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
 use crate::panics;
 use crate::world::EPOCH_MS;
+pub use fork::ForkWatch;
 use hosts::{Judging, Shared, Stage};
 use purging::crashes::Crashes;
 use wear::Wear;
@@ -147,6 +149,9 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     }
     let served = run.serve(healed)?;
     let recovery = run.agree(served)?;
+    if let Some(origin) = &run.fork.split {
+        return Ok(run.judge_fork(origin, &recovery));
+    }
     run.read()?;
     Ok(run.judge(recovery))
 }
@@ -156,6 +161,7 @@ struct Run {
     cluster: Cluster,
     nemesis: Nemesis,
     wear: Wear,
+    fork: ForkWatch,
     crashes: Option<Crashes>,
     ledger: Arc<Ledger>,
     stage: watch::Sender<Stage>,
@@ -235,6 +241,7 @@ impl Run {
             cluster,
             nemesis: Nemesis::new(plan, overload),
             wear: Wear::new(settings.seed),
+            fork: ForkWatch::default(),
             crashes: purges.then(|| Crashes::new(settings.seed)),
             ledger,
             stage,
@@ -250,10 +257,16 @@ impl Run {
             crashes.strike(&mut self.cluster);
         }
         self.nemesis.turn(&mut self.cluster);
+        if let Some(region) = self.nemesis.rolled_back() {
+            self.fork.watch_start(&self.cluster, region);
+        }
         if self.cluster.elapsed() >= self.observed + OBSERVE_EVERY {
             self.observed = self.cluster.elapsed();
             observe::all(&self.cluster, &self.ledger);
             self.wear.observe(&self.cluster);
+            if let Some(region) = self.nemesis.rolled_back() {
+                self.fork.compare(&self.cluster, region);
+            }
             let Settings { choice, lasts, .. } = &self.settings;
             let is_wanted = choice.only.is_empty() && !choice.plain && self.observed < *lasts;
             if let Some(crashes) = &mut self.crashes {

@@ -4,6 +4,7 @@
 //! `DISASTER_SEEDS=100..500` runs other seeds.
 
 mod adoption;
+mod forks;
 mod healing;
 mod purged;
 mod regions;

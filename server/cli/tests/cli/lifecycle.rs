@@ -1,5 +1,6 @@
 //! Regions that join, stand by, leave and are sealed: real processes, and the commands of docs/regions.md.
 
+mod fork;
 mod witnesses;
 
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! Two things forbid a leader to write events of its own region:
 //!
 //! - A wall clock that is not trusted ([`ClockGuard`]).
-//! - A log that has *forgotten*: another region holds more of this region's events than its own log does.
+//! - A log that has *forgotten*: another region holds more of this region's events than its own log, or others.
 //!   This region's disks were then set back to an older copy, and new events would use numbers a second time.
 //!
 //! A node learns both from the other regions. So a fresh process listens to them before its first append as a
@@ -45,7 +45,7 @@ const HAND_OVER_PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration:
 /// Longest silence of a node that may be asked to lead.
 const ANSWERED: Duration = Duration::from_secs(2);
 
-/// Proof that the region's log has lost events of the region itself. Another region holds more of them,
+/// Proof that the region's log has lost events of the region itself. Another region holds more of them, or others,
 /// either of this incarnation of the region or of an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -65,10 +65,17 @@ pub struct Forgetful {
 }
 
 impl Forgetful {
+    /// Returns true if the log has used the lost numbers again. It can never fetch their events, so it is not renewed.
+    pub(super) fn has_forked(&self) -> bool {
+        (Seq(1)..=self.ours).contains(&self.theirs)
+    }
+
     /// Describes what proves it.
     fn shown(&self) -> String {
         let Self { origin, knows, theirs, ours } = self;
-        if *theirs > *ours {
+        if self.has_forked() {
+            format!("{origin} has forked, and region {knows} holds other events up to {theirs}")
+        } else if *theirs > *ours {
             format!(
                 "region {knows} holds events of {origin} up to {theirs}, but this region's own \
                  log only up to {ours}"
@@ -229,11 +236,17 @@ impl Watch {
             return false;
         }
         let since = *self.listening_since.get_or_insert(now.monotonic);
-        let heard = self.others.iter().filter(|other| self.inlet.has_answered(other)).count();
+        let unheard: Vec<_> =
+            self.others.iter().filter(|other| !self.inlet.has_answered(other)).cloned().collect();
         let leapt = last > Stamp::ZERO && now.unix_ms.saturating_sub(last.unix_ms()) > ms(LEAP);
-        let patience = if heard == 0 && leapt { LISTEN_AFTER_LEAP } else { LISTEN };
-        self.listened =
-            heard == self.others.len() || now.monotonic.saturating_sub(since) >= patience;
+        let hears_none =
+            self.inlet.with_times(now.monotonic, |times| times.regions().next().is_none());
+        let patience = if hears_none && leapt { LISTEN_AFTER_LEAP } else { LISTEN };
+        self.listened = unheard.is_empty() || now.monotonic.saturating_sub(since) >= patience;
+        if self.listened && !unheard.is_empty() {
+            tracing::info!(region = %self.region, ?unheard, "continuing without an answer of some regions");
+            self.inlet.set_unheard(unheard);
+        }
         !self.listened
     }
 

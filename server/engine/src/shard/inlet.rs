@@ -55,11 +55,13 @@ pub(super) struct Inlet {
 struct AboutUs {
     /// Times of the other regions' clocks.
     times: Times,
-    /// Log of this region that `known` and `other_life` are about.
+    /// Log of this region that `known`, `fork` and `other_life` are about.
     own: Option<Origin>,
     /// Last event of this region that each other region holds. It never goes down: a region keeps what it
     /// holds. Of a region that signs, only what it has proven beyond this log is here.
     known: BTreeMap<RegionName, Seq>,
+    /// A region that has proven another history of this log, and its last event there.
+    fork: Option<(RegionName, Seq)>,
     /// Another incarnation of this region that some region knows: the region that knows it, the origin, and
     /// the last event that it holds of that origin.
     other_life: Option<(RegionName, Origin, Seq)>,
@@ -70,6 +72,10 @@ struct AboutUs {
     unsigned: BTreeSet<RegionName>,
     /// Regions that have said themselves what they hold.
     spoken: BTreeSet<RegionName>,
+    /// Regions whose leaders have yet to say what they have received of this log.
+    awaited: Vec<RegionName>,
+    /// Regions that had not answered when this process stopped listening.
+    unheard: Vec<RegionName>,
     /// Regions that now have another incarnation than the one that this region knows.
     reborn: BTreeMap<RegionName, Origin>,
     /// Result of the last check of this node's own clock.
@@ -88,6 +94,7 @@ impl AboutUs {
         if self.own.as_ref() != Some(own) {
             self.own = Some(own.clone());
             self.known.clear();
+            self.fork = None;
             self.other_life = None;
             self.is_accepted = false;
         }
@@ -127,16 +134,61 @@ impl Inlet {
     /// Returns true if `region` itself has said what it holds and what time it is there.
     pub(super) fn has_answered(&self, region: &RegionName) -> bool {
         let about_us = self.about_us.lock();
-        about_us.spoken.contains(region) && about_us.times.regions().any(|told| told == region)
+        about_us.spoken.contains(region)
+            && !about_us.awaited.contains(region)
+            && about_us.times.regions().any(|told| told == region)
     }
 
-    /// Returns what this region's log has forgotten, if anything: events of `own` after `ours`, or another
-    /// incarnation of the region. The second means that the region was started anew under a name that already
+    pub(super) fn await_leaders(&self, regions: &[RegionName]) {
+        self.about_us.lock().awaited = regions.to_vec();
+    }
+
+    pub(super) fn hear_leader(&self, region: &RegionName) {
+        self.about_us.lock().awaited.retain(|other| other != region);
+        self.offered.notify_one();
+    }
+
+    pub(super) fn set_unheard(&self, regions: Vec<RegionName>) {
+        self.about_us.lock().unheard = regions;
+    }
+
+    pub(super) fn unheard(&self) -> Vec<RegionName> {
+        self.about_us.lock().unheard.clone()
+    }
+
+    /// Notes the proof that `holder` has events of `own` up to `last`.
+    pub(super) fn note_held(&self, own: &Origin, holder: &RegionName, last: Seq) {
+        let mut about_us = self.about_us.lock();
+        about_us.follow(own);
+        about_us.note_held(holder, last);
+    }
+
+    /// Notes the proof that `holder` has other events of `own` up to `last` than this log.
+    pub(super) fn note_fork(&self, own: &Origin, holder: &RegionName, last: Seq) {
+        let mut about_us = self.about_us.lock();
+        about_us.follow(own);
+        about_us.fork = Some((holder.clone(), last));
+    }
+
+    pub(super) fn last_received(
+        &self,
+        region: &Region,
+        origin: &Origin,
+    ) -> Result<Option<SignedHead>, OfferError> {
+        let importer = self.importer.lock();
+        Ok(importer.as_ref().ok_or(OfferError::NotLeader)?.last_received(region, origin))
+    }
+
+    /// Returns what this region's log has forgotten, if anything: another branch of `own`, events after `ours`, or another
+    /// incarnation of the region. The last means that the region was started anew under a name that already
     /// had a history.
     pub(super) fn knows_more(&self, own: &Origin, ours: Seq) -> Option<Forgetful> {
         let about_us = self.about_us.lock();
         if about_us.own.as_ref() != Some(own) {
             return None;
+        }
+        if let Some((knows, theirs)) = about_us.fork.clone() {
+            return Some(Forgetful { origin: own.clone(), knows, theirs, ours });
         }
         let most = about_us.known.iter().max_by_key(|(_, seq)| **seq);
         if let Some((knows, &theirs)) = most.filter(|(_, theirs)| **theirs > ours) {
@@ -614,11 +666,7 @@ impl Sink for InletSink {
                 .map(|importer| importer.offer_head(region, via, head))
         });
         match proves_loss {
-            Some(Ok(true)) => {
-                let mut about_us = self.inlet.about_us.lock();
-                about_us.follow(&head.origin);
-                about_us.note_held(via, head.last);
-            }
+            Some(Ok(true)) => self.inlet.note_held(&head.origin, via, head.last),
             Some(Err(forged)) => self.note_forgery(via, &forged),
             Some(Ok(false)) | None => {}
         }

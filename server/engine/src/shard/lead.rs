@@ -49,6 +49,7 @@ use self::votes::Votes;
 use super::append::{AppendError, weight};
 use super::fitness::{Fitness, WORD, Watch};
 use super::inlet::{Inlet, InletSink};
+use super::recall::Recall;
 use super::state::ShardState;
 use super::tally::Size;
 use super::wishes::Wishes;
@@ -229,6 +230,14 @@ impl Lead {
             over: false,
         };
         let gathering = gather(Arc::clone(&self.inlet), (*self.gossip).clone(), self.raft.shard());
+        let recall = Recall {
+            own: own.clone(),
+            state: Arc::clone(&self.state),
+            inlet: Arc::clone(&self.inlet),
+            scheme: Arc::clone(&self.scheme),
+            gossip: (*self.gossip).clone(),
+        };
+        let recalling = recall.begin().boxed();
         let upgrading = Upgrade::of(self).run(term);
         let taker = self.taker(term);
         let need = tokio::select! {
@@ -236,6 +245,7 @@ impl Lead {
             never = upgrading => match never {},
             () = reign.run(self, leadership) => None,
             never = gathering => match never {},
+            never = recalling => match never {},
             need = taker.await_need().boxed() => Some(need),
         };
         self.pull(false);
@@ -244,7 +254,9 @@ impl Lead {
         let memory = std::mem::replace(&mut reign.memory, Memory::Whole);
         reign.settle().await;
         if let Memory::Forgetful(forgetful) = memory {
-            self.renew(term, &forgetful.origin).await;
+            if !forgetful.has_forked() {
+                self.renew(term, &forgetful.origin).await;
+            }
         } else if let Some(need) = need {
             self.meet(need, &own, &taker, leadership).await;
         }

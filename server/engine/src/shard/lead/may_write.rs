@@ -113,7 +113,8 @@ impl Reign {
         }
         tracing::error!(region = %lead.region, %forgetful, "this region writes no events now");
         lead.inlet.set_forgetful(Some(forgetful.to_string()));
-        self.over |= lead.state.region(|region| region.may_renew(&forgetful.origin));
+        self.over |= !forgetful.has_forked()
+            && lead.state.region(|region| region.may_renew(&forgetful.origin));
         self.memory = Memory::Forgetful(Box::new(forgetful));
     }
 
