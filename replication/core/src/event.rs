@@ -148,6 +148,8 @@ const HAS_CONTENT: u8 = 2;
 const HAS_PURGED: u8 = 4;
 /// Encoded metadata of the stub of a postdated event: the key `>` without a value.
 const POSTDATED: &[u8] = b"\x01\x01>\x00";
+/// The same for any other event with an id, with the key `<`. A stub of release 0.2.0 has neither.
+const NOT_POSTDATED: &[u8] = b"\x01\x01<\x00";
 
 fn is_of_the_store(stream: &str, kind: &str) -> bool {
     stream.starts_with('$') || kind.starts_with('$')
@@ -309,10 +311,12 @@ impl<'a> EventRef<'a> {
         Fingerprint(xxh3_128_with_seed(self.encoded, seed))
     }
 
-    /// Returns true if the event has an id or is a Kafka record, and its own time was in the future at `stamp`. Its stub tells the same.
-    pub(crate) fn is_postdated(&self, stamp: Stamp) -> bool {
+    /// Returns true if the event has an id or is a Kafka record, and its own time was in the future at `stamp`. Its stub tells
+    /// the same. One of release 0.2.0 does not, so it counts if it has an id.
+    pub(crate) fn may_be_postdated(&self, stamp: Stamp) -> bool {
         if self.is_stub() {
-            return self.metadata == POSTDATED;
+            return self.metadata == POSTDATED
+                || (self.id.is_some() && self.metadata != NOT_POSTDATED);
         }
         (self.id.is_some() || self.kind == KAFKA_RECORD)
             && Happened::read(self.metadata()).unix_ms > Some(stamp.unix_ms() + SKEW_MS)
@@ -329,7 +333,12 @@ impl<'a> EventRef<'a> {
         } else {
             // No type, and none of the event's metadata.
             stub.put_byte(0);
-            stub.put(if self.is_postdated(stamp) { POSTDATED } else { &[0] });
+            stub.put(match self.id {
+                _ if self.is_stub() => self.metadata,
+                _ if self.may_be_postdated(stamp) => POSTDATED,
+                Some(_) => NOT_POSTDATED,
+                None => &[0],
+            });
         }
         stub.put_u128(print.0);
         out.put_slice_with_len(&stub);
@@ -468,6 +477,11 @@ pub struct EventView {
 }
 
 impl EventView {
+    /// Returns true if the event or its stub tells that its own time was in the future at `stamp`.
+    pub fn is_postdated(&self, stamp: Stamp) -> bool {
+        self.metadata == POSTDATED || self.happened().unix_ms > Some(stamp.unix_ms() + SKEW_MS)
+    }
+
     /// Returns the same as [`EventRef::is_stub`].
     pub fn is_stub(&self) -> bool {
         self.encoded[0] & IS_STUB != 0

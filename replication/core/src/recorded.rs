@@ -56,7 +56,7 @@ fn lines_of_hex(bytes: &[u8]) -> String {
     text
 }
 
-fn bytes_of_hex(text: &str) -> Bytes {
+pub(crate) fn bytes_of_hex(text: &str) -> Bytes {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(byte).collect()

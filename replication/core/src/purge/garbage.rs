@@ -72,7 +72,7 @@ impl Garbage {
             && !self.records().has_aggregates(category(stream))
             && !tells_retry()
             // An import takes a line for new if it is dated after all purged events.
-            && !event.is_postdated(placed.bundle.stamp())
+            && !event.may_be_postdated(placed.bundle.stamp())
     }
 
     fn records(&self) -> &Records {

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::recorded::recorded;
+use crate::recorded::{bytes_of_hex, recorded};
 use crate::sample::{Author, NOW, accept, at, born, cut, event, local, origin, tag};
 use crate::sequencer::{Sequencer, Submission, Verdict};
 use crate::{Command, Event, EventId, Refusal, Region, Request};
@@ -104,6 +104,33 @@ fn bad_requests_are_refused_with_their_reason() {
     }
 }
 
+fn compacted_by_second_release() -> Command {
+    Command::decode(bytes_of_hex(include_str!("../../recorded/command-compacted.hex"))).unwrap()
+}
+
+#[test]
+fn a_stub_with_an_id_is_purged_only_if_it_tells_that_its_event_was_not_postdated() {
+    let old = compacted_by_second_release();
+    let mut region = born("eu");
+    accept(&mut region, &old);
+    let garbage = crate::purge::Garbage::of(&region);
+    let is_garbage = |command: &Command| {
+        let mut placed = command.bundles()[0].clone();
+        // The first stub of a stream stays for another reason.
+        placed.revisions = vec![1; 5];
+        garbage.has(&placed, &placed.bundle.look()[0].events[0])
+    };
+    assert!(!is_garbage(&old));
+    for (time, is_purged) in [("7", true), ("4000000000000", false)] {
+        let metadata = [("$time".into(), time.into())].into();
+        let dated = Event { id: Some(EventId([9; 16])), metadata, ..event("cart-1", "secret") };
+        let request = Submission::from(dated).request;
+        let mut new = local(0, Author::new(origin("eu")).write(at(1), cut(&[]), &[request]), &[0]);
+        assert!(new.compact(garbage.deleted(), &|| ()) > 0);
+        assert_eq!(is_garbage(&new), is_purged);
+    }
+}
+
 #[test]
 fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
     let secret = Event {
@@ -128,12 +155,15 @@ fn a_compacted_command_gives_the_same_state_and_its_bytes_are_recorded() {
     accept(&mut whole, &command);
     assert!(command.compact(whole.retention().deleted(), &|| ()) > 0);
     assert_eq!(command.compact(whole.retention().deleted(), &|| ()), 0);
-    let bytes = recorded("command-compacted", &command.encode());
+    let bytes = recorded("command-compacted-dated", &command.encode());
     assert!(!String::from_utf8_lossy(&bytes).contains("secret"));
     let mut compacted = born("eu");
     accept(&mut compacted, &Command::decode(bytes).unwrap());
     assert!(compacted == whole);
     crate::recorded::check_checkpoints("-retention", &compacted);
+    let mut old = born("eu");
+    accept(&mut old, &compacted_by_second_release());
+    assert!(old == whole);
 
     let sent = command.bundles()[0].bundle.encoded();
     assert_eq!(Bundle::decode(sent.clone()).unwrap().events()[1].payload, "stays");
