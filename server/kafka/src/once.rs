@@ -20,6 +20,7 @@ use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{Event, Refusal, Stamp};
+use anabranch_engine::gateway::read::has_other_payload;
 use anabranch_engine::gateway::{Append, AppendError, Call, Doubt, Gateway};
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
@@ -190,6 +191,34 @@ impl Writer<'_> {
         }
     }
 
+    /// Returns true if the records from `offset` on have other values. The content hash leaves out those with a subject.
+    async fn differs(&self, offset: u64, events: &[Event]) -> Result<bool, AppendError> {
+        if self.state().keys().is_none() {
+            return Ok(false);
+        }
+        let state = Arc::clone(self.state());
+        let events = events.to_vec();
+        let comparing = self.call.pass.account.append_work(move |_| -> Result<_, StoreError> {
+            let stream = &events[0].stream;
+            let stored = state.store().read_applied(
+                stream,
+                offset,
+                Direction::Forward,
+                events.len(),
+                usize::MAX,
+            )?;
+            for one in stored {
+                if let Some(sent) = events.get((one.revision - offset) as usize)
+                    && has_other_payload(&state, &one.event, sent)?
+                {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        });
+        comparing.await.map_err(|error| self.in_doubt(format!("read the first attempt: {error}")))
+    }
+
     /// Looks for a batch in this node's copy of its partition. Returns the end of that copy if the batch is not there.
     pub(super) async fn find(
         &self,
@@ -223,7 +252,9 @@ impl Writer<'_> {
                 .inspect(|searched| searches.keep(tag, *searched))
         });
         match searching.await {
-            Ok(Searched::At(offset, stamp, found)) if found == content => {
+            Ok(Searched::At(offset, stamp, found))
+                if found == content && !self.differs(offset, &request.events).await? =>
+            {
                 Ok(Ok(Written { offset, stamp, is_new: false }))
             }
             Ok(Searched::At(..)) => Err(Refusal::SequenceReused { sequence: tag.sequence }.into()),

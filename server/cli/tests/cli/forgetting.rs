@@ -180,6 +180,14 @@ async fn keys_outlive_their_region_and_a_retry_is_recognised_in_another() {
     assert!(in_us.append("user-1", named("Ada")).await.unwrap().dots().eq(first.dots()));
     let other = in_us.append("user-1", named("Eve")).await.unwrap_err();
     assert!(other.to_string().contains("belongs to an event of another append"), "{other}");
+    // These have the content hash of an event of the subject p1.
+    let bare = event("Named").id(id).payload("p1");
+    in_us.append("user-2", bare.clone()).await.unwrap();
+    assert!(in_us.append("user-2", bare.clone()).await.unwrap().repeated);
+    for (stream, other) in [("user-1", bare), ("user-2", named("Ada"))] {
+        let refused = in_us.append(stream, other).await.unwrap_err();
+        assert!(refused.to_string().contains("belongs to an event of another append"), "{refused}");
+    }
     in_us.forget("p1").await.unwrap();
     for guess in ["Ada", "Eve"] {
         assert!(in_us.append("user-1", named(guess)).await.unwrap().dots().eq(first.dots()));

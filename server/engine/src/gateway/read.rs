@@ -13,7 +13,7 @@ use std::sync::Arc;
 use anabranch_base::keys::{may_be_encrypted, names_in, plain};
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
-use anabranch_core::{Bundle, Context, Dot, EventRef, ReadOrder, Refusal};
+use anabranch_core::{Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal};
 use anabranch_log::store::StoreError;
 use anabranch_proto::v1::RecordedEvent;
 use anabranch_views::read::{
@@ -154,6 +154,22 @@ pub fn payload(
         return Ok(Some(Plain::AsStored));
     }
     plain(state.keys(), &bundle.view(event)).map(Some)
+}
+
+/// Returns true if `sent` is not a retry of `stored`, although their content hashes are equal. That hash has the subject in
+/// place of the payload. A payload that is erased counts as equal.
+pub fn has_other_payload(
+    state: &ShardState,
+    stored: &EventView,
+    sent: &Event,
+) -> Result<bool, StoreError> {
+    Ok(match plain(state.keys(), stored)? {
+        Plain::AsStored => {
+            sent.subject().is_some() && !stored.is_stub() && stored.payload != sent.payload
+        }
+        Plain::Decrypted(payload) => payload != sent.payload,
+        Plain::Forgotten => sent.subject().is_none(),
+    })
 }
 
 /// Puts a payload into the message that was made of the stored event, or marks the event as forgotten.

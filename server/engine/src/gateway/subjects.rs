@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_base::keys::{KeyError, Keys, Plain, plain};
+use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX};
-use anabranch_core::{Dot, Event, Refusal, Request, prepared};
+use anabranch_core::{Dot, Event, Refusal, Request, groups, prepared};
 use anabranch_log::Lack;
 use anabranch_log::store::StoreError;
 use anabranch_views::read::groups::by_dots;
 
+use super::read::has_other_payload;
 use super::validate::check_group;
 use crate::shard::{AppendError, Appended, Shard};
 
@@ -52,7 +53,7 @@ pub(super) fn refusal(problem: impl ToString) -> Refusal {
     Refusal::NotNow(Invalid::new("subject", problem.to_string(), 0, 0))
 }
 
-/// Encrypts the payloads that have a subject. If there are any, returns the request as it was.
+/// Encrypts the payloads that have a subject. Returns the request as it was, if a retry needs [`check_retry`].
 pub(super) async fn encrypt(
     shard: &Shard,
     account: &Account,
@@ -61,7 +62,13 @@ pub(super) async fn encrypt(
     let needs_keys =
         |event: &Event| event.subject().is_some() || event.stream.starts_with(STREAM_PREFIX);
     if !request.events.iter().any(needs_keys) {
-        return Ok(None);
+        // The content hash cannot tell such a payload from the subject of that name.
+        let is_name = |event: &Event| {
+            event.payload.len() <= groups::NAME_BYTES
+                && str::from_utf8(&event.payload).is_ok_and(groups::is_name)
+        };
+        let is_ambiguous = shard.state().keys().is_some() && request.events.iter().any(is_name);
+        return Ok(is_ambiguous.then(|| request.clone()));
     }
     let keys: Arc<Keys> =
         shard.state().keys().cloned().ok_or_else(|| refusal(KeyError::NoMaster))?;
@@ -112,7 +119,7 @@ pub(super) async fn check_retry(
         let stored = by_dots(state.store(), dots.clone(), |one| one.event)?;
         for (dot, sent) in dots.iter().zip(&request.events) {
             let Some(stored) = stored.get(dot) else { continue };
-            if matches!(plain(state.keys(), stored)?, Plain::Decrypted(payload) if payload != sent.payload) {
+            if has_other_payload(&state, stored, sent)? {
                 return Ok(true);
             }
         }
