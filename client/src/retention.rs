@@ -96,14 +96,15 @@ impl Client {
         self.ask(asking, ask).await
     }
 
-    /// Calls `found` with the stream and the id of each deleted event in these streams.
+    /// Calls `found` with the stream and the id of each deleted event in these streams, and with a time that
+    /// its own does not exceed. That is 0 unless a client gave the id.
     /// Leaves out streams that the user may not read.
     ///
     /// Returns the streams that also had deleted events whose ids are purged.
     pub async fn deleted_ids(
         &self,
         mut streams: &[String],
-        found: &mut (dyn FnMut(&str, EventId) + Send),
+        found: &mut (dyn FnMut(&str, EventId, u64) + Send),
     ) -> Result<BTreeMap<String, Purged>, ReadError> {
         let mut purged = BTreeMap::<_, Purged>::new();
         let mut revision = 0;
@@ -112,7 +113,8 @@ impl Client {
             let page = self.deleted_page(part, revision, false).await?;
             for stream in &page.streams {
                 let ids = stream.ids.iter().filter_map(|id| id[..].try_into().ok());
-                ids.for_each(|id| found(&stream.name, EventId(id)));
+                let times = stream.dated_until_unix_ms.iter().copied().chain(std::iter::repeat(0));
+                ids.zip(times).for_each(|(id, until)| found(&stream.name, EventId(id), until));
                 if stream.purged > 0 {
                     let all = purged.entry(stream.name.clone()).or_default();
                     all.events += stream.purged;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use anabranch_core::EventId;
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::happened::SKEW_MS;
 use anabranch_engine::gateway::validate::at_most;
 use anabranch_engine::gateway::{Failed, Pass, Shards};
 use anabranch_log::index::Direction;
-use anabranch_log::store::StoreError;
+use anabranch_log::store::{PlacedEvent, StoreError};
 use anabranch_proto::v1::deleted_ids_response::Stream;
 use anabranch_proto::v1::{DeletedIdsRequest, DeletedIdsResponse};
 use anabranch_views::read::{is_deleted, revisions};
@@ -60,10 +61,19 @@ fn page(
             let purged = next - page.revision - events.len() as u64;
             let purged_until_unix_ms = if purged > 0 { store.purged_until()?.unix_ms() } else { 0 };
             let deleted = events.iter().filter(|one| is_deleted(&**state, one));
-            let ids =
-                deleted.map(|one| one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())));
+            let deleted = Vec::from_iter(deleted);
+            let dated_until_unix_ms = deleted.iter().copied().map(dated_until).collect();
+            let ids = deleted
+                .iter()
+                .map(|one| one.event.id.unwrap_or_else(|| EventId::of_dot(&one.dot())));
             let ids = ids.map(|id| id.0.to_vec().into()).collect();
-            page.streams.push(Stream { name, ids, purged, purged_until_unix_ms });
+            page.streams.push(Stream {
+                name,
+                ids,
+                purged,
+                purged_until_unix_ms,
+                dated_until_unix_ms,
+            });
             page.revision = next;
             room = room.saturating_sub(events.len());
             if page.revision < end || room == 0 {
@@ -74,4 +84,13 @@ fn page(
         page.revision = 0;
     }
     Ok(page)
+}
+
+/// Returns a bound on the own time of an event with an id. It tells no more than the event's stub.
+fn dated_until(one: &PlacedEvent) -> u64 {
+    match one.event.id {
+        None => 0,
+        Some(_) if one.event.is_postdated(one.stamp()) => u64::MAX,
+        Some(_) => one.stamp().unix_ms() + SKEW_MS,
+    }
 }

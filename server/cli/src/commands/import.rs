@@ -91,7 +91,7 @@ pub struct Args {
     /// Take lines without time and id for the equal events that another file has brought
     #[arg(long, conflicts_with = "from")]
     skip_equal: bool,
-    /// Decide about lines that may be events which were deleted and purged here
+    /// Decide about lines that may be events which were deleted here, and are purged or spelled differently
     #[arg(long, value_name = "CHOICE", conflicts_with = "from")]
     purged: Option<purged::Choice>,
     /// Print the result as JSON
@@ -220,10 +220,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     earlier.note_originals(&file, &status.frontier.unwrap_or_default().try_into()?)?;
     earlier.locate(&client, events, &file, &remarks).await?;
     earlier.purged_lines = purged::lines(&args, &file, &earlier)?;
-    remarks.count(
-        earlier.purged_lines.len() as u64,
-        "lines count as events that were deleted and purged",
-    );
+    remarks.count(earlier.purged_lines.len() as u64, "lines count as events that were deleted");
     foresee::check(&args, &client, &file, &earlier, &remarks).await?;
     let producer = producer_id(&fingerprint, &args, &earlier.purged_lines);
     let mut sender = Sender::new(client.clone(), shards, producer);

@@ -80,6 +80,31 @@ fn the_same_events_add_nothing_however_they_are_saved_and_stay_deleted() {
     assert!(at(&region, "read --stream a-2 --from 2020-01-01").contains('é'));
 }
 
+#[test]
+fn a_deleted_event_does_not_come_back_with_other_digits() {
+    let (_dir, region) = one_region();
+    let line = |stream: &str, time: u64, number: &str| {
+        format!(
+            r#"{{"region":"eu","time":{time},"stream":"{stream}","type":"T","data":[{number}]}}"#
+        )
+    };
+    let future = 4_000_000_000;
+    for (stream, time, number) in [("a-1", 7, "1.5"), ("a-2", 7, "1.500"), ("a-3", future, "1.50")]
+    {
+        says(&region, "import -", line(stream, time, number), "1 events added");
+        at(&region, &format!("delete {stream}"));
+    }
+    says(&region, "import -", line("a-1", 7, "15e-1"), "0 events added, 1 already");
+    for (stream, time) in [("a-2", 7), ("a-3", future)] {
+        let grown = line(stream, time, "1.5") + &line(stream, 8, "2");
+        says(&region, "import -", &grown, "spelled differently; nothing was imported");
+        says(&region, "import - --purged skip", &grown, "1 events added, 1 already");
+    }
+    assert!(!at(&region, "read --category a").contains("[1.5"));
+    says(&region, "import -", line("a-2", future, "3"), "1 events added");
+    says(&region, "import - --purged add", line("a-2", 9, "4"), "1 events added");
+}
+
 #[tokio::test]
 async fn new_events_are_not_taken_for_old_ones() {
     let (_dir, region) = one_region();

@@ -49,7 +49,7 @@ pub struct Earlier {
     pub purged: BTreeMap<String, Purged>,
     /// Lines that stand for such events.
     pub purged_lines: BTreeSet<u64>,
-    gone: Gone,
+    pub gone: Gone,
     originals: Originals,
 }
 
@@ -110,7 +110,10 @@ impl Earlier {
             "events were imported before, from other lines or in another form",
         );
         let unsure = self.gone.match_lines(file, &mut self.lines)?;
-        remarks.count(unsure, "lines count as new, but their streams have deleted events that no line was matched with");
+        remarks.count(
+            unsure,
+            "lines match no event, and their streams have deleted events that match no line",
+        );
         Ok(())
     }
 
@@ -124,7 +127,9 @@ impl Earlier {
         if let Some(id) = self.lines.get(&step.entry.line) {
             step.id = *id;
             step.is_stored = true;
-        } else if self.displaced.contains(&step.entry.line) {
+        } else if self.displaced.contains(&step.entry.line)
+            || self.originals.is_id_taken(&step.entry)
+        {
             step.id = instead_of(step.id);
         }
         step.is_gone =
@@ -145,7 +150,8 @@ impl Earlier {
                 self.closed.insert(event.stream.clone());
             }
             if let Some(id) = event.own_id.filter(|_| event.is_forgotten()) {
-                self.gone.add(&event.stream, id);
+                // A node refuses further events of its subject.
+                self.gone.add(&event.stream, id, 0);
             } else if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id)
             {
                 let content = content(&event.stream, &event.kind, &event.payload, &event.metadata);

@@ -20,9 +20,18 @@ const REMOVED_MAX: u64 = 10_000;
 
 #[derive(Default)]
 struct Ids {
-    free: HashSet<EventId>,
+    /// Ids that no line has taken, each with the latest time that its line can have, or 0.
+    free: HashMap<EventId, u64>,
     /// Ids that a line has taken.
     taken: HashSet<EventId>,
+}
+
+/// Deleted events of a stream whose lines were not found.
+#[derive(Clone, Copy)]
+pub struct Unmatched {
+    pub events: u64,
+    /// Latest time that their lines can have.
+    pub until_unix_ms: u64,
 }
 
 /// Ids of the events that are gone, by stream.
@@ -35,22 +44,35 @@ impl Gone {
         self.0.entry(stream.to_owned()).or_default();
     }
 
-    pub fn add(&mut self, stream: &str, id: EventId) {
+    /// Adds an id. `until_unix_ms` is 0 if no import can bring its event back under another id.
+    pub fn add(&mut self, stream: &str, id: EventId, until_unix_ms: u64) {
         if let Some(ids) = self.0.get_mut(stream) {
-            ids.free.insert(id);
+            ids.free.insert(id, until_unix_ms);
         }
     }
 
     /// Adds the ids of deleted events. A node before 0.3.0 does not tell them. Returns the streams with purged events.
     pub async fn read(&mut self, client: &Client) -> Result<BTreeMap<String, Purged>> {
         let streams = Vec::from_iter(self.0.keys().cloned());
-        let purged =
-            match client.deleted_ids(&streams, &mut |stream, id| self.add(stream, id)).await {
-                Err(ReadError::Refused { code: Code::Unimplemented, .. }) => BTreeMap::new(),
-                read => read?,
-            };
+        let purged = match client
+            .deleted_ids(&streams, &mut |stream, id, until| self.add(stream, id, until))
+            .await
+        {
+            Err(ReadError::Refused { code: Code::Unimplemented, .. }) => BTreeMap::new(),
+            read => read?,
+        };
         self.0.retain(|_, ids| !ids.free.is_empty());
         Ok(purged)
+    }
+
+    /// Returns the streams with deleted events that may have been imported, and that no line has taken.
+    pub fn unmatched(&self) -> BTreeMap<&str, Unmatched> {
+        let all = self.0.iter().filter_map(|(stream, ids)| {
+            let times = ids.free.values().copied().filter(|time| *time > 0);
+            let until_unix_ms = times.clone().max()?;
+            Some((stream.as_str(), Unmatched { events: times.count() as u64, until_unix_ms }))
+        });
+        all.collect()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -58,12 +80,14 @@ impl Gone {
     }
 
     pub fn has(&self, stream: &str, id: EventId) -> bool {
-        self.0.get(stream).is_some_and(|ids| ids.taken.contains(&id) || ids.free.contains(&id))
+        self.0.get(stream).is_some_and(|ids| ids.taken.contains(&id) || ids.free.contains_key(&id))
     }
 
     /// Returns true if the id is of an event that is gone, and no line had taken it.
     pub fn take(&mut self, stream: &str, id: EventId) -> bool {
-        self.0.get_mut(stream).is_some_and(|ids| ids.free.remove(&id) && ids.taken.insert(id))
+        self.0
+            .get_mut(stream)
+            .is_some_and(|ids| ids.free.remove(&id).is_some() && ids.taken.insert(id))
     }
 
     /// Adds the lines that have moved to `lines`. Returns the number of lines that may have moved further than was searched.

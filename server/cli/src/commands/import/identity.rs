@@ -45,7 +45,12 @@ impl Ids {
         }
         let tight = serde_json::from_slice::<&RawValue>(&entry.payload).map(compact);
         let sorted = Json::from_slice(&entry.payload).map(|json| json.to_string());
-        let others = tight.into_iter().chain(sorted).flat_map(|json| [as_python(&json), json]);
+        let plain = sorted
+            .is_ok()
+            .then(|| by_value(&entry.payload))
+            .and_then(|json| String::from_utf8(json).ok());
+        let others =
+            tight.into_iter().chain(sorted).chain(plain).flat_map(|json| [as_python(&json), json]);
         let payloads =
             BTreeSet::from_iter(others.map(String::into_bytes).chain([entry.payload.to_vec()]));
         // Releases before 0.3 left the milliseconds out.
@@ -84,6 +89,11 @@ impl Ids {
         }
         EventId(id)
     }
+}
+
+/// Returns true if the id of a line depends on the spelling of its data.
+pub fn depends_on_spelling(entry: &Entry) -> bool {
+    entry.id.is_none() && entry.source.is_none() && !entry.lacks_time && !entry.lacks_region
 }
 
 /// Returns true if a stored event was imported from a line without time and id.

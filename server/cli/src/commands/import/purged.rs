@@ -3,6 +3,9 @@
 //! A node tells only their number in each stream, and a time before which they were appended. A line of a later time is
 //! new. Deletions take the oldest events. So if exactly that number of unknown lines come before a stream's first
 //! readable line, they are the purged events. In any other case, the user decides.
+//!
+//! The id of a line with time and region is a hash of its bytes, and a value has countless spellings. So the user also
+//! decides about such a line if its stream has deleted events that match no line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +14,14 @@ use anyhow::{Result, bail};
 
 use super::Args;
 use super::earlier::Earlier;
+use super::identity::depends_on_spelling;
 use super::own::Fate;
 use super::replay::{Checked, Step};
 
 /// Decision about the lines in doubt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Choice {
-    /// The file was imported before: in each stream, leave out as many of its first unknown lines as were purged
+    /// The file was imported before: in each stream, leave out as many of its first unknown lines as it has lost events
     Skip,
     /// Import them as new events
     Add,
@@ -26,7 +30,9 @@ pub enum Choice {
 /// Lines of one stream that no stored event stands for.
 #[derive(Default)]
 struct Unknown {
-    /// The first ones, at most as many as were purged.
+    /// Number of deleted events that one of them may spell differently.
+    unmatched: u64,
+    /// The first ones, at most as many as there are events for them.
     first: Vec<u64>,
     count: u64,
     /// Their number before the first line whose event can be read.
@@ -36,18 +42,23 @@ struct Unknown {
 /// Returns the lines that stand for purged events. Fails if that takes a decision which the user has not made.
 pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<u64>> {
     let mut lines = BTreeSet::new();
-    if earlier.purged.is_empty() || args.purged == Some(Choice::Add) {
+    if args.purged == Some(Choice::Add) {
         return Ok(lines);
     }
     for (stream, mut unknown) in unknown(args, file, earlier)? {
-        let events = earlier.purged[&stream].events;
+        let events = earlier.purged.get(&stream).map_or(0, |all| all.events) + unknown.unmatched;
         unknown.first.retain(|line| *line >= args.from_line);
         if let Some(line) = unknown.first.first()
-            && unknown.before_readable != Some(events)
+            && (unknown.unmatched > 0 || unknown.before_readable != Some(events))
             && args.purged.is_none()
         {
+            let how = if unknown.unmatched > 0 {
+                ", with its data spelled differently"
+            } else {
+                " and purged"
+            };
             bail!(
-                "line {line} may be one of {events} events of {stream} that were deleted and purged; nothing was \
+                "line {line} may be one of {events} events of {stream} that were deleted{how}; nothing was \
                  imported. If this file has brought them, pass --purged skip. If its lines are new, pass --purged add"
             );
         }
@@ -58,11 +69,23 @@ pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<
 
 fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<String, Unknown>> {
     let mut streams = BTreeMap::<_, Unknown>::new();
+    let unmatched = earlier.gone.unmatched();
+    if earlier.purged.is_empty() && unmatched.is_empty() {
+        return Ok(streams);
+    }
     for entry in file.open() {
         let entry = entry?;
-        let Some(purged) = earlier.purged.get(&entry.stream) else { continue };
+        let purged = earlier.purged.get(&entry.stream);
+        let respelled = unmatched
+            .get(&*entry.stream)
+            .filter(|all| depends_on_spelling(&entry) && entry.unix_ms <= all.until_unix_ms);
+        if purged.is_none() && respelled.is_none() {
+            continue;
+        }
         // An event that was dated later than its append is never purged.
-        let is_newer = !entry.lacks_time && purged.until_unix_ms + SKEW_MS < entry.unix_ms;
+        let is_newer = respelled.is_none()
+            && !entry.lacks_time
+            && purged.is_some_and(|all| all.until_unix_ms + SKEW_MS < entry.unix_ms);
         if Fate::of(&entry) != Fate::Appended
             || !args.wants_region(&entry)
             || earlier.is_left_out(&entry)
@@ -76,7 +99,8 @@ fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<St
             unknown.before_readable.get_or_insert(unknown.count);
         } else if !step.is_stored && !is_newer {
             unknown.count += 1;
-            if unknown.count <= purged.events {
+            unknown.unmatched = respelled.map_or(unknown.unmatched, |all| all.events);
+            if unknown.count <= purged.map_or(0, |all| all.events) + unknown.unmatched {
                 unknown.first.push(step.entry.line);
             }
         }

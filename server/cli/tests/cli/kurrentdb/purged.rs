@@ -12,7 +12,7 @@ use crate::lifecycle::{at, refused};
 async fn purge(client: &Client, streams: &[&str]) {
     let streams = Vec::from_iter(streams.iter().map(ToString::to_string));
     let began = Instant::now();
-    while client.deleted_ids(&streams, &mut |_, _| {}).await.unwrap().len() < streams.len() {
+    while client.deleted_ids(&streams, &mut |_, _, _| {}).await.unwrap().len() < streams.len() {
         assert!(began.elapsed() < Duration::from_secs(60), "nothing is purged");
         client.append("junk-1", vec![event("Noted").payload("x".repeat(40)); 1_000]).await.unwrap();
         client.delete("junk-1").await.unwrap();
