@@ -30,8 +30,8 @@ pub enum From {
     Position(u64),
     /// After all events that the cursor covers. Only for forward reads.
     ///
-    /// The cursor also sets the order. Use it only with the target and filter with which it was taken.
-    /// Others would skip earlier events that they let through.
+    /// The cursor also sets the order. With another target or filter, the read is refused if it would skip events
+    /// that the first one left out. [`Cursor::unscoped`] skips them on purpose.
     Cursor(Cursor),
     /// First event with a stamp at or after this time, in milliseconds since the Unix epoch.
     Time(u64),

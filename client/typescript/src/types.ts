@@ -88,7 +88,7 @@ export interface ReadOptions extends Selection {
 }
 
 export interface FollowOptions extends Selection {
-  /** Cursor of a batch. Use it only with the selection that it came from. */
+  /** Cursor of a batch. It is refused if its selection left out events that this one wants. */
   cursor?: Uint8Array;
   /** True: batches tell if the region is cut off. Empty ones then also come while no node answers. */
   withHealth?: boolean;

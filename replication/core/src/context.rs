@@ -1,6 +1,11 @@
 //! Contexts: sets of events of all origins, also called *cuts* of history.
 
+mod scope;
+
+pub use scope::Scope;
+
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::id::{Dot, Origin, Seq, ShardId};
@@ -8,10 +13,13 @@ use crate::id::{Dot, Origin, Seq, ShardId};
 /// Version vector: for each origin, the events from 1 to its number are in the cut.
 ///
 /// Origins without events in the cut are absent. So equal cuts are equal values, with equal bytes.
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, Eq)]
 pub struct Context {
     /// Sorted by origin. There are few origins, so a list is faster to copy and to search than a tree.
     seqs: Vec<(Origin, Seq)>,
+    /// Scope of the cursor that holds this cut, and no part of its value. It lies here because a further field of
+    /// `Cursor` would break the programs that build one.
+    pub(crate) scope: Scope,
 }
 
 impl Context {
@@ -69,14 +77,14 @@ impl Context {
     }
     /// Returns this cut without the events of one origin.
     pub fn without(&self, origin: &Origin) -> Context {
-        Self { seqs: self.seqs.iter().filter(|(other, _)| other != origin).cloned().collect() }
+        Self::sorted(self.seqs.iter().filter(|(other, _)| other != origin).cloned().collect())
     }
 
     /// Returns the part of this cut that is in one shard.
     pub fn of_shard(&self, shard: ShardId) -> Context {
-        Self {
-            seqs: self.seqs.iter().filter(|(origin, _)| origin.shard == shard).cloned().collect(),
-        }
+        Self::sorted(
+            self.seqs.iter().filter(|(origin, _)| origin.shard == shard).cloned().collect(),
+        )
     }
     /// Returns the number of events in the cut. For a cut of the global order this is its global
     /// position.
@@ -93,14 +101,35 @@ impl Context {
     }
     /// Appends the number of origins, then each origin and its number.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_varint(self.seqs.len() as u64);
-        for (origin, seq) in &self.seqs {
+        Self::encode_entries(&self.seqs, out);
+    }
+    /// Reads what [`encode`](Self::encode) wrote.
+    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Self::decode_entries(reader).map(Self::of)
+    }
+
+    /// Appends the cut and its scope. [`decode`](Self::decode) reads the cut alone.
+    pub(crate) fn encode_scoped(&self, out: &mut Vec<u8>) {
+        let carriers = self.scope.carriers().into_iter().map(|origin| (origin, Seq(0)));
+        Self::encode_entries(&Vec::from_iter(self.seqs.iter().cloned().chain(carriers)), out);
+    }
+    /// Reads a cut and its scope.
+    pub(crate) fn decode_scoped(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let entries = Self::decode_entries(reader)?;
+        let empty = entries.iter().filter(|(_, seq)| *seq == Seq(0));
+        let scope = Scope::carried_by(empty.map(|(origin, _)| origin));
+        Ok(Self { scope, ..Self::of(entries) })
+    }
+
+    fn encode_entries(entries: &[(Origin, Seq)], out: &mut Vec<u8>) {
+        out.put_varint(entries.len() as u64);
+        for (origin, seq) in entries {
             origin.encode(out);
             out.put_varint(seq.0);
         }
     }
-    /// Reads what [`encode`](Self::encode) wrote.
-    pub fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
+
+    fn decode_entries(reader: &mut Reader) -> Result<Vec<(Origin, Seq)>, DecodeError> {
         let count = reader.count("context", Origin::ENCODED_MIN + 1)?;
         let mut seqs = Vec::with_capacity(count);
         for _ in 0..count {
@@ -112,7 +141,7 @@ impl Context {
             }
             seqs.push((origin, seq));
         }
-        Ok(Self::of(seqs))
+        Ok(seqs)
     }
 
     /// Makes a cut of numbers in any order. It sorts once, because a hostile token can name many origins.
@@ -121,7 +150,11 @@ impl Context {
         // Of several numbers of one origin, the highest comes first and stays.
         seqs.sort_unstable_by(|(one, low), (other, high)| (one, high).cmp(&(other, low)));
         seqs.dedup_by(|(one, _), (other, _)| one == other);
-        Self { seqs }
+        Self::sorted(seqs)
+    }
+
+    fn sorted(seqs: Vec<(Origin, Seq)>) -> Self {
+        Self { seqs, scope: Scope::default() }
     }
 
     fn place_of(&self, origin: &Origin) -> Result<usize, usize> {
@@ -129,6 +162,16 @@ impl Context {
     }
 }
 
+impl PartialEq for Context {
+    fn eq(&self, other: &Self) -> bool {
+        self.seqs == other.seqs
+    }
+}
+impl Hash for Context {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.seqs.hash(state);
+    }
+}
 impl FromIterator<(Origin, Seq)> for Context {
     fn from_iter<I: IntoIterator<Item = (Origin, Seq)>>(seqs: I) -> Self {
         Self::of(seqs.into_iter().collect())

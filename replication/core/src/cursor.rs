@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Put, Reader};
-use crate::context::Context;
+use crate::context::{Context, Scope};
 use crate::limits::SESSION_TOKEN_BYTES;
 
 /// Order in which events are read.
@@ -46,6 +46,23 @@ impl Cursor {
     /// Returns the cursor before the first event of `order`.
     pub fn start(order: ReadOrder) -> Self {
         Self { order, context: Context::new() }
+    }
+    /// Returns the events that the cursor was taken for. Cursors at one place are equal, whatever their scopes are.
+    pub fn scope(&self) -> &Scope {
+        &self.context.scope
+    }
+    /// Returns the same place with another scope.
+    pub fn with_scope(mut self, scope: Scope) -> Self {
+        self.context.scope = scope;
+        self
+    }
+    /// Returns the same place for any target and filter. A read from it skips all earlier events without a check.
+    pub fn unscoped(self) -> Self {
+        self.with_scope(Scope::default())
+    }
+    /// Returns another place with the same order and scope.
+    pub fn moved_to(&self, context: Context) -> Self {
+        Self { order: self.order, context }.with_scope(self.scope().clone())
     }
     /// Returns the bytes that a client keeps.
     pub fn encode(&self) -> Bytes {
@@ -116,7 +133,11 @@ fn encode(kind: u8, context: &Context) -> Bytes {
     // Every append encodes two tokens. This is enough unless the names of regions are long.
     let mut out = Vec::with_capacity(8 + 48 * context.iter().count());
     out.put(&[VERSION, kind]);
-    context.encode(&mut out);
+    if kind == SESSION {
+        context.encode(&mut out);
+    } else {
+        context.encode_scoped(&mut out);
+    }
     out.put_u16(check(&out));
     out.into()
 }
@@ -131,7 +152,11 @@ fn decode(what: &'static str, reader: &mut Reader) -> Result<(u8, Context), Deco
     let mut read = || {
         let version = reader.byte(what)?;
         let kind = reader.byte(what)?;
-        let context = Context::decode(reader)?;
+        let context = if kind == SESSION {
+            Context::decode(reader)?
+        } else {
+            Context::decode_scoped(reader)?
+        };
         let body = &all[..all.len() - reader.remaining()];
         let is_whole = reader.u16(what)? == check(body);
         Ok::<_, DecodeError>(is_whole.then_some((version, kind, context)))
@@ -176,6 +201,34 @@ mod tests {
         changed[10] ^= 1;
         for broken in [cut, changed.into()] {
             assert_eq!(Cursor::decode(broken), Err(DecodeError::Checksum { what: "cursor" }));
+        }
+    }
+
+    #[test]
+    fn the_largest_scope_comes_back_and_earlier_releases_read_past_it() {
+        let name = |nth| format!("{nth:0255}");
+        let names = Vec::from_iter((0..crate::limits::FILTER_ENTRIES).map(name));
+        let scope = Scope::category("cart").filtered(&names, &names).during(1..u64::MAX).upcast();
+        let plain = Cursor { order: ReadOrder::Global, context: cut(&[("1", 2), ("eu", 9)]) };
+        let bytes = plain.clone().with_scope(scope.clone()).encode();
+        let cursor = Cursor::decode(bytes.clone()).unwrap();
+        assert_eq!(*cursor.scope(), scope);
+        assert_eq!(cursor.unscoped().encode(), plain.encode());
+        let mut reader = Reader::new(bytes.slice(2..));
+        assert_eq!(Context::decode(&mut reader), Ok(plain.context));
+        assert_eq!(reader.remaining(), 2, "only the checksum follows");
+    }
+
+    #[test]
+    fn a_scope_keeps_its_recorded_bytes() {
+        let filtered = |scope: Scope| scope.filtered(&["Added".into()], &["cart-1".into()]);
+        for (name, scope) in [
+            ("cursor-of-stream", Scope::stream("cart-1")),
+            ("cursor-of-filter", filtered(Scope::category("cart")).during(1..9).upcast()),
+        ] {
+            let cursor = Cursor::start(ReadOrder::Regional).with_scope(scope.clone());
+            let bytes = crate::recorded::recorded(name, &cursor.encode());
+            assert_eq!(*Cursor::decode(bytes).unwrap().scope(), scope);
         }
     }
 

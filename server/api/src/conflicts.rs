@@ -30,6 +30,7 @@ use super::page::{PAGE_DEFAULT, page_size};
 use super::read::session_token;
 use super::refusal::{of_conflict, write_lost};
 use super::rules::in_each;
+use super::scope;
 
 #[tonic::async_trait]
 impl Service for Api {
@@ -275,6 +276,11 @@ struct Lists {
 
 impl Lists {
     fn new(shards: &Shards, all: Query) -> Result<Self, Status> {
+        if let Some(after) = &all.after
+            && !scope::has_streams(after.scope(), &all.target, "")
+        {
+            return Err(scope::refusal("after", after, "may skip conflicts"));
+        }
         let part = |shard: &Shard| {
             let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
             if let Some(after) = &mut query.after {
@@ -295,6 +301,7 @@ impl Lists {
         let deadline = Instant::now() + within;
         let mut response = v1::ListConflictsResponse::default();
         let cursor = self.all.after.get_or_insert(Cursor::start(self.all.order));
+        let scope = scope::of_target(&self.all.target);
         let seen = &mut self.all.session;
         for (shard, query) in &mut self.of {
             query.limit = self.all.limit - response.conflicts.len();
@@ -312,7 +319,7 @@ impl Lists {
                 // The cursor may be in the middle of a bundle.
                 seen.advance(&shown.conflict.events.origin, shown.conflict.events.last);
                 replace_part(cursor, shard, &shown.cursor);
-                shown.cursor.clone_from(cursor);
+                shown.cursor = cursor.clone().with_scope(scope.clone());
                 response.conflicts.push(conflict_wire(&shown));
             }
             replace_part(cursor, shard, &page.cursor);
@@ -320,7 +327,7 @@ impl Lists {
             response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
         }
-        response.cursor = cursor.encode();
+        response.cursor = cursor.clone().with_scope(scope).encode();
         response.session_token = SessionToken { context: seen.clone() }.encode();
         Ok(response)
     }

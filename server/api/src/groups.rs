@@ -549,7 +549,7 @@ fn describe(
         }
     };
     Ok(v1::DescribeGroupResponse {
-        cursor: cursor.encode(),
+        cursor: cursor.with_scope(super::scope::of_group(copies[0].settings())).encode(),
         parked: parked.into_iter().map(&mut shown).collect(),
         failing: failing.into_iter().map(shown).collect(),
         ..answer

@@ -37,6 +37,7 @@ mod refusal;
 mod retention;
 mod rules;
 mod savepoints;
+mod scope;
 mod serve;
 mod sources;
 mod status;
@@ -96,7 +97,7 @@ impl Api {
     async fn over(self) -> Status {
         match self.gateway.over().await {
             Over::Stopping => Status::unavailable(Over::Stopping.to_string()),
-            Over::Left(refusal) => refusal_status(refusal),
+            Over::OutOfService(refusal) => refusal_status(refusal),
         }
     }
 

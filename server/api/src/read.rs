@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::traces::{Span, TraceParent};
+use anabranch_core::context::Scope;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
@@ -36,9 +37,10 @@ use super::sources::sources;
 /// Frames on their way to a caller.
 pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
 
-/// Facts that a reader wants with each event.
-#[derive(Clone, Copy)]
+/// Facts that a reader gets with its events and cursors.
+#[derive(Clone)]
 pub(super) struct Extras {
+    scope: Scope,
     annotating: Option<Annotating>,
     with_sources: bool,
 }
@@ -65,7 +67,9 @@ impl Api {
             order: spec.order,
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
-        let extras = Extras { annotating, with_sources };
+        let scope = super::scope::of_spec(&spec, upcast);
+        self.check_scope(&pass, &spec, &scope).await?;
+        let extras = Extras { scope, annotating, with_sources };
         if upcast && !spec.filter.types.is_empty() {
             let frames = self.upcast_by_type(Arc::clone(&pass), spec, extras, trace).await?;
             return Ok(self.while_allowed(pass, Vec::new(), frames));
@@ -97,6 +101,7 @@ impl Api {
         let api = self.clone();
         stream::unfold(Some(reader), move |open| {
             let api = api.clone();
+            let extras = extras.clone();
             async move {
                 let mut reader = open?;
                 let next = tokio::select! {
@@ -268,7 +273,7 @@ pub(super) fn events_in(response: &v1::ReadResponse) -> usize {
 }
 
 pub(super) async fn answer(
-    frame: Frame,
+    mut frame: Frame,
     payloads: Vec<Plain>,
     shards: &Shards,
     extras: Extras,
@@ -287,6 +292,7 @@ pub(super) async fn answer(
         }
         _ => Vec::new(),
     };
+    frame.cursor = frame.cursor.map(|cursor| cursor.with_scope(extras.scope));
     let mut response = response(frame, payloads);
     if let Some(WireFrame::Batch(batch)) = &mut response.frame {
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {

@@ -146,7 +146,7 @@ impl Api {
         Ok(Vec::new())
     }
 
-    /// Refuses to let a group begin at a savepoint that has passed over events which the group has yet to handle.
+    /// Refuses to let a group begin at a cursor that has passed over events which the group has yet to handle.
     ///
     /// Clients send only the cursor of a savepoint, so the savepoint is found by its cursor.
     pub(super) async fn check_start(
@@ -159,13 +159,25 @@ impl Api {
         let Some(From::Cursor(cursor)) = start.and_then(|start| start.from.clone()) else {
             return Ok(());
         };
-        let Cursor { context, .. } = Cursor::decode(cursor.clone())
-            .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
-        self.await_session_in_all(SessionToken { context: context.clone() }.encode()).await?;
+        let cursor =
+            Cursor::decode(cursor).map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        self.await_session_in_all(SessionToken { context: cursor.context.clone() }.encode())
+            .await?;
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
         let wanted = Selection::of(group, settings);
         let fits = pass.account.long_work(move |_| {
-            any_fits(&Saved::with_cursor(shards[0].state(), &cursor)?, &shards, &context, &wanted)
+            for shard in &shards {
+                let cut = cursor.context.of_shard(shard.id());
+                if wanted.waits_outside(shard.state(), &cut, cursor.scope())? {
+                    return Ok(false);
+                }
+            }
+            any_fits(
+                &Saved::with_cursor(shards[0].state(), &cursor)?,
+                &shards,
+                &cursor.context,
+                &wanted,
+            )
         });
         if fits.await.map_err(|error| of_read(error.into()))? {
             return Ok(());

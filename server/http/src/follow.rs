@@ -104,7 +104,7 @@ fn messages(events: &[v1::RecordedEvent], end: Bytes) -> Result<String, Status> 
     for event in events.iter().rev() {
         messages.push(format!("id: {}\n{}", to_hex(&cursor.encode()), data(&show::event(event))));
         let Dot { origin, seq } = event.dot.clone().unwrap_or_default().try_into()?;
-        cursor.context = cursor.context.without(&origin);
+        cursor = cursor.moved_to(cursor.context.without(&origin));
         cursor.context.advance(&origin, Seq(seq.0.saturating_sub(1)));
     }
     Ok(messages.into_iter().rev().collect())

@@ -74,7 +74,7 @@ async fn a_group_passes_purged_events_and_its_old_places_stay_guarded() {
     for _ in 0..4 {
         member.settle(&[(next(&member).await.receipt, Outcome::Done)]).await.unwrap();
     }
-    let place = Cursor::decode(group.describe(None).await.unwrap().cursor).unwrap();
+    let place = Cursor::decode(group.describe(None).await.unwrap().cursor).unwrap().unscoped();
     client.save("plain", &place).await.unwrap();
     client.delete("order-1").await.unwrap();
     client.append("order-1", event("New")).await.unwrap();

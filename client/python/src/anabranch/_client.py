@@ -259,7 +259,7 @@ class Client:
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
-        Use a cursor only with the stream, category, types and order that it came from.
+        Raises `Invalid` if the cursor is of another order, or its selection left out events that this one wants.
 
         With `with_health`, batches tell if the region is cut off. Empty ones then also come while no node answers.
         """

@@ -1,9 +1,11 @@
 //! A savepoint as it is stored. Everything here may wait for the disk.
 
 use anabranch_core::atlas::access::{Permissions, Verb, of_group};
+use anabranch_core::context::Scope;
+use anabranch_core::event::category;
 use anabranch_core::groups::{SAVEPOINT_PREFIX, Settings};
 use anabranch_core::region::Region;
-use anabranch_core::{Context, Dot, EventRef, Stamp};
+use anabranch_core::{Context, Cursor, Dot, EventRef, Stamp};
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::shard::ShardState;
 use anabranch_log::index::Direction;
@@ -76,6 +78,23 @@ impl Selection {
                 && (self.types.is_empty() || self.types.iter().any(|kind| kind == event.kind))
         };
         other.waits_in(state, cut, |event| !is_selected(event))
+    }
+
+    /// Returns true if `cut` has an event that may be outside of `scope`, and that the group has yet to handle.
+    pub(super) fn waits_outside(
+        &self,
+        state: &ShardState,
+        cut: &Context,
+        scope: &Scope,
+    ) -> Result<bool, StoreError> {
+        if scope.is_all() || *scope == crate::scope::of_group(&self.settings()) {
+            return Ok(false);
+        }
+        self.waits_in(state, cut, |event| {
+            !(scope.has_stream(event.stream, category(event.stream))
+                && scope.has_type(Some(event.kind))
+                && scope.times() == Scope::default().times())
+        })
     }
 
     /// Returns true if `cut` has an event that `counts`, and that the group has yet to handle.
@@ -162,12 +181,18 @@ impl Saved {
         wanted.waits_in(state, cut, |event| !may_see(event.stream))
     }
 
-    /// Returns the savepoints that have this cursor.
-    pub(super) fn with_cursor(state: &ShardState, cursor: &Bytes) -> Result<Vec<Self>, StoreError> {
+    /// Returns the savepoints at the place of this cursor. An older client drops its scope.
+    pub(super) fn with_cursor(
+        state: &ShardState,
+        cursor: &Cursor,
+    ) -> Result<Vec<Self>, StoreError> {
         let listing = state.region(Region::listing);
         let mut found = Vec::new();
         for (stream, _) in listing.within(SAVEPOINT_PREFIX) {
-            found.extend(Self::read(state, &stream)?.filter(|saved| saved.cursor == *cursor));
+            found.extend(
+                Self::read(state, &stream)?
+                    .filter(|saved| Cursor::decode(saved.cursor.clone()).as_ref() == Ok(cursor)),
+            );
         }
         Ok(found)
     }

@@ -76,6 +76,29 @@ impl Api {
         });
         Ok(frames.boxed())
     }
+
+    /// Returns the types that may become `wanted` ones. For all streams, only schemas after the position `checked` count.
+    pub(crate) async fn older_types(
+        &self,
+        target: &Target,
+        wanted: &[String],
+        checked: &mut u64,
+    ) -> Result<BTreeSet<String>, Status> {
+        let shard = self.gateway.shards().first();
+        let categories = match target {
+            Target::Stream(name) | Target::Category(name) => vec![category(name).to_owned()],
+            Target::All => {
+                let state = Arc::clone(shard.state());
+                let end = state.region(|region| region.position());
+                let new = std::mem::replace(checked, end)..end;
+                let changed = blocking(move || schemas::set_within(&*state, new)).await;
+                changed.map_err(|error| of_read(error.into()))?
+            }
+        };
+        let categories = categories.iter().map(String::as_str).collect();
+        let schemas = self.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
+        Ok(schemas.values().flat_map(|schema| schema.old_types_of(wanted)).cloned().collect())
+    }
 }
 
 impl ByType {
@@ -96,23 +119,11 @@ impl ByType {
     /// Adds the types that new schemas turn into wanted ones. Returns true if there are any.
     #[anabranch_base::boxed]
     async fn widen(&mut self) -> Result<bool, Status> {
-        let shard = self.api.gateway.shards().first();
-        let categories = match &self.spec.target {
-            Target::Stream(name) | Target::Category(name) => vec![category(name).to_owned()],
-            Target::All => {
-                let state = Arc::clone(shard.state());
-                let end = state.region(|region| region.position());
-                let new = std::mem::replace(&mut self.checked, end)..end;
-                let changed = blocking(move || schemas::set_within(&*state, new)).await;
-                changed.map_err(|error| of_read(error.into()))?
-            }
-        };
-        let categories = categories.iter().map(String::as_str).collect();
-        let schemas = self.api.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
+        let mut added =
+            self.api.older_types(&self.spec.target, &self.wanted, &mut self.checked).await?;
         let types = &mut self.spec.filter.types;
-        let old = schemas.values().flat_map(|schema| schema.old_types_of(&self.wanted));
-        let added: BTreeSet<_> = old.filter(|kind| !types.contains(kind)).collect();
-        types.extend(added.iter().copied().cloned());
+        added.retain(|kind| !types.contains(kind));
+        types.extend(added.iter().cloned());
         Ok(!added.is_empty())
     }
 
@@ -143,7 +154,7 @@ impl ByType {
         }
         let _span = self.api.trace_frame(self.trace, &frame.content);
         let shards = self.api.gateway.shards();
-        let mut response = answer(frame, payloads, shards, self.extras).await?;
+        let mut response = answer(frame, payloads, shards, self.extras.clone()).await?;
         if let Some(WireFrame::Batch(batch)) = &mut response.frame {
             let events = std::mem::take(&mut batch.events);
             let wanted = Some(Arc::clone(&self.wanted));

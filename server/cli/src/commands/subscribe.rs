@@ -28,8 +28,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 /// and skips none. It saves the cursor once a second and when it ends, also on SIGTERM or SIGINT. After a
 /// crash, it prints the events of the last second again.
 ///
-/// Use a cursor file only with the same --stream, --category, --all, --type and --prefix. With others,
-/// the command silently skips older events that it has never printed.
+/// With another --stream, --category, --all, --type or --prefix, the command fails if it would skip older events.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]

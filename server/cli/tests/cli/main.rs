@@ -9,6 +9,7 @@ mod classes;
 mod client_cases;
 mod compression;
 mod conflicts;
+mod cursors;
 mod deleting;
 mod encryption;
 mod export;

@@ -57,7 +57,10 @@ async fn a_plain_savepoint_drops_no_waiting_events_unless_a_like_group_was_there
     let save_as_earlier_versions = async |group: &str| {
         node.done(&format!("groups consume {group} --limit 1"));
         let cursor = client.group(group).describe(None).await.unwrap().cursor;
-        client.save(group, &anabranch_core::Cursor::decode(cursor).unwrap()).await.unwrap();
+        client
+            .save(group, &anabranch_core::Cursor::decode(cursor).unwrap().unscoped())
+            .await
+            .unwrap();
     };
     node.done("append wages-1 Raised");
     node.done("append orders-1 Placed");

@@ -1,0 +1,139 @@
+//! The events that a cursor was taken for. It has passed over all others.
+//!
+//! A scope is encoded as entries of a context whose number is 0. Releases 0.1.0 and 0.2.0 ignore those, so they can
+//! use such a cursor.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::codec::{Put, Reader};
+use crate::id::{Incarnation, Origin, RegionName, ShardId};
+
+/// Region name of the entries, and so the version of their format.
+const CARRIER: &str = "1";
+/// Number of entries that hold the largest filter.
+const CARRIERS_MAX: usize = 256;
+
+const STREAM: u8 = 1;
+const CATEGORY: u8 = 2;
+const PREFIX: u8 = 3;
+const TYPE: u8 = 4;
+const SINCE: u8 = 5;
+const BEFORE: u8 = 6;
+const UPCAST: u8 = 7;
+
+/// Target and filter of a read, with names as 32-bit hashes. The default has all events. Clones are cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scope(Option<Arc<Vec<(u8, u64)>>>);
+
+fn hash(name: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(name.as_bytes()) >> 32
+}
+
+fn hash_with_length(prefix: &str) -> u64 {
+    (prefix.len() as u64) << 32 | hash(prefix)
+}
+
+impl Scope {
+    /// Returns the scope of one stream.
+    pub fn stream(name: &str) -> Self {
+        Self::default().with(STREAM, hash(name))
+    }
+    /// Returns the scope of one category.
+    pub fn category(name: &str) -> Self {
+        Self::default().with(CATEGORY, hash(name))
+    }
+    /// Adds a filter. An empty list matches all events.
+    pub fn filtered(self, types: &[String], prefixes: &[String]) -> Self {
+        let typed = types.iter().fold(self, |scope, kind| scope.with(TYPE, hash(kind)));
+        prefixes.iter().fold(typed, |scope, prefix| scope.with(PREFIX, hash_with_length(prefix)))
+    }
+    /// Adds a range of times, in Unix milliseconds.
+    pub fn during(self, times: Range<u64>) -> Self {
+        self.with(SINCE, times.start).with(BEFORE, times.end)
+    }
+    /// Notes that the types also stand for those that are upcast to them.
+    pub fn upcast(self) -> Self {
+        self.with(UPCAST, 0)
+    }
+
+    /// Returns true if it has all events, or the cursor does not tell.
+    pub fn is_all(&self) -> bool {
+        self.0.is_none()
+    }
+    /// Returns true after [`upcast`](Self::upcast).
+    pub fn is_upcast(&self) -> bool {
+        self.values(UPCAST).next().is_some()
+    }
+    /// Returns true if it has a type. `None` asks for all types.
+    pub fn has_type(&self, kind: Option<&str>) -> bool {
+        self.has_name(TYPE, kind)
+    }
+    /// Returns true if it has a stream, which is of this category.
+    pub fn has_stream(&self, stream: &str, category: &str) -> bool {
+        self.has_name(STREAM, Some(stream))
+            && self.has_name(CATEGORY, Some(category))
+            && self.has_prefix(stream)
+    }
+    /// Returns true if it has all streams with a prefix, in one category or in all.
+    pub fn has_streams(&self, prefix: &str, category: Option<&str>) -> bool {
+        self.has_name(STREAM, None) && self.has_name(CATEGORY, category) && self.has_prefix(prefix)
+    }
+    /// Returns its range of times.
+    pub fn times(&self) -> Range<u64> {
+        self.values(SINCE).next().unwrap_or(0)..self.values(BEFORE).next().unwrap_or(u64::MAX)
+    }
+
+    fn with(mut self, tag: u8, value: u64) -> Self {
+        Arc::make_mut(self.0.get_or_insert_default()).push((tag, value));
+        self
+    }
+    fn conditions(&self) -> &[(u8, u64)] {
+        self.0.as_ref().map_or(&[], |all| all)
+    }
+    fn values(&self, tag: u8) -> impl Iterator<Item = u64> {
+        self.conditions().iter().filter(move |one| one.0 == tag).map(|one| one.1)
+    }
+    fn admits(&self, tag: u8, test: impl Fn(u64) -> bool) -> bool {
+        self.values(tag).next().is_none() || self.values(tag).any(test)
+    }
+    fn has_name(&self, tag: u8, name: Option<&str>) -> bool {
+        let wanted = name.map(hash);
+        self.admits(tag, |value| Some(value) == wanted)
+    }
+    fn has_prefix(&self, name: &str) -> bool {
+        self.admits(PREFIX, |value| {
+            name.get(..(value >> 32) as usize).map(hash_with_length) == Some(value)
+        })
+    }
+
+    /// Returns the origins whose incarnations hold the conditions. Zeros fill the last one.
+    pub(super) fn carriers(&self) -> Vec<Origin> {
+        let mut bytes = Vec::new();
+        for (tag, value) in self.conditions() {
+            bytes.put_byte(*tag);
+            bytes.put_varint(*value);
+        }
+        bytes.resize(bytes.len().next_multiple_of(16), 0);
+        let carrier = |part: &[u8; 16]| Origin {
+            region: RegionName::new(CARRIER).expect("a digit is a valid name"),
+            incarnation: Incarnation(u128::from_le_bytes(*part)),
+            shard: ShardId(0),
+        };
+        bytes.as_chunks().0.iter().map(carrier).collect()
+    }
+
+    /// Reads what [`carriers`](Self::carriers) made.
+    pub(super) fn carried_by<'a>(origins: impl Iterator<Item = &'a Origin>) -> Self {
+        let carriers = origins.filter(|one| one.region.as_str() == CARRIER).take(CARRIERS_MAX);
+        let mut reader =
+            Reader::new(carriers.flat_map(|one| one.incarnation.0.to_le_bytes()).collect());
+        let mut scope = Self::default();
+        while let Ok(tag @ 1..) = reader.byte("scope")
+            && let Ok(value) = reader.varint("scope")
+        {
+            scope = scope.with(tag, value);
+        }
+        scope
+    }
+}

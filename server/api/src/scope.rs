@@ -1,0 +1,160 @@
+//! Cursors that come back with another target or filter.
+//!
+//! Such a read is refused if the cursor has passed over an event that it wants. So a reader may narrow its filter, or
+//! add a type that has no events yet.
+
+use anabranch_base::hex::to_hex;
+use anabranch_core::Cursor;
+use anabranch_core::context::Scope;
+use anabranch_core::event::category;
+use anabranch_core::groups::Settings;
+use anabranch_engine::gateway::Pass;
+use anabranch_log::store::PlacedEvent;
+use anabranch_proto::convert::invalid;
+use anabranch_views::read::{Content, Filter, From, Spec, Target};
+use tonic::Status;
+
+use super::Api;
+use super::read::not_read;
+use super::refusal::of_read;
+
+/// Number of events after which a search gives up, and the read is refused.
+const SEARCHED_MAX: usize = 100_000;
+
+pub(super) fn of_target(target: &Target) -> Scope {
+    match target {
+        Target::Stream(name) => Scope::stream(name),
+        Target::Category(name) => Scope::category(name),
+        Target::All => Scope::default(),
+    }
+}
+
+pub(super) fn of_spec(Spec { target, filter, .. }: &Spec, upcast: bool) -> Scope {
+    let scope = of_target(target).filtered(&filter.types, &filter.stream_prefixes);
+    let scope = filter.times.iter().cloned().fold(scope, Scope::during);
+    if upcast && !filter.types.is_empty() { scope.upcast() } else { scope }
+}
+
+pub(super) fn of_group(Settings { category, types, stream_prefixes, .. }: &Settings) -> Scope {
+    let streams = if category.is_empty() { Scope::default() } else { Scope::category(category) };
+    streams.filtered(types, stream_prefixes)
+}
+
+/// Returns true if a scope has all streams of a target that begin with `prefix`.
+pub(super) fn has_streams(scope: &Scope, target: &Target, prefix: &str) -> bool {
+    match target {
+        Target::Stream(name) => scope.has_stream(name, category(name)),
+        Target::Category(name) => scope.has_streams(prefix, Some(name)),
+        Target::All => {
+            scope.has_streams(prefix, Some(category(prefix)).filter(|name| *name != prefix))
+        }
+    }
+}
+
+pub(super) fn refusal(field: &str, cursor: &Cursor, skipped: &str) -> Status {
+    let unscoped = to_hex(&cursor.clone().unscoped().encode());
+    let problem = format!(
+        "was taken with another target or filter, and {skipped}; read from the start, or skip on purpose with the cursor {unscoped}"
+    );
+    invalid(field, &problem, 0, 0)
+}
+
+/// Returns the entries of a filter's list that a scope lacks, if any. An empty list stands for all names.
+fn added(list: &[String], has: impl Fn(Option<&str>) -> bool) -> Option<Vec<String>> {
+    let added = Vec::from_iter(list.iter().filter(|name| !has(Some(name))).cloned());
+    (!added.is_empty() || (list.is_empty() && !has(None))).then_some(added)
+}
+
+impl Api {
+    /// Refuses a read with this scope if its cursor has passed over one of its events.
+    #[anabranch_base::boxed]
+    pub(super) async fn check_scope(
+        &self,
+        pass: &Pass,
+        spec: &Spec,
+        scope: &Scope,
+    ) -> Result<(), Status> {
+        let From::Cursor(cursor) = &spec.from else { return Ok(()) };
+        let old = cursor.scope();
+        if old.is_all() || old == scope {
+            return Ok(());
+        }
+        let mut wanted = spec.filter.clone();
+        let mut delivered = wanted.types.clone();
+        delivered.retain(|kind| old.has_type(Some(kind)));
+        for (scope, types) in [(scope, &mut wanted.types), (old, &mut delivered)] {
+            if scope.is_upcast() {
+                types.extend(self.older_types(&spec.target, types, &mut 0).await?);
+            }
+        }
+        let has_type = |kind: Option<&str>| {
+            old.has_type(kind) || delivered.iter().any(|one| Some(&**one) == kind)
+        };
+        let is_left_out = |one: &PlacedEvent| {
+            let event = &one.event;
+            let unix_ms = event.happened().unix_ms.unwrap_or(one.stamp().unix_ms());
+            !(has_type(Some(&event.kind))
+                && old.has_stream(&event.stream, category(&event.stream))
+                && old.times().contains(&unix_ms))
+        };
+        // One search for each way in which the read is wider, so that the index skips what was delivered.
+        let mut wider = Vec::new();
+        if let Some(types) = added(&wanted.types, has_type) {
+            wider.push(Filter { types, ..wanted.clone() });
+        }
+        if let Some(stream_prefixes) = added(&wanted.stream_prefixes, |prefix| {
+            has_streams(old, &spec.target, prefix.unwrap_or_default())
+        }) {
+            wider.push(Filter { stream_prefixes, ..wanted.clone() });
+        }
+        let now = scope.times();
+        for times in
+            [now.start..now.end.min(old.times().start), now.start.max(old.times().end)..now.end]
+        {
+            if !times.is_empty() {
+                wider.push(Filter { times: Some(times), ..wanted.clone() });
+            }
+        }
+        for filter in wider {
+            let search = Spec {
+                filter,
+                session: cursor.context.clone(),
+                session_wait: spec.session_wait,
+                ..Spec::of(spec.target.clone())
+            };
+            if let Some(skipped) = self.find_skipped(pass, search, is_left_out).await? {
+                return Err(refusal("cursor", cursor, &skipped));
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the first event within the session of `search` that was left out.
+    async fn find_skipped(
+        &self,
+        pass: &Pass,
+        search: Spec,
+        is_left_out: impl Fn(&PlacedEvent) -> bool,
+    ) -> Result<Option<String>, Status> {
+        let cut = search.session.clone();
+        let mut reader = self.gateway.read(pass, search).await.map_err(not_read)?;
+        let mut searched = 0;
+        while let Some((frame, _)) = reader.next_frame().await.map_err(of_read)? {
+            if let Content::Batch(events) = &frame.content {
+                let mut covered =
+                    events.iter().map(|one| &one.event).filter(|one| cut.covers_dot(&one.dot()));
+                if let Some(PlacedEvent { event, .. }) = covered.find(|one| is_left_out(one)) {
+                    return Ok(Some(format!("would skip {} in {}", &*event.kind, &*event.stream)));
+                }
+            }
+            searched += frame.content.events();
+            if frame.cursor.is_some_and(|read| read.context.covers(&cut)) {
+                break;
+            }
+            if searched > SEARCHED_MAX {
+                return Ok(Some("may skip events".to_owned()));
+            }
+        }
+        Ok(None)
+    }
+}

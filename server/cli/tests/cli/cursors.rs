@@ -1,0 +1,74 @@
+//! Cursors that come back with another target or filter.
+
+use anabranch_client::{Cursor, Filter, From, Read, event};
+
+use crate::groups::client;
+use crate::lifecycle::{at, refused};
+use crate::region::one_region;
+
+/// Returns the cursor after the last event, as a program would load it.
+async fn cursor_of(read: Read) -> Cursor {
+    let mut events = read.events();
+    while events.next().await.transpose().unwrap().is_some() {}
+    Cursor::decode(events.cursor().unwrap().encode()).unwrap()
+}
+
+#[tokio::test]
+async fn a_cursor_is_refused_only_if_it_has_passed_over_a_wanted_event() {
+    let (dir, eu) = one_region();
+    let client = client("eu", &eu);
+    for (stream, kind, time) in [("b-1", "A", 1), ("a-2", "B", 9), ("a-1", "A", 1), ("a-1", "A", 5)]
+    {
+        client.append(stream, event(kind).happened_ms(time)).await.unwrap();
+    }
+    let all = || client.read_category("a");
+    let types = |types: &[&str]| all().filter(Filter::new().types(types.to_vec()));
+    let prefixes =
+        |list: &[&str]| client.read_all().filter(Filter::new().stream_prefixes(list.to_vec()));
+    let mut cases = Vec::new();
+    for (first, second, skipped) in [
+        (types(&["A"]), types(&["A", "B"]), Some("B in a-2")),
+        (types(&["A"]), all(), Some("B in a-2")),
+        (client.read_stream("a-1"), all(), Some("B in a-2")),
+        (all(), prefixes(&["a-", "b"]), Some("A in b-1")),
+        (prefixes(&["a-1"]), prefixes(&["a-"]), Some("B in a-2")),
+        (all().filter(Filter::new().since(2)), all(), Some("A in a-1")),
+        (all().filter(Filter::new().before(6)), all(), Some("B in a-2")),
+        (types(&["A"]), types(&["New", "A"]), None),
+        (types(&["A", "B"]), all(), None),
+        (prefixes(&["a"]), all(), None),
+        (all(), client.read_stream("a-1"), None),
+    ] {
+        cases.push((cursor_of(first).await, second, skipped));
+    }
+    client.append("a-1", event("New")).await.unwrap();
+    let narrow = cases[0].0.clone();
+    cases.push((narrow.clone().unscoped(), all(), None));
+    for (nth, (cursor, read, skipped)) in cases.into_iter().enumerate() {
+        match (read.from(From::Cursor(cursor)).collect().await, skipped) {
+            (Ok(events), None) if events.len() == 1 && events[0].kind == "New" => {}
+            (Err(error), Some(words)) if error.to_string().contains(words) => {}
+            other => panic!("case {nth}: {other:?}"),
+        }
+    }
+
+    // This cursor is from the middle of a batch.
+    let file = dir.path().join("cursor");
+    let subscribe = format!("subscribe --category a --limit 1 --cursor-file {}", file.display());
+    at(&eu, &format!("{subscribe} --type A"));
+    refused(&eu, &subscribe, "would skip B in a-2");
+
+    client.save("narrow", &narrow).await.unwrap();
+    let create = "groups create g --category a --from savepoint:narrow";
+    refused(&eu, create, "would skip some");
+    at(&eu, &format!("{create} --type A"));
+    at(&eu, "groups savepoint g of-group");
+    let saved = From::Cursor(client.savepoint("of-group").await.unwrap());
+    let error = all().from(saved).collect().await.unwrap_err();
+    assert!(error.to_string().contains("would skip B in a-2"), "{error}");
+
+    let after = client.conflicts().category("a").page().await.unwrap().cursor;
+    client.conflicts().stream("a-1").after(after.clone()).page().await.unwrap();
+    let error = client.conflicts().after(after).page().await.unwrap_err();
+    assert!(error.to_string().contains("may skip conflicts"), "{error}");
+}
