@@ -1,12 +1,14 @@
-"""The quota of streams holds for topics, groups and transactions."""
+"""Quotas hold for topics, groups and transactions, and never cut a request in two."""
 
+import ssl
 from collections.abc import Callable
 
 from cluster import SOON
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaError, TopicPartition
 from epochs import commit
 from librdkafka import Region, error_of, refused, send
 from logins import SecureCluster
+from sizes import batch, produce_once
 from world import World
 
 Limit = Callable[[int], object]
@@ -50,7 +52,21 @@ def transactions(carol: Region, limit: Limit) -> None:
     assert carol.ends("jobs") == {0: 0, 1: 1, 2: 2}
 
 
-def a_quota_of_streams_holds(_: World) -> str:
+def rates(carol: Region) -> None:
+    """Without idempotence, the retry of a request that is half written would double records."""
+    folder = carol.cluster.folder
+    tls = ssl.create_default_context(cafile=folder / "ca.pem")
+    tls.load_cert_chain(folder / "users/carol.pem", folder / "users/carol-key.pem")
+    carol.anabranch("access", "quota", "user", "carol", "streams", "none")
+    carol.anabranch("access", "quota", "user", "carol", "events-per-second", "1")
+    batches = [batch(-1, ["x"] * count) for count in [10_001, 5, 5]]
+    for expected in [[(0, 0), (0, 1), (0, 2)], [(KafkaError.NOT_ENOUGH_REPLICAS, -1)] * 3]:
+        outcomes = produce_once(carol, "jobs", *batches, tls=tls)
+        assert outcomes == expected, outcomes
+        assert carol.ends("jobs") == {0: 10_001, 1: 6, 2: 7}
+
+
+def quotas_hold(_: World) -> str:
     with SecureCluster(21376, "quotas") as cluster:
         cluster.start("eu")
         carol = cluster.with_certificate("carol")
@@ -60,7 +76,8 @@ def a_quota_of_streams_holds(_: World) -> str:
         carol.create("jobs", 3)
         for check in [topics, groups, transactions]:
             check(carol, lambda most: carol.anabranch("access", "quota", "user", "carol", "streams", str(most)))
-    return "for topics, groups and transactions"
+        rates(carol)
+    return "for topics, groups and transactions; a rate takes or refuses a whole request"
 
 
-CHECKS = [a_quota_of_streams_holds]
+CHECKS = [quotas_hold]

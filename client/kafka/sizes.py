@@ -5,6 +5,7 @@ import struct
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from ssl import SSLContext
 
 from aiokafka.record.default_records import DefaultRecordBatchBuilder
 from cluster import SOON, Cluster, eventually
@@ -17,31 +18,41 @@ GZIP = 1
 RETRIABLE = [KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.REQUEST_TIMED_OUT, KafkaError.NOT_ENOUGH_REPLICAS]
 
 
-def ask(region: Region, key: int, version: int, head: bytes, topic: str, partitions: list[bytes]) -> bytes:
+def ask(
+    region: Region, key: int, version: int, head: bytes, topic: str, partitions: list[bytes], tls: SSLContext | None = None
+) -> bytes:
     """Sends a request about the first partitions of a topic. Returns the answer from its first partition on."""
     named = topic.encode() + struct.pack(">i", len(partitions))
     request = struct.pack(">hhih", key, version, 0, 0) + head + struct.pack(">ih", 1, len(topic)) + named
     request += b"".join(struct.pack(">i", nth) + each for nth, each in enumerate(partitions))
     host, port = region.brokers.split(":")
-    with socket.create_connection((host, int(port)), 3 * SOON) as connection, connection.makefile("rb") as answers:
+    plain = socket.create_connection((host, int(port)), 3 * SOON)
+    connection = tls.wrap_socket(plain, server_hostname=host) if tls else plain
+    with connection, connection.makefile("rb") as answers:
         connection.sendall(len(request).to_bytes(4, "big") + request)
         return answers.read(int.from_bytes(answers.read(4), "big")).partition(named)[2]
 
 
 def batch(sequence: int, records: list[str], codec: int = 0) -> bytes:
-    builder = DefaultRecordBatchBuilder(2, codec, False, 7, 0, sequence, 100 * MIB)
+    """Builds a batch. The sequence -1 stands for a producer without idempotence."""
+    producer, epoch = (-1, -1) if sequence < 0 else (7, 0)
+    builder = DefaultRecordBatchBuilder(2, codec, False, producer, epoch, sequence, 100 * MIB)
     for nth, value in enumerate(records):
         builder.append(nth, 1, None, value.encode(), [])
     return bytes(builder.build())
+
+
+def produce_once(region: Region, topic: str, *batches: bytes, tls: SSLContext | None = None) -> list[tuple[int, int]]:
+    sized = [struct.pack(">i", len(each)) + each for each in batches]
+    answer = ask(region, 0, 3, struct.pack(">hhi", -1, -1, 30_000), topic, sized, tls)
+    return list(struct.iter_unpack(">4xhq8x", answer[:-4]))
 
 
 def produce(region: Region, topic: str, *batches: bytes) -> list[tuple[int, int]]:
     """Sends a batch to each partition until all outcomes are final. Returns their error codes and offsets."""
 
     def attempt() -> list[tuple[int, int]] | None:
-        sized = [struct.pack(">i", len(each)) + each for each in batches]
-        answer = ask(region, 0, 3, struct.pack(">hhi", -1, -1, 30_000), topic, sized)
-        outcomes = list(struct.iter_unpack(">4xhq8x", answer[:-4]))
+        outcomes = produce_once(region, topic, *batches)
         return None if any(code in RETRIABLE for code, _ in outcomes) else outcomes
 
     return eventually("no batch has to be sent again", attempt)

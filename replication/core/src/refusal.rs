@@ -299,6 +299,8 @@ pub struct WrongRevision {
 
 /// Time to wait before the next attempt while the disk is full or too many files are open.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+/// Start of `what` for a full queue of appends. Nodes of all releases send it to each other, so it cannot change.
+const QUEUED: &str = "appends ";
 
 impl Refusal {
     /// Returns how long to wait before the next attempt, if the node itself is short of something.
@@ -350,6 +352,16 @@ impl Refusal {
         let what = what.into();
         let why = format!("too many {what}; retry after {retry_after:?}");
         Self::Overloaded { what, retry_after, why }
+    }
+
+    /// Refuses because too many appends are in a queue. `place` describes them, such as `waiting`.
+    pub fn queue_full(place: &str, retry_after: Duration) -> Self {
+        Self::too_many([QUEUED, place].concat(), retry_after)
+    }
+
+    /// Returns true for the result of [`queue_full`](Self::queue_full), also from another node.
+    pub fn is_queue_full(&self) -> bool {
+        matches!(self, Self::Overloaded { what, .. } if what.starts_with(QUEUED))
     }
 
     /// Refuses because no leader takes the append now.

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anabranch_base::traces::TraceParent;
-use anabranch_engine::gateway::forward::{checked_by_version, forwarded_for, hops, was_forwarded};
+use anabranch_engine::gateway::forward::{
+    checked_by_version, forwarded_for, hops, is_continuation, was_forwarded,
+};
 use anabranch_engine::gateway::{Call, Failed, wire};
 use anabranch_proto::convert::{LEADER, TRACEPARENT};
 use anabranch_proto::v1;
@@ -37,6 +39,7 @@ impl Api {
             checked_by_version: checked_by_version(metadata),
             within: within(metadata),
             is_forwarded: was_forwarded(metadata),
+            is_continuation: is_continuation(metadata),
             hops: hops(metadata),
             shard: forwarded_for(metadata),
         }

@@ -36,6 +36,8 @@ const BETWEEN_BYTES: usize = 64 * 1024;
 const NAMES_BYTES: usize = 1024 * 1024;
 /// Times that an append may take, whatever the client asks for.
 const WITHIN_MS: std::ops::RangeInclusive<i32> = 1_000..=30_000;
+/// Pause before a part is appended again, unless its refusal names one.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Acknowledgement of a batch. -1 stands for a time or a first offset that is not told.
 #[derive(Clone, Copy)]
@@ -54,6 +56,14 @@ struct Sent {
     checked: Result<Checked, Fault>,
 }
 
+/// Decision of the caller's quotas about a request without idempotence. It holds for all batches: after one refusal,
+/// some clients send the whole request again.
+enum Verdict {
+    Open,
+    Admitted,
+    Refused(Fault),
+}
+
 pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let transaction = from.since(3, In::optional_text)?.flatten();
     let transaction = transaction.as_deref();
@@ -66,6 +76,7 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
     let mut wave = Vec::new();
     let mut wave_bytes = 0;
     let mut names_bytes = 0;
+    let mut verdict = Verdict::Open;
     for _ in 0..from.elements()?.unwrap_or_default() {
         from.fill(BETWEEN_BYTES).await;
         let topic = from.text()?;
@@ -95,7 +106,9 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
                 if session.pass.account.has_plenty() { WAVE_BYTES } else { SMALL_WAVE_BYTES };
             if wave_bytes >= room || wave.len() >= WAVE_BATCHES {
                 acks.extend(
-                    session.write_wave(std::mem::take(&mut wave), transaction, within).await,
+                    session
+                        .write_wave(std::mem::take(&mut wave), transaction, within, &mut verdict)
+                        .await,
                 );
                 wave_bytes = 0;
             }
@@ -103,7 +116,7 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
         from.tags()?;
         topics.push((topic, partitions));
     }
-    acks.extend(session.write_wave(wave, transaction, within).await);
+    acks.extend(session.write_wave(wave, transaction, within, &mut verdict).await);
     let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.2)).max();
     if !wants_answer {
         return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));
@@ -168,6 +181,7 @@ impl Session {
         mut wave: Vec<Sent>,
         transaction: Option<&str>,
         within: Duration,
+        verdict: &mut Verdict,
     ) -> Vec<Result<Ack, Fault>> {
         if let Some(id) = transaction {
             return self.stage(id, wave.into_iter().map(|sent| sent.checked).collect()).await;
@@ -181,7 +195,23 @@ impl Session {
             whole.held.set(0);
         }
         let numbered: Vec<_> = wave.iter().map(|sent| sent.numbered).collect();
-        let written = join_all(wave.into_iter().map(|sent| self.write_batch(sent, within))).await;
+        let mut wave = wave.into_iter().peekable();
+        let mut written = Vec::new();
+        if matches!(verdict, Verdict::Open)
+            && self.pass.limits_appends()
+            && let Some(first) = wave.next_if(|sent| sent.numbered.is_none())
+        {
+            let first = self.write_batch(first, within, verdict).await;
+            *verdict = match &first {
+                Ok(_) => Verdict::Admitted,
+                Err(quota @ Fault(Code::NotEnoughReplicas, _, Outcome::Refused)) => {
+                    Verdict::Refused(quota.clone())
+                }
+                Err(_) => Verdict::Open,
+            };
+            written.push(first);
+        }
+        written.extend(join_all(wave.map(|sent| self.write_batch(sent, within, verdict))).await);
         for (numbered, written) in numbered.into_iter().zip(&written) {
             if let Some(batch) = numbered {
                 let since = written.as_ref().ok().and_then(|(_, since)| *since);
@@ -196,8 +226,12 @@ impl Session {
         &self,
         sent: Sent,
         within: Duration,
+        verdict: &Verdict,
     ) -> Result<(Ack, Option<Instant>), Fault> {
         let mut batch = sent.checked?;
+        if let Verdict::Refused(fault) = verdict {
+            return Err(fault.clone());
+        }
         let mut since = sent.numbered.and_then(|batch| self.outcomes.since(batch));
         let mut offset = None;
         let mut append_time = -1;
@@ -210,6 +244,7 @@ impl Session {
                 numbered: sent.numbered,
                 since,
                 is_first: records == 0,
+                is_continuation: records > 0 || matches!(verdict, Verdict::Admitted),
                 within,
             };
             let written = self.write_part(attempt, batch.events.take()).await.map_err(|fault| {
@@ -238,16 +273,17 @@ impl Session {
     }
 
     /// Appends a part, unless it is there. Waits for a full queue, because some clients would send their whole request again.
+    /// A later part waits out every passing refusal: without idempotence, a retry would repeat the earlier parts.
     async fn write_part(
         &self,
         attempt: Attempt<'_>,
         mut events: Option<Vec<Event>>,
     ) -> Result<Written, Fault> {
-        let Attempt { stream, part, since, is_first, within, .. } = attempt;
+        let Attempt { stream, part, since, is_first, is_continuation, within, .. } = attempt;
         let writer = Writer {
             gateway: self.gateway(),
             searches: &self.kafka.searches,
-            call: Call::new(Arc::clone(&self.pass), Some(within)),
+            call: Call { is_continuation, ..Call::new(Arc::clone(&self.pass), Some(within)) },
             deadline: Instant::now() + within,
         };
         loop {
@@ -278,16 +314,14 @@ impl Session {
                 } else {
                     writer.append(submission(None, events).into()).await
                 };
-            match written {
-                Err(AppendError::Refused(Refusal::Overloaded { what, retry_after, .. }))
-                    if (what.starts_with("appends ") || !is_first)
-                        && Instant::now() + retry_after + within / 2 < writer.deadline =>
-                {
-                    let _held = self.pass.account.count(part.bytes());
-                    sleep(retry_after).await;
-                }
-                written => return Ok(written?),
+            let Err(AppendError::Refused(refusal)) = &written else { return Ok(written?) };
+            let waits = if is_first { refusal.is_queue_full() } else { refusal.retryable() };
+            let pause = refusal.retry_after().unwrap_or(RETRY_AFTER);
+            if !waits || Instant::now() + pause + within / 2 >= writer.deadline {
+                return Ok(written?);
             }
+            let _held = self.pass.account.count(part.bytes());
+            sleep(pause).await;
         }
     }
 
@@ -330,6 +364,8 @@ struct Attempt<'a> {
     /// Time before which the part was not written, if one is known.
     since: Option<Instant>,
     is_first: bool,
+    /// True if the quotas have admitted its batch or its request.
+    is_continuation: bool,
     within: Duration,
 }
 

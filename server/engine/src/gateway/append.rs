@@ -78,6 +78,8 @@ pub struct Call {
     pub within: Option<Duration>,
     /// True if another node of the region has passed the append on. It is passed on once.
     pub is_forwarded: bool,
+    /// True if an earlier append of the same request is written. Quotas of events and bytes count this one, but do not refuse it.
+    pub is_continuation: bool,
     /// Number of regions that the append was carried to before.
     pub hops: u32,
     /// Shard that the store has chosen for the append, here or on another node.
@@ -93,6 +95,7 @@ impl Call {
             checked_by_version: None,
             within,
             is_forwarded: false,
+            is_continuation: false,
             hops: 0,
             shard: None,
         }
@@ -224,7 +227,6 @@ impl Gateway {
             _ if is_leader => {
                 let as_leader = async {
                     let _in_flight = call
-                        .pass
                         .charge(
                             self.shards(),
                             shard,
@@ -352,7 +354,7 @@ impl Gateway {
         };
         let place = account.try_queue(admitted.held.bytes());
         let place =
-            place.ok_or_else(|| Refusal::too_many("appends of this caller waiting", BUSY_RETRY))?;
+            place.ok_or_else(|| Refusal::queue_full("of this caller waiting", BUSY_RETRY))?;
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
         self.await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.

@@ -345,7 +345,7 @@ fn of_ask(
             too_long(error, *limit as usize, 0)
         }
         AskError::TooMany { region, .. } | AskError::Refused { region, reason: NotTaken::Busy } => {
-            Refusal::too_many(format!("appends under way to home region {region}"), RETRY_AFTER)
+            Refusal::queue_full(&format!("under way to home region {region}"), RETRY_AFTER)
         }
         AskError::NoSession { .. }
         | AskError::OutOfTime { .. }

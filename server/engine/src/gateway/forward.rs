@@ -27,6 +27,8 @@ const SHARD: &str = "anabranch-shard";
 pub const ON_BEHALF: &str = "anabranch-on-behalf";
 /// Key of the request metadata with the version of the access settings by which an append was checked.
 const ACCESS_VERSION: &str = "anabranch-access-version";
+/// Key of the request metadata that stands for [`Call::is_continuation`].
+const CONTINUATION: &str = "anabranch-continuation";
 
 impl Gateway {
     /// Appends through the leader at `address`, and waits until this node shows the append.
@@ -47,6 +49,9 @@ impl Gateway {
         if let Some(version) = call.pass.version() {
             request.metadata_mut().insert(ACCESS_VERSION, version.into());
         }
+        if call.is_continuation {
+            request.metadata_mut().insert(CONTINUATION, 1.into());
+        }
         let ask = Ask::once("/anabranch.v1.Events/Append", request);
         let appending = async {
             let answered = self.ask_leader(shard, address, ask, deadline).await;
@@ -60,6 +65,11 @@ impl Gateway {
 /// Returns whether another node of the region has passed the request on.
 pub fn was_forwarded(metadata: &MetadataMap) -> bool {
     metadata.contains_key(FORWARDED)
+}
+
+/// Returns true if another node has passed on an append that continues a request.
+pub fn is_continuation(metadata: &MetadataMap) -> bool {
+    was_forwarded(metadata) && metadata.contains_key(CONTINUATION)
 }
 
 /// Returns the number of regions that a request was carried to. If the metadata is not a number, the result

@@ -167,7 +167,7 @@ impl Shard {
         }
         let (reply, replied) = oneshot::channel();
         let claim = Claim::default();
-        let full = || Refusal::too_many("appends waiting", QUEUE_FULL_RETRY);
+        let full = || Refusal::queue_full("waiting", QUEUE_FULL_RETRY);
         let bytes = u32::try_from(weight(&submission)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.inner.room).try_acquire_many_owned(bytes);
         let room = room.map_err(|_| full())?;

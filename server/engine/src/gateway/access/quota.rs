@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Pass;
-use crate::gateway::{Gateway, Shards};
+use crate::gateway::{Call, Gateway, Shards};
 use crate::shard::Shard;
 use streams::{StreamCount, begun_by};
 
@@ -94,6 +94,14 @@ impl Drop for Taken {
 impl Quota {
     pub(super) fn take(&self, amount: u64) -> Result<Taken, Refusal> {
         self.take_at(Instant::now(), amount)
+    }
+
+    /// Takes an amount even if the quota is used up. Later appends wait longer.
+    fn overdraw(&self, amount: u64) -> Taken {
+        let mut level = self.gauge.level.lock();
+        let ahead = level.taken as u64;
+        level.taken += amount as f64;
+        Taken { gauge: Arc::clone(&self.gauge), amount, ahead }
     }
 
     fn take_at(&self, now: Instant, amount: u64) -> Result<Taken, Refusal> {
@@ -201,6 +209,15 @@ impl Pass {
         Ok(())
     }
 
+    /// Returns true if a quota limits the events or bytes of the caller's appends.
+    pub fn limits_appends(&self) -> bool {
+        self.quotas()
+            .iter()
+            .any(|quota| quota.limit.is_rate() || quota.limit == Limit::BytesInFlight)
+    }
+}
+
+impl Call {
     /// Charges an append to all quotas of the caller, or to none. Keep the result until the append is answered.
     pub(in crate::gateway) async fn charge(
         &self,
@@ -211,13 +228,16 @@ impl Pass {
     ) -> Result<Vec<Taken>, Refusal> {
         let mut held = Vec::new();
         let mut rates = Vec::new();
-        for quota in self.quotas() {
+        for quota in self.pass.quotas() {
+            let take = |amount| {
+                if self.is_continuation { Ok(quota.overdraw(amount)) } else { quota.take(amount) }
+            };
             match quota.limit {
-                Limit::EventsPerSecond => rates.push(quota.take(events.len() as u64)?),
-                Limit::BytesPerSecond => rates.push(quota.take(bytes as u64)?),
-                Limit::BytesInFlight => held.push(quota.take(bytes as u64)?),
+                Limit::EventsPerSecond => rates.push(take(events.len() as u64)?),
+                Limit::BytesPerSecond => rates.push(take(bytes as u64)?),
+                Limit::BytesInFlight => held.push(take(bytes as u64)?),
                 Limit::Streams => {
-                    held.extend(quota.take_streams(shards, shard, self, events).await?)
+                    held.extend(quota.take_streams(shards, shard, &self.pass, events).await?)
                 }
                 Limit::Connections | Limit::Subscriptions => {}
             }
