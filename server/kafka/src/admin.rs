@@ -42,7 +42,9 @@ pub(super) async fn create_topics(
         let partitions = from.i32()?;
         let replicas = from.i16()?;
         let placed = from.structs(|from| Ok((from.i32()?, from.list(In::i32)?)))?.len();
-        let configs = edited(Configs::new(), &from.structs(read_set)?).and_then(|configs| {
+        let edits = from.structs(read_set)?;
+        let configs = edited(Configs::new(), &edits).and_then(|configs| {
+            session.kafka.check_quorum(&edits)?;
             let wrong = || Fault::new(Code::InvalidReplicationFactor, "it must be -1, or above 0");
             (replicas == -1 || replicas > 0).then_some(configs).ok_or_else(wrong)
         });

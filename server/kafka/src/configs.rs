@@ -103,6 +103,22 @@ fn check(configs: &Configs) -> Result<(), Fault> {
 }
 
 impl Kafka {
+    /// Refuses an edit that asks for more copies than a quorum of this region has.
+    pub(super) fn check_quorum(&self, edits: &[Edit]) -> Result<(), Fault> {
+        let quorum =
+            self.gateway().neighbours().iter().filter(|node| node.is_voter).count() / 2 + 1;
+        for (name, operation, value) in edits {
+            if (name.as_str(), *operation) == ("min.insync.replicas", SET)
+                && let Some(Ok(copies)) = value.as_ref().map(|value| value.trim().parse::<usize>())
+                && copies > quorum
+            {
+                let why = format!("{name} is {copies}, but this region's quorum is {quorum}");
+                return Err(Fault::new(Code::InvalidConfig, why));
+            }
+        }
+        Ok(())
+    }
+
     fn entries_of_topic(&self, topic: &str) -> Vec<Entry> {
         let name = category_of(topic).unwrap_or_default();
         entries(&self.state().region(|region| {
@@ -191,6 +207,7 @@ async fn answer_edits(session: &Session, mut from: In, out: &mut Out, keeps: boo
                 return Err(Fault::new(Code::InvalidRequest, why));
             }
             let name = session.category_for(&[Verb::Declare, Verb::Delete], &topic)?;
+            session.kafka.check_quorum(&edits)?;
             let plan = |shape: &Shape| {
                 let known = if keeps { shape.topic.configs.clone() } else { Configs::new() };
                 Ok(shape.change(edited(known, &edits)?))

@@ -25,14 +25,13 @@ pub enum Values {
 const VALUE_BYTES: usize = 64;
 const NO_LIMIT: &str = "9223372036854775807";
 const AMOUNT: Values = Number(0, i64::MAX);
-const FLAG: Values = OneOf(&["true", "false"]);
-const CODEC: Values = OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
 /// Name, default and values of each setting. A new row or value needs a new format: older nodes would ignore its event.
 pub const KNOWN: &[(&str, &str, Values)] = &[
     ("cleanup.policy", "delete", AnyOf(&["compact", "delete"])),
     ("retention.ms", "-1", Number(-1, i64::MAX)),
     ("retention.bytes", "-1", Number(-1, i64::MAX)),
+    ("segment.bytes", "1073741824", Number(1024 * 1024, i64::MAX)),
     ("segment.ms", "600000", Number(1, i64::MAX)),
     ("min.compaction.lag.ms", "0", AMOUNT),
     ("max.compaction.lag.ms", NO_LIMIT, Number(1, i64::MAX)),
@@ -45,13 +44,11 @@ pub const KNOWN: &[(&str, &str, Values)] = &[
     ("message.timestamp.difference.max.ms", NO_LIMIT, AMOUNT),
     // Raft does at least what these ask for.
     ("min.insync.replicas", "1", Number(1, 2)),
-    ("unclean.leader.election.enable", "false", FLAG),
+    ("unclean.leader.election.enable", "false", OneOf(&["false"])),
     ("flush.messages", "1", AMOUNT),
     ("flush.ms", "0", AMOUNT),
-    // These tune Kafka's files, and change no record. Frameworks set them unasked.
-    ("segment.bytes", "1073741824", AMOUNT),
-    ("segment.index.bytes", "10485760", AMOUNT),
-    ("compression.type", "producer", CODEC),
+    // Records are fetched without compression. `producer` is Kafka's default, and asks for no codec.
+    ("compression.type", "uncompressed", OneOf(&["uncompressed", "producer"])),
 ];
 
 impl Values {
@@ -80,6 +77,8 @@ pub struct Settings {
     pub retention_ms: Option<u64>,
     /// Bytes of a partition beyond which its oldest records are deleted.
     pub retention_bytes: Option<u64>,
+    /// Largest number of bytes by which a partition may exceed that size.
+    pub segment_bytes: u64,
     /// True if a record replaces the earlier ones with its key.
     pub compacts: bool,
     /// Least time between two compactions of a partition.
@@ -146,6 +145,7 @@ impl Settings {
             deletes,
             retention_ms: limit("retention.ms").filter(|_| deletes),
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
+            segment_bytes: number("segment.bytes"),
             compacts: text("cleanup.policy").contains("compact"),
             compact_every_ms,
             min_lag_ms: number("min.compaction.lag.ms").max(compact_every_ms),

@@ -103,8 +103,9 @@ impl Cleaner {
         let Some(limit) = self.settings.retention_bytes else { return Ok(0) };
         let records;
         (records, self.measured) = page(view, &self.stream, self.measured.max(self.start)..end)?;
+        let span_bytes = self.settings.segment_bytes.min(limit / SIZE_PARTS);
         for one in records {
-            let open = self.sizes.back().is_some_and(|(_, bytes)| *bytes < limit / SIZE_PARTS);
+            let open = self.sizes.back().is_some_and(|(_, bytes)| *bytes < span_bytes);
             let known = open.then(|| self.sizes.pop_back()).flatten().map_or(0, |span| span.1);
             self.sizes.push_back((one.revision + 1, known + one.event.encoded.len() as u64));
         }

@@ -109,3 +109,17 @@ fn age_and_size_delete_the_oldest_records_unless_the_topic_only_compacts() {
         assert_eq!(left, Vec::from_iter(first..10), "{policy}");
     }
 }
+
+#[test]
+fn a_partition_exceeds_its_size_by_less_than_a_segment() {
+    let (site, settings) = topic(&[("retention.bytes", "40000"), ("segment.bytes", "52428800")]);
+    assert_eq!(settings.segment_bytes, 52_428_800);
+    // A segment of one record keeps the test small.
+    let mut cleaner = Cleaner::new(STREAM.into(), Settings { segment_bytes: 1, ..settings });
+    site.append(100, vec![vec![event(STREAM, RECORD, 200); 200]]);
+    let full = clean(&site, &mut cleaner, 100).len();
+    for ms in 101..104 {
+        site.append(ms, vec![vec![event(STREAM, RECORD, 200)]]);
+        assert_eq!(clean(&site, &mut cleaner, ms).len(), full);
+    }
+}
