@@ -7,6 +7,7 @@ from functools import partial
 from cluster import SOON, Cluster, eventually
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType
+from epochs import commit
 from librdkafka import CATEGORY_PARTITIONS, Region, error_of, numbered, refused, result, send, take, values
 from restores import Restorable
 from world import World
@@ -57,10 +58,14 @@ def await_offsets(region: Region, topic: str, start: int, expected: list[int]) -
 
 def settings_are_obeyed_or_refused_by_name(world: World) -> str:
     eu, us, _ = world.regions
-    for key, value in [("no.such", "1"), ("max.message.bytes", "10000000"), ("retention.ms", "soon")]:
-        error = error_of(partial(create, eu, "tuned", {key: value}))
+    wrong = {"no.such": "1", "max.message.bytes": "10000000", "retention.ms": "soon", "compression.type": "gzip"}
+    wrong |= {"min.insync.replicas": "2", "unclean.leader.election.enable": "true", "segment.bytes": "100"}
+    for key, value in wrong.items():
+        error = error_of(partial(create, us, "tuned", {key: value}))
         assert error.name() == "INVALID_CONFIG" and key in error.str(), error
     given = {"max.message.bytes": "2000", "message.timestamp.before.max.ms": "3600000"}
+    # Only eu has three nodes. Kafka Streams sets this size.
+    given |= {"min.insync.replicas": "2", "segment.bytes": "52428800"}
     topic = world.await_topic(create(eu, "tuned", given), 1)
     assert settings(us, topic) == given
     assert settings(us, "1", ResourceType.BROKER)["auto.create.topics.enable"] == "false"
@@ -108,6 +113,25 @@ def a_deleted_topic_begins_again(world: World) -> str:
     us.anabranch("kafka", "create", topic, "--partitions", "300")
     world.await_topic(topic, 300)
     return "at offset 0, without its settings and committed offsets"
+
+
+def no_record_of_a_recreated_topic_is_skipped(world: World) -> str:
+    us = world.us
+    topic = us.create("reborn")
+    us.write(topic, numbered("old", 3))
+    with closing(us.consumer("never-joined")) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        old = take(consumer, 3)[-1].leader_epoch()
+        consumer.pause(consumer.assignment())
+        delete(us, topic)
+        us.write(us.create(topic), numbered("new", 5))
+        consumer.resume(consumer.assignment())
+        (message,) = take(consumer, 1)
+    assert message.offset() == 0, message.offset()
+    for offset, epoch, kept in [(3, old, 0), (4, message.leader_epoch(), 4), (5, -1, 5), (9, -1, 9)]:
+        commit(us, topic, TopicPartition(topic, 0, offset, leader_epoch=epoch))
+        assert us.committed(topic, topic) == {0: kept}
+    return "by a running consumer, or by a late commit"
 
 
 def first_use_never_takes_a_category(_: World) -> str:
@@ -164,5 +188,6 @@ CHECKS = [
     compaction_is_equal_in_all_regions,
     settings_are_obeyed_or_refused_by_name,
     a_deleted_topic_begins_again,
+    no_record_of_a_recreated_topic_is_skipped,
     first_use_never_takes_a_category,
 ]

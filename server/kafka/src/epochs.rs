@@ -3,10 +3,13 @@
 //! Only a seal or a restore can cut a log topic. So each of them begins an epoch, and a record has the epoch that its writer
 //! knew. That follows from the record's context: it is the same in every region, and is not stored. Category topics count
 //! only [`restores`](super::restores).
+//!
+//! Each deletion of a log topic adds 1 to all its epochs. So a consumer of the deleted topic begins the new one at its start.
 
 use std::sync::Arc;
 
 use anabranch_core::atlas::members::{Change, Decided, Status};
+use anabranch_core::event::category;
 use anabranch_core::kafka::Code;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Dot, RegionName, Stamp};
@@ -53,16 +56,27 @@ pub(super) fn after(changes: &[Decided]) -> i32 {
     begun(changes).last().map_or(FIRST, |(_, epoch)| epoch)
 }
 
-/// Returns the epochs of this history that are below `end`, oldest first.
-pub(super) fn before(region: &Region, end: i32) -> Vec<i32> {
-    let later = begun(region.membership().decided()).map(|(_, epoch)| epoch);
-    [FIRST].into_iter().chain(later).filter(|epoch| *epoch < end).collect()
+/// Returns the number of times that the topic of a stream was deleted.
+pub(super) fn deletions(region: &Region, stream: &str) -> i32 {
+    region.retention().topic(category(stream)).life.cast_signed()
 }
 
-/// Returns true if an epoch is of a history that a restore has discarded.
-fn is_discarded(region: &Region, epoch: i32) -> bool {
+/// Returns the epochs below `end` that this history has after so many deletions, oldest first.
+pub(super) fn before(region: &Region, deletions: i32, end: i32) -> Vec<i32> {
+    let later = begun(region.membership().decided()).map(|(_, epoch)| epoch);
+    [FIRST]
+        .into_iter()
+        .chain(later)
+        .map(|epoch| epoch.saturating_add(deletions))
+        .filter(|epoch| *epoch < end)
+        .collect()
+}
+
+/// Returns true if an epoch is of a history that a restore or a deletion has discarded.
+fn is_discarded(region: &Region, deletions: i32, epoch: i32) -> bool {
+    let epoch = epoch.saturating_sub(deletions);
     let next = begun(region.membership().decided()).find(|(_, known)| *known >= epoch);
-    epoch > FIRST && next.is_some_and(|(_, known)| known > epoch)
+    epoch < FIRST || (epoch > FIRST && next.is_some_and(|(_, known)| known > epoch))
 }
 
 /// Returns the epoch of a stream. The seal of its home counts only once all surviving records are here.
@@ -74,7 +88,7 @@ pub(super) fn current(region: &Region, stream: &str) -> i32 {
     let home = region.homes().of(stream).map(|home| &home.region).filter(is_unsettled);
     let changes = members.decided();
     let seal = changes.iter().rposition(|one| Some(one.what.region()) == home);
-    after(&changes[..seal.unwrap_or(changes.len())])
+    after(&changes[..seal.unwrap_or(changes.len())]).saturating_add(deletions(region, stream))
 }
 
 /// Answers `OffsetForLeaderEpoch`.
@@ -112,15 +126,22 @@ impl Kafka {
         })
     }
 
-    /// Returns the epoch in which an event was written.
-    pub(super) fn epoch_of(&self, one: &PlacedEvent) -> i32 {
-        self.epoch_known_to(&one.held())
+    /// Returns the number that deletions have added to the epochs of a partition.
+    pub(super) fn deletions(&self, partition: &Partition) -> i32 {
+        let Partition::Log(stream) = partition else { return 0 };
+        self.state().region(|region| deletions(region, stream))
     }
 
-    fn epoch_known_to(&self, held: &Context) -> i32 {
+    /// Returns the epoch in which an event was written.
+    pub(super) fn epoch_of(&self, one: &PlacedEvent) -> i32 {
+        self.epoch_known_to(&one.event.stream, &one.held())
+    }
+
+    fn epoch_known_to(&self, stream: &str, held: &Context) -> i32 {
         self.state().region(|region| {
             let members = region.membership();
             after(&members.decided()[..members.known_to(held) as usize])
+                .saturating_add(deletions(region, stream))
         })
     }
 
@@ -147,8 +168,9 @@ impl Kafka {
 
     /// Returns the offset after the last record of an epoch, unless more of them can arrive. May wait for the disk.
     pub(super) fn cut(&self, partition: &Partition, epoch: i32) -> Result<Option<u64>, Code> {
+        let deletions = self.deletions(partition);
         // That history may have left this one at any record, for example with an older backup.
-        if self.state().region(|region| is_discarded(region, epoch)) {
+        if self.state().region(|region| is_discarded(region, deletions, epoch)) {
             return self.first(partition).map(Some);
         }
         match partition {
@@ -190,7 +212,7 @@ impl Kafka {
             for slice in store.read_origin(&origin, seq, 1)?.iter().take(1) {
                 let mut held = slice.bundle().header().context.clone();
                 held.advance(&origin, seq);
-                if self.epoch_known_to(&held) > epoch {
+                if self.epoch_known_to(stream, &held) > epoch {
                     return Ok(Some(end));
                 }
             }

@@ -99,7 +99,7 @@ impl Kafka {
             KafkaGroup { group: name, home: home.to_string(), ..membership(&group, is_detailed) };
         let mut offsets = group.offsets().clone();
         self.drop_void(&mut offsets);
-        shown.lag_is_partial = self.has_epochs() && self.rewind(&mut offsets).is_err();
+        shown.lag_is_partial = self.has_epochs(&offsets) && self.rewind(&mut offsets).is_err();
         let pass = self.gateway().own_pass();
         let mut waiting = Vec::new();
         for (topic, partitions) in offsets {

@@ -12,7 +12,7 @@ use anabranch_log::index::Direction;
 use anabranch_views::read::revisions;
 
 use super::Kafka;
-use super::epochs::{FIRST, after, before, current};
+use super::epochs::{FIRST, after, before, current, deletions};
 use super::partition::unreadable;
 use super::restores::Restores;
 use super::topics::Partition;
@@ -34,10 +34,12 @@ impl Kafka {
         if self.has_reached(partition, next).await? {
             return Ok(Some(epoch));
         }
+        let deletions = self.deletions(partition);
+        let first = FIRST.saturating_add(deletions);
         let home = self.home_of(partition);
         if asked.iter().all(|(known, _)| *known != home) {
             let is_current = self.catch_up().await
-                && (self.epoch(partition) == FIRST || self.await_written(partition).await);
+                && (self.epoch(partition) == first || self.await_written(partition).await);
             asked.push((home.clone(), is_current));
         }
         if !asked.contains(&(home, true)) {
@@ -47,7 +49,7 @@ impl Kafka {
         if self.has_reached(partition, next).await? {
             return Ok(Some(epoch));
         }
-        Ok(self.state().region(|region| before(region, epoch)).pop().or(Some(FIRST)))
+        Ok(self.state().region(|region| before(region, deletions, epoch)).pop().or(Some(first)))
     }
 
     async fn has_reached(self: &Arc<Self>, partition: &Partition, next: i64) -> Result<bool, Code> {
@@ -61,9 +63,10 @@ impl Kafka {
         Ok(next <= end.map_err(|_| Code::CoordinatorLoadInProgress)?.cast_signed())
     }
 
-    /// Returns true if any topic may have been cut.
-    pub(super) fn has_epochs(&self) -> bool {
-        self.state().region(|region| after(region.membership().decided()) > FIRST)
+    /// Returns true if a topic of these offsets may have been cut, or was deleted before.
+    pub(super) fn has_epochs(&self, offsets: &Offsets) -> bool {
+        offsets.keys().any(|topic| self.life(topic) > 0)
+            || self.state().region(|region| after(region.membership().decided()) > FIRST)
     }
 
     /// Moves offsets of lost records back. Fails while a cut that may concern one is not known yet. May wait for the disk.
@@ -94,7 +97,8 @@ impl Kafka {
         let state = self.state();
         if state.region(|region| {
             offset.next > revisions(region, stream).cast_signed()
-                && current(region, stream) < after(region.membership().decided())
+                && current(region, stream) - deletions(region, stream)
+                    < after(region.membership().decided())
         }) {
             return Err(Code::CoordinatorLoadInProgress);
         }
@@ -103,8 +107,10 @@ impl Kafka {
             return self.cut(&partition, epoch);
         }
         let mut earliest = None;
-        for epoch in
-            state.region(|region| before(region, current(region, stream))).into_iter().rev()
+        for epoch in state
+            .region(|region| before(region, deletions(region, stream), current(region, stream)))
+            .into_iter()
+            .rev()
         {
             let Some(cut) = self.cut(&partition, epoch)? else { continue };
             if cut < state.region(|region| revisions(region, stream)) {

@@ -136,7 +136,7 @@ impl Session {
 
     async fn rewound(&self, mut offsets: Offsets) -> Result<Offsets, Code> {
         self.kafka.drop_void(&mut offsets);
-        if !self.kafka.has_epochs() {
+        if !self.kafka.has_epochs(&offsets) {
             return Ok(offsets);
         }
         let kafka = Arc::clone(&self.kafka);
