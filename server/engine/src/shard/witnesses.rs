@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::import::{Testimony, Witnesses};
-use anabranch_core::{Bundle, RegionName, ShardId};
+use anabranch_core::{Bundle, EventView, RegionName, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_proto::carried;
 use bytes::Bytes;
@@ -114,9 +114,63 @@ fn holds(state: &ShardState, encoded: Bytes) -> bool {
         return false;
     };
     let deleted = state.region(|region| region.retention().deleted().clone());
-    let hash = |bundle: &Bundle| {
-        bundle.compacted(&deleted, &|| {}).map_or(bundle.content(), |(left, _)| left.content())
+    let compacted = |bundle: &Bundle| {
+        bundle.compacted(&deleted, &|| {}).map_or_else(|| bundle.clone(), |(left, _)| left)
     };
     let ours = ours.first().map(|ours| ours.bundle());
-    ours.is_some_and(|ours| !ours.is_thinned() && hash(ours) == hash(&theirs))
+    ours.is_some_and(|ours| !ours.is_thinned() && are_alike(&compacted(ours), &compacted(&theirs)))
+}
+
+/// Returns true if two bundles differ at most in the marks of their stubs, which release 0.2.0 does not write.
+fn are_alike(one: &Bundle, other: &Bundle) -> bool {
+    let requests = |bundle: &Bundle| {
+        let all = bundle.look().into_iter();
+        Vec::from_iter(
+            all.map(|one| (one.producer, one.purged, one.content_hash(), one.events.len())),
+        )
+    };
+    let adds_mark = |old: &EventView, new: &EventView| {
+        // A stub ends with its metadata and its fingerprint.
+        let Some(([head @ .., 0], print)) = old.encoded.split_last_chunk::<16>() else {
+            return false;
+        };
+        old.is_stub()
+            && !old.stream.starts_with('$')
+            && b"<>".iter().any(|key| new.encoded == [head, &[1, 1, *key, 0], print].concat())
+    };
+    one.content() == other.content()
+        || (one.header() == other.header()
+            && one.chain() == other.chain()
+            && requests(one) == requests(other)
+            && one.events().iter().zip(&other.events()).all(|(one, other)| {
+                one.encoded == other.encoded || adds_mark(one, other) || adds_mark(other, one)
+            }))
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_base::hex::from_hex;
+    use anabranch_core::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_bundle_is_confirmed_whichever_release_has_compacted_it() {
+        let [old, new] = [
+            include_str!("../../../../replication/core/recorded/command-compacted.hex"),
+            include_str!("../../../../replication/core/recorded/command-compacted-dated.hex"),
+        ]
+        .map(|text| {
+            let bytes = from_hex(&text.replace('\n', "")).unwrap();
+            Command::decode(bytes).unwrap().bundles()[0].bundle.clone()
+        });
+        assert_ne!(old.content(), new.content());
+        assert!(are_alike(&old, &new) && are_alike(&new, &old));
+        for part in [&b"stays"[..], &[9; 16], b"<\0"] {
+            let mut bytes = new.encoded().to_vec();
+            let at = bytes.windows(part.len()).position(|found| found == part).unwrap();
+            bytes[at] ^= 1;
+            assert!(!are_alike(&old, &Bundle::decode_trusted(bytes.into()).unwrap()));
+        }
+    }
 }
