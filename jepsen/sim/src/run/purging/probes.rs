@@ -71,7 +71,7 @@ fn draw(global: &[Event], cursors: &[Cursor], random: &mut SmallRng) -> Option<P
         _ => {
             let cursor = cursors.choose(random)?;
             order = cursor.order;
-            From::Cursor(cursor.clone())
+            From::Cursor(cursor.clone().unscoped())
         }
     };
     let is_backwards = matches!(from, From::Position(_) | From::Revision(_)) && random.random();
