@@ -13,6 +13,9 @@ use crate::record::{RECORD_OVERHEAD, Record};
 use crate::segment::{self, Frames, SegmentId};
 use crate::state::{Offsets, SegmentView, Shared, State};
 
+/// Longest span that is read at once for a single record. After damage to the offsets, it can be a whole segment.
+const SINGLE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 /// A sealed segment that is open for reading.
 pub(crate) enum OpenSegment {
     Plain(Arc<dyn DiskFile>, Option<Table>),
@@ -119,7 +122,12 @@ impl Part {
         max_bytes: usize,
     ) -> Result<Vec<Record>, ReadError> {
         let span = (bytes.end - bytes.start) as usize;
-        let chunk = span.min(max_bytes.saturating_add(RECORD_OVERHEAD)).min(1024 * 1024);
+        // A record that is longer than the chunk is read again from its start.
+        let chunk = if self.records.end - self.records.start == 1 && span <= SINGLE_BYTES_MAX {
+            span
+        } else {
+            span.min(max_bytes.saturating_add(RECORD_OVERHEAD)).min(1024 * 1024)
+        };
         let mut frames = Frames::new(file, self.view.id.seed(), bytes).with_chunk(chunk);
         let mut records = Vec::new();
         let mut budget = max_bytes;

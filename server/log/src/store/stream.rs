@@ -1,13 +1,18 @@
 //! Reads the events of one stream. A missing revision is an error, unless it may have been purged.
 
-use anabranch_core::EventView;
+use std::sync::Arc;
 
+use anabranch_core::{Command, EventView};
+
+use super::fetch::READ_BYTES;
 use super::parts::Parts;
-use super::{BundleRef, BundleSlice, PAGE, PlacedEvent, Store, StoreError, slice};
+use super::{BundleRef, BundleSlice, PAGE, PlacedEvent, Store, StoreError, command_bytes, slice};
 use crate::index::{Direction, StreamPlace};
 
 /// Number of events that the index is asked for, to find slices.
 const SLICE_PLACES: usize = 128;
+/// Largest distance in positions at which the events in between are read too, to save a read.
+const NEAR_EVENTS: u64 = 32;
 
 impl Store {
     /// Returns events of a stream, starting with `from_revision`, towards newer or older ones. Skips purged revisions.
@@ -66,10 +71,8 @@ impl Store {
         let parts = self.parts();
         let places =
             parts.stream_places_after(stream, revision, None, Direction::Forward, SLICE_PLACES)?;
-        let by_entry = || places.chunk_by(|one, other| one.entry == other.entry);
-        let entries: Vec<_> = by_entry().map(|places| places[0].entry).collect();
         let mut slices = Vec::new();
-        for (places, command) in by_entry().zip(parts.fetch(&entries)?) {
+        for (places, command) in by_entry(&places).zip(parts.commands_at(&places)?) {
             for place in places {
                 if place.revision != revision {
                     continue;
@@ -107,7 +110,32 @@ impl Store {
     }
 }
 
+fn by_entry(places: &[StreamPlace]) -> impl Iterator<Item = &[StreamPlace]> {
+    places.chunk_by(|one, other| one.entry == other.entry)
+}
+
 impl Parts<'_> {
+    /// Returns the commands of the first of these places, each once. Does not read large entries between them.
+    fn commands_at(&self, places: &[StreamPlace]) -> Result<Vec<Arc<Command>>, StoreError> {
+        let is_near = |one: &StreamPlace, next: &StreamPlace| {
+            one.entry.abs_diff(next.entry) <= 1
+                || one.position.abs_diff(next.position) <= NEAR_EVENTS
+        };
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        for near in places.chunk_by(is_near) {
+            let entries: Vec<_> = by_entry(near).map(|places| places[0].entry).collect();
+            let read = self.fetch(&entries)?;
+            let is_short = read.len() < entries.len();
+            bytes += read.iter().map(|command| command_bytes(command)).sum::<usize>();
+            commands.extend(read);
+            if is_short || bytes >= READ_BYTES {
+                break;
+            }
+        }
+        Ok(commands)
+    }
+
     /// Returns true if revisions may be purged after this event of a stream, or from its beginning.
     fn may_have_hole_after(&self, older: Option<&PlacedEvent>) -> bool {
         older.map_or(0, |event| event.position) < self.kept_end()

@@ -469,3 +469,20 @@ fn cost_of_indexing_an_event() {
         files.len()
     );
 }
+
+#[test]
+fn slices_hold_a_stream_whose_events_are_near_and_far_apart() {
+    let mut history = History::new(5);
+    history.names = Some(|position| {
+        let stream = if matches!(position % 70, 0..6 | 20) { "t-0" } else { "t-1" };
+        (stream.into(), "E".into())
+    });
+    (0..400).for_each(|_| history.step());
+    let node = node(&history);
+    let stream: Vec<_> = history.known.iter().filter(|one| one.stream == "t-0").cloned().collect();
+    for from in [0, 3, 6, 7] {
+        let slices = node.store.likely_slices("t-0", from as u64).unwrap();
+        let events = slices.iter().flat_map(|slice| slice.events().map(|event| known(&event)));
+        assert_eq!(events.take(21).collect::<Vec<_>>(), stream[from..][..21], "from {from}");
+    }
+}
