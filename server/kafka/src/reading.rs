@@ -24,6 +24,8 @@ use super::topics::Partition;
 /// Number of look-ups that one read of a partition makes at most, and of the events that it passes.
 const LOOK_UPS: usize = 64;
 const EVENTS: usize = 32 * 1024;
+/// Bytes of records from which ending with a whole bundle is worth a shorter answer.
+const LARGE_BYTES: usize = 64 * 1024;
 /// Bytes of the bundles that a fetch keeps for its other partitions.
 const KEPT_BYTES: usize = 8 * 1024 * 1024;
 
@@ -82,13 +84,21 @@ impl<'a> Reading<'a> {
             if found.next >= open.end || found.batches.bytes() >= room.enough || passed >= EVENTS {
                 break;
             }
-            let bytes = room.enough - found.batches.bytes();
+            let before = found.batches.bytes();
+            let bytes = room.enough - before;
             // The quick way cannot pass purged events, or those of a stream with the same hash.
             let (picks, end) = if tried.replace(found.next) == Some(found.next) {
                 self.exact_picks(partition, found.next..open.end, bytes)?
             } else {
                 self.quick_picks(partition, found.next, bytes)?
             };
+            if let Some(pick) = picks.first().filter(|_| before == 0) {
+                // A buffer that grows is copied, into pages that the kernel must clear first.
+                let each = pick.bytes() / pick.events.len().max(1);
+                let all = each.saturating_mul((open.end - found.next) as usize);
+                let picked: usize = picks.iter().map(Pick::bytes).sum();
+                found.batches.reserve(all.min(room.enough.saturating_add(picked)).min(room.limit));
+            }
             for mut pick in picks {
                 pick.events.retain(|(offset, _)| *offset < open.end);
                 passed += pick.events.len();
@@ -102,6 +112,11 @@ impl<'a> Reading<'a> {
                 }
             }
             found.next = end.min(open.end);
+            // The next bundles are probably as large. One that fits only in part is searched again by the next fetch.
+            let added = found.batches.bytes() - before;
+            if added >= LARGE_BYTES && found.batches.bytes() + added > room.limit {
+                break;
+            }
         }
         if found.batches.records == 0 && found.next > open.start {
             self.kafka.holes.keep(place, found.next);
@@ -177,7 +192,6 @@ impl<'a> Reading<'a> {
         let bundle = source.bundle();
         let outline = self.outline(source)?;
         let Found { next, batches, .. } = found;
-        batches.reserve(pick.bytes().min(room.limit.saturating_sub(batches.bytes())));
         // A bundle has one epoch.
         let mut epoch = None;
         let mut before = None;
