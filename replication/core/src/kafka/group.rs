@@ -35,6 +35,8 @@ const PROTOCOLS_MAX: usize = 16;
 const SESSION_MS: RangeInclusive<u32> = 1_000..=1_800_000;
 /// Time for which a group without members waits for more, so that members that start together need one rebalance.
 const GATHER: Duration = Duration::from_secs(1);
+/// The same, while only one has joined. The wait delays each start of a single consumer, and some count it as time without a poll.
+const GATHER_ALONE: Duration = Duration::from_millis(300);
 /// Times by which a request can be overtaken. A larger difference comes from a wrong clock.
 const LATE_MS: RangeInclusive<u64> = 1..=60_000;
 /// Generations that are left to an old home that may still be at work.
@@ -391,7 +393,11 @@ impl Group {
         }
         let waited = now.saturating_sub(self.round.began);
         let is_due = if self.members.is_empty() {
-            self.round.joined.is_empty() || waited >= GATHER
+            match self.round.joined.len() {
+                0 => true,
+                1 => waited >= GATHER_ALONE,
+                _ => waited >= GATHER,
+            }
         } else {
             let patience = self.members.values().map(|member| member.rebalance_ms).max();
             self.members.keys().all(|id| self.round.joined.contains_key(id))

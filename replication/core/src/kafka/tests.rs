@@ -99,6 +99,20 @@ impl Table {
 }
 
 #[test]
+fn a_single_member_starts_sooner_than_several() {
+    for (ids, wait_ms) in [(&["a"][..], 300), (&["a", "b"], 1_000)] {
+        let mut table = Table::default();
+        for id in ids {
+            assert_eq!(table.join(id, true, None), Ok(Answer::Wait(0)));
+        }
+        table.now_ms = wait_ms - 1;
+        assert_eq!(table.join("a", true, Some(0)), Ok(Answer::Wait(0)));
+        table.now_ms = wait_ms;
+        assert_eq!(table.joined("a", 0), (1, ids.len()));
+    }
+}
+
+#[test]
 fn a_new_leader_goes_on_without_a_rebalance() {
     let mut table = Table::stable();
     table.change_leader();
