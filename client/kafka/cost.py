@@ -6,17 +6,21 @@
 import os
 import sys
 import time
-from collections.abc import Callable
-from contextlib import closing
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
 from statistics import median
 
+import grpc
 from anabranch import Client, NewEvent
-from cluster import SOON, Cluster
-from confluent_kafka import OFFSET_BEGINNING, TopicPartition
+from anabranch.v1.events_pb2 import ReadRequest
+from anabranch.v1.events_pb2_grpc import EventsStub
+from cluster import SOON, Cluster, eventually
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from librdkafka import Region, send, take
 
+FIRST_PORT = 21300
 ROUNDS = 3
+TOPICS = 8
 BATCH = 1_000
 PAYLOAD = os.urandom(256)
 
@@ -66,9 +70,14 @@ class CategoryTopic(Native):
         return fetch(self.region, self.name)
 
 
+def from_start(region: Region, topic: str) -> closing[Consumer]:
+    consumer = region.consumer("never-joined", fetch_wait_max_ms=500, fetch_queue_backoff_ms=10)
+    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in region.partitions(topic)])
+    return closing(consumer)
+
+
 def fetch(region, topic):
-    with closing(region.consumer("never-joined", fetch_wait_max_ms=500, fetch_queue_backoff_ms=10)) as consumer:
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in region.partitions(topic)])
+    with from_start(region, topic) as consumer:
         while True:
             yield from take(consumer, 1)
 
@@ -95,65 +104,108 @@ def measure(pid, way, batches, singles):
     return costs
 
 
-def measure_topics(region: Region, partitions: int, records: int) -> list[float]:
-    """Fills eight topics, and reads each from its start. Returns the microseconds for each record, by step."""
-    pid = region.cluster.running["eu", 1].pid
-    topics = [region.create(f"keyed{partitions}x{nth}", partitions) for nth in range(8)]
-    producer = region.producer(linger_ms=20, queue_buffering_max_messages=0)
-    client = Native(region, "unused").client
+class Topics:
+    """Log topics of keyed records. Each step takes the number of a topic."""
 
-    def produce(topic: str) -> None:
-        for nth in range(records):
-            producer.produce(topic, os.urandom(len(PAYLOAD)), str(nth))
+    def __init__(self, region: Region, partitions: int, records: int) -> None:
+        self.region = region
+        self.records = records
+        self.names = [region.create(f"keyed{nth}", partitions) for nth in range(TOPICS)]
+
+    def produce(self, nth: int) -> None:
+        producer = self.region.producer(linger_ms=20, queue_buffering_max_messages=0)
+        # Records that wait for the metadata would form larger batches.
+        producer.list_topics(self.names[nth], SOON)
+        for key in range(self.records):
+            producer.produce(self.names[nth], os.urandom(len(PAYLOAD)), str(key))
         assert producer.flush(SOON) == 0
 
-    def consume(topic: str) -> None:
-        with closing(fetch(region, topic)) as messages:
-            assert len({message.key() for message in islice(messages, records)}) == records
+    def fetch(self, nth: int) -> None:
+        keys = set()
+        with from_start(self.region, self.names[nth]) as consumer:
+            for done in range(0, self.records, BATCH):
+                wanted = min(BATCH, self.records - done)
+                keys.update(message.key() for message in consumer.consume(wanted, SOON) if not message.error())
+                assert len(keys) == done + wanted, f"{len(keys)} different records came, not {done + wanted}"
 
-    def replay(topic: str) -> None:
-        assert sum(1 for _ in client.read(category=topic)) >= records
+    def replay(self, nth: int) -> None:
+        """Reads a topic's share of all events. Like the Rust client, it asks for bundles as they are stored."""
+        self.read(ReadRequest(all=ReadRequest.All(), runs=True, position=nth * self.records, max_events=self.records))
 
-    def cost(step: Callable[[str], None], topic: str) -> float:
+    def read_category(self, nth: int) -> None:
+        self.read(ReadRequest(category=self.names[nth], max_events=self.records))
+
+    def read(self, request: ReadRequest) -> None:
+        with grpc.insecure_channel(self.region.cluster.listens_at("eu", 1)[0]) as channel:
+            batches = (frame.batch for frame in EventsStub(channel).Read(request))
+            events = sum(len(batch.events) + sum(len(run.revisions) for run in batch.runs) for batch in batches)
+        assert events == self.records, f"{events} events came, not {self.records}"
+
+
+@contextmanager
+def new_node(name: str) -> Iterator[tuple[Region, int]]:
+    """Starts a region of one node. Yields it with the id of the process."""
+    with Cluster(FIRST_PORT, name, sizes={"eu": 1}) as cluster:
+        cluster.start("eu")
+        yield Region(cluster, "eu"), cluster.running["eu", 1].pid
+
+
+def measure_step(pid: int, step: Callable[[int], None], records: int) -> list[float]:
+    """Returns the microseconds for each record, by topic."""
+
+    def seconds(work: Callable[[int], None], argument: int) -> float:
         before = processor_seconds(pid)
-        step(topic)
-        return (processor_seconds(pid) - before) * 1e6 / records
+        work(argument)
+        return processor_seconds(pid) - before
 
-    return [median(cost(step, topic) for topic in topics) for step in [produce, consume, replay]]
+    # The indexing of earlier writes must not count as reading.
+    eventually("the node is idle", lambda: seconds(time.sleep, 1) < 0.02)
+    return [seconds(step, nth) * 1e6 / records for nth in range(TOPICS)]
 
 
-def main(scale=1):
-    sizes = [max(1, int(count * float(scale))) for count in [300, 3_000]]
+def print_head(*titles: str) -> None:
+    print(f"\n| {' | '.join(titles)} |\n{'|---' * len(titles)}|")
+
+
+def print_row(title: object, columns: Iterable[list[float]]) -> None:
+    print(f"| {title} | {' | '.join(f'{median(each):.2f} ({min(each):.2f}..{max(each):.2f})' for each in columns)} |")
+
+
+def compare_topics(partitions: int, records: int) -> float:
+    """Prints a row, and returns the cost of a fetch as a multiple of that of a replay."""
+    with new_node(f"keyed{partitions}") as (region, pid):
+        topics = Topics(region, partitions, records)
+        steps = [topics.produce, topics.fetch, topics.replay, topics.read_category]
+        costs = {step: measure_step(pid, step, records) for step in steps}
+    print_row(partitions, costs.values())
+    return median(costs[topics.fetch]) / median(costs[topics.replay])
+
+
+def compare_ways(batches: int, singles: int) -> None:
     ways = {
         "own API, one stream": Native,
         "log topic": LogTopic,
         "own API, 100 streams": lambda region, name: Native(region, name, streams=100),
         "category topic, 100 streams": CategoryTopic,
     }
-    rounds = {title: [] for title in ways}
-    with Cluster(21300, sizes={"eu": 1}) as cluster:
-        cluster.start("eu")
-        region = Region(cluster, "eu")
-        for round in range(ROUNDS):
-            for nth, (title, way) in enumerate(ways.items()):
-                rounds[title].append(measure(cluster.running["eu", 1].pid, way(region, f"cost{round}x{nth}"), *sizes))
-        records = max(1, int(150_000 * float(scale)))
-        keyed = {partitions: measure_topics(region, partitions, records) for partitions in [4, 64]}
+    with new_node("ways") as (region, pid):
+        for nth, (title, way) in enumerate(ways.items()):
+            rounds = [measure(pid, way(region, f"cost{round}x{nth}"), batches, singles) for round in range(ROUNDS)]
+            if nth == 0:
+                print_head("way", *rounds[0])
+            print_row(title, ([costs[case] for costs in rounds] for case in rounds[0]))
 
-    print(f"Processor time of the node, in µs for each event of {len(PAYLOAD)} bytes.")
-    print(f"Median of {ROUNDS} rounds (lowest..highest). A category topic is written with the own API.\n")
-    print(f"| case | {' | '.join(ways)} |\n{'|---' * (len(ways) + 1)}|")
-    for case in rounds["log topic"][0]:
-        columns = [[costs[case] for costs in rounds[title]] for title in ways]
-        print(
-            f"| {case} | {' | '.join(f'{median(each):.1f} ({min(each):.1f}..{max(each):.1f})' for each in columns)} |"
-        )
-    print(f"\nMedian of eight topics with {records} keyed records each.\n")
-    print("| partitions | produce | fetch | own API reads the category |\n|---|---|---|---|")
-    for partitions, costs in keyed.items():
-        print(f"| {partitions} | {' | '.join(f'{each:.2f}' for each in costs)} |")
-    if any(fetched > 2 * replayed for _, fetched, replayed in keyed.values()):
-        sys.exit("a fetch costs more than twice a read with the own API")
+
+def main(scale: str = "1") -> None:
+    records, batches, singles = (max(1, int(count * float(scale))) for count in [150_000, 300, 3_000])
+    print(f"Processor time of the node, in µs for each event of {len(PAYLOAD)} bytes: median (lowest..highest).")
+    print(f"A row can take minutes.\n\n{TOPICS} topics with {records} keyed records each.")
+    print_head("partitions", "produce", "fetch", "own API, replay of all", "own API, category")
+    worst = max(compare_topics(partitions, records) for partitions in [4, 64])
+    print(f"\n{ROUNDS} rounds. A category topic is written with the own API.")
+    compare_ways(batches, singles)
+    if worst > 2:
+        sys.exit(f"a fetch costs {worst:.1f} times a replay with the own API; the limit is 2")
 
 
 if __name__ == "__main__":
