@@ -97,12 +97,12 @@ fn a_deleted_event_does_not_come_back_with_other_digits() {
     says(&region, "import -", line("a-1", 7, "15e-1"), "0 events added, 1 already");
     for (stream, time) in [("a-2", 7), ("a-3", future)] {
         let grown = line(stream, time, "1.5") + &line(stream, 8, "2");
-        says(&region, "import -", &grown, "spelled differently; nothing was imported");
         says(&region, "import - --purged skip", &grown, "1 events added, 1 already");
     }
     assert!(!at(&region, "read --category a").contains("[1.5"));
     says(&region, "import -", line("a-2", future, "3"), "1 events added");
     says(&region, "import - --purged add", line("a-2", 9, "4"), "1 events added");
+    says(&region, "import -", line("a-2", 10, "5"), "1 events added");
 }
 
 #[tokio::test]

@@ -5,9 +5,11 @@
 //! readable line, they are the purged events. In any other case, the user decides.
 //!
 //! The id of a line with time and region is a hash of its bytes, and a value has countless spellings. So the user also
-//! decides about such a line if its stream has deleted events that match no line.
+//! decides about such a line if its stream has deleted events that match no line. A script is not stopped for that:
+//! earlier releases let it add new lines to such a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
 
 use anabranch_core::happened::SKEW_MS;
 use anyhow::{Result, bail};
@@ -69,7 +71,8 @@ pub fn lines(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeSet<
 
 fn unknown(args: &Args, file: &Checked, earlier: &Earlier) -> Result<BTreeMap<String, Unknown>> {
     let mut streams = BTreeMap::<_, Unknown>::new();
-    let unmatched = earlier.gone.unmatched();
+    let can_decide = args.purged.is_some() || std::io::stdin().is_terminal();
+    let unmatched = if can_decide { earlier.gone.unmatched() } else { BTreeMap::new() };
     if earlier.purged.is_empty() && unmatched.is_empty() {
         return Ok(streams);
     }

@@ -152,13 +152,7 @@ fn deleted_events_do_not_come_back_when_their_lines_move() {
     at(&region, "delete cut-1 --before 2");
     adds(&format!("{}{long}{equal}", "\n".repeat(1_500)), 0);
     at(&region, "delete closed-1 --tombstone");
-    // The last line may be any deleted event of its stream, spelled differently.
-    let other = format!("{closed}{equal}{}{}", line("cut-1", 1), line("long-1", 9_000));
-    let asked = import(dir.path(), &region, &other).unwrap_err();
-    assert!(asked.contains("line 6 may be one of 2100 events"), "{asked}");
-    let file = dir.path().join("events.ndjson");
-    let said = at(&region, &format!("import {} --purged add", file.display()));
-    assert!(said.starts_with("2 events added"), "{said}");
+    adds(&format!("{closed}{equal}{}{}", line("cut-1", 1), line("long-1", 9_000)), 2);
     assert_eq!(at(&region, "read --stream cut-1").lines().count(), 2);
 }
 
