@@ -40,6 +40,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         .btree_map(".")
         .boxed(".anabranch.v1.Delivery.event")
+        .boxed(".anabranch.v1.Expectation.expected.condition")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -18,6 +18,7 @@ mod access;
 mod groups;
 mod held;
 mod outcome;
+mod query;
 mod refusal;
 mod retention;
 mod status;
@@ -74,6 +75,9 @@ pub enum Problem {
         /// Number found.
         value: i32,
     },
+    /// The field breaks another rule.
+    #[error("{0}")]
+    Rule(&'static str),
 }
 
 impl Problem {
@@ -280,6 +284,10 @@ impl TryFrom<v1::Expectation> for Expectation {
             Wire::NoStream(_) => Expected::NoStream,
             Wire::Exists(_) => Expected::Exists,
             Wire::Revision(revision) => Expected::Revision(revision),
+            Wire::Condition(_) => {
+                let problem = "is a condition by query, not one on a stream";
+                return Err(Problem::Rule(problem).of("expectations.expected"));
+            }
         };
         Ok(Self { stream: wire.stream, expected })
     }

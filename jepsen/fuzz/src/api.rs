@@ -4,6 +4,7 @@
 use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
+use anabranch_core::query::tag_key;
 use anabranch_local::Plan;
 use anabranch_local::wait::until;
 use anabranch_proto::v1::DESCRIPTORS;
@@ -13,7 +14,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MapKey, MessageDescriptor, Value};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -147,8 +148,10 @@ struct Maker<'a> {
 impl Maker<'_> {
     fn message(&mut self, descriptor: MessageDescriptor, depth: u32) -> DynamicMessage {
         let mut message = DynamicMessage::new(descriptor.clone());
-        for field in descriptor.fields().filter(|field| !field.is_map() && depth < 4) {
-            let is_needed = matches!(field.kind(), Kind::String) || field.name() == "events";
+        for field in descriptor.fields().filter(|field| !field.is_map() && depth < 5) {
+            let is_needed = matches!(field.kind(), Kind::String)
+                || matches!(field.name(), "events" | "items")
+                || field.full_name() == "anabranch.v1.Condition.query";
             if self.random.random_bool(if is_needed { 0.9 } else { 0.3 }) {
                 let value = self.value(field.name(), field.kind(), depth);
                 message.set_field(
@@ -156,6 +159,13 @@ impl Maker<'_> {
                     if field.is_list() { Value::List(vec![value]) } else { value },
                 );
             }
+        }
+        if message.has_field_by_name("condition") {
+            message.clear_field_by_name("stream");
+        }
+        if descriptor.full_name() == "anabranch.v1.NewEvent" && self.random.random_bool(0.5) {
+            let tag = (MapKey::String(tag_key(&self.text("tags"))), Value::String(String::new()));
+            message.set_field_by_name("metadata", Value::Map([tag].into()));
         }
         message
     }

@@ -3,6 +3,7 @@
 use anabranch_core::aggregate::{Definition, Operations};
 use anabranch_core::conflict::{Declaration, Resolution};
 use anabranch_core::groups::Receipt;
+use anabranch_core::query::Condition;
 use anabranch_core::{Command, Cursor, Region, SessionToken};
 use anabranch_gossip::block::Block;
 use anabranch_gossip::frame::{Beside, FrameBuffer};
@@ -104,6 +105,7 @@ pub fn declarations(_: &mut SmallRng) -> Result<Target> {
     let mut seeds = [contents("examples/schemas/")?, contents("deploy/regions/eu")?].concat();
     seeds.extend(definitions()?.into_iter().map(Bytes::from));
     seeds.push("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into());
+    seeds.push(r#"{"query":[{"types":["A"],"tags":["b"]}],"within":{"stream":"c-1"}}"#.into());
     Target::new(seeds, |input| {
         let json: Value = serde_json::from_slice(&input).unwrap_or_default();
         let text = String::from_utf8_lossy(&input);
@@ -120,6 +122,7 @@ pub fn declarations(_: &mut SmallRng) -> Result<Target> {
             | Declaration::from_json(&json).is_ok()
             | Operations::from_json(&input).is_ok()
             | Resolution::from_json(&input).is_ok()
+            | Condition::from_text(&text).is_some()
             | TraceParent::parse(&text).is_some()
             | Config::parse("node.toml".as_ref(), &text)
                 .is_ok_and(|config| Config { node: 1, ..config }.validate().is_ok())

@@ -7,7 +7,9 @@
 use std::time::Duration;
 
 use anabranch_core::class::Home;
-use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
+use anabranch_core::refusal::{
+    ConditionFailed, Inactive, Invalid, Refusal, WriteLost, WrongRevision,
+};
 use anabranch_core::rights::Counter;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Context, Limits, RegionName, Seq};
@@ -106,6 +108,11 @@ pub fn refusal_status(refusal: Refusal) -> Status {
 
 /// Returns the code and the detail that stand for a refusal. `events.proto` lists them.
 fn to_wire(refusal: Refusal, words: &str) -> (Code, Reason) {
+    if let Some(ConditionFailed { event, stream, kind }) = refusal.condition_failed() {
+        let failed =
+            refusal::ConditionFailed { event: Some((&event).into()), stream, r#type: kind };
+        return (Code::FailedPrecondition, Reason::ConditionFailed(failed));
+    }
     let field = |name: &str| refusal::Invalid {
         field: name.to_owned(),
         problem: words.to_owned(),
@@ -230,6 +237,9 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
         Reason::Invalid(wrong) => Refusal::Invalid(wrong.into()),
         Reason::WrongRevisions(refusal::WrongRevisions { found, more }) => {
             Refusal::WrongRevision { found: found.into_iter().map(wrong_revision).collect(), more }
+        }
+        Reason::ConditionFailed(refusal::ConditionFailed { event, stream, r#type: kind }) => {
+            ConditionFailed { event: event?.try_into().ok()?, stream, kind }.into()
         }
         Reason::Producer(fault) => match fault.kind() {
             Kind::Fenced => Refusal::Fenced { epoch: fault.epoch },

@@ -293,6 +293,13 @@ impl<'a> EventRef<'a> {
         pairs(self.metadata)
     }
 
+    pub(crate) fn keys_after(
+        &self,
+        prefix: &'static str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        keys_after(self.metadata, prefix)
+    }
+
     /// Returns true if compaction has left only the stream and the id. The payload is then the event's fingerprint.
     /// In a system stream, the type and the metadata stay too.
     pub fn is_stub(&self) -> bool {
@@ -502,6 +509,24 @@ impl EventView {
         let shared = |text| Text::part_of(&self.metadata, text);
         pairs(&self.metadata).map(|(key, value)| (shared(key), shared(value))).collect()
     }
+
+    pub(crate) fn keys_after(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
+        keys_after(&self.metadata, prefix)
+    }
+}
+
+/// Returns the rest of each key that begins with `prefix`. Unlike [`pairs`], it skips all other texts unread.
+fn keys_after<'a>(
+    metadata: &'a [u8],
+    prefix: &'static str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let mut reader = SliceReader::new(metadata);
+    let count = reader.varint("metadata").expect(READ_BEFORE);
+    (0..count).filter_map(move |_| {
+        let key = reader.slice("metadata key").expect(READ_BEFORE);
+        reader.slice("metadata value").expect(READ_BEFORE);
+        std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()
+    })
 }
 
 /// Returns the text pairs of encoded metadata.

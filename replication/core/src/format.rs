@@ -63,6 +63,8 @@ impl Feature {
     pub const TOPICS: Self = Self::new(3, "this change of a topic");
     /// Logs that begin with a snapshot.
     pub const PURGING: Self = Self::new(3, "a purged log");
+    /// Appends with a condition by query.
+    pub const CONDITIONS: Self = Self::new(3, "a condition by query");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

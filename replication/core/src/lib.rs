@@ -48,6 +48,7 @@ pub mod order;
 pub mod planted;
 pub mod prepared;
 pub mod purge;
+pub mod query;
 #[cfg(test)]
 mod recorded;
 pub mod refusal;

@@ -49,6 +49,7 @@ impl Limits {
             + long_lengths
             + self.append_events * event
             + expectations
+            + CONDITION_BYTES
             + RECEIPTS_BYTES
             + HEAD_BYTES
     }
@@ -61,6 +62,10 @@ const EVENT_FRAMING: usize = 32;
 const ENTRY_FRAMING: usize = 6;
 /// Bytes that an expectation takes besides the name of its stream: tags, lengths and the revision.
 const EXPECTATION_FRAMING: usize = 32;
+/// Bytes of a condition: its query with framing, and its cursor.
+const CONDITION_BYTES: usize = QUERY_BYTES + 8 * QUERY_ENTRIES + CURSOR_BYTES;
+/// Bytes of the cursor in a condition: a context, and the largest scope.
+pub const CURSOR_BYTES: usize = 2 * SESSION_TOKEN_BYTES;
 /// Bytes of the receipts that an append may settle.
 const RECEIPTS_BYTES: usize = 128 * crate::groups::HELD_MAX;
 /// Bytes for everything else in an append: its session token, producer and numbers, and fields of
@@ -73,6 +78,18 @@ pub const SESSION_TOKEN_BYTES: usize = 16 * 1024;
 
 /// Entries in each list of a read's filter.
 pub const FILTER_ENTRIES: usize = 256;
+/// Tags of one event. They also count as its metadata.
+pub const EVENT_TAGS: usize = 32;
+/// Bytes of one tag.
+pub const TAG_BYTES: usize = 256;
+/// Items of one query.
+pub const QUERY_ITEMS: usize = 64;
+/// Types in one item of a query, and also its tags.
+pub const ITEM_ENTRIES: usize = 32;
+/// Types and tags of one query, all items together.
+pub const QUERY_ENTRIES: usize = 512;
+/// Bytes of all types and tags of one query.
+pub const QUERY_BYTES: usize = 16 * 1024;
 /// Longest time that a request may ask a node to wait for its session token or cursor.
 pub const SESSION_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Time that a node waits for a session token or cursor if the request sets none.

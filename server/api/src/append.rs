@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use anabranch_base::traces::TraceParent;
+use anabranch_core::Region;
+use anabranch_core::format::Feature;
+use anabranch_core::query::Condition;
 use anabranch_engine::gateway::forward::{
     checked_by_version, forwarded_for, hops, is_continuation, was_forwarded,
 };
 use anabranch_engine::gateway::{Call, Failed, wire};
+use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{LEADER, TRACEPARENT};
 use anabranch_proto::v1;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -53,8 +57,28 @@ impl Api {
     ) -> Result<v1::AppendResponse, Failed> {
         let mut append = wire::read_append(message)?;
         append.trace = append.trace.or(trace);
+        if let Some(condition) = &mut append.submission.condition {
+            // The gateway checks this too, but only after the work below.
+            if !call.is_checked {
+                call.pass.check_within(&condition.within)?;
+            }
+            self.ready_condition(condition).await.map_err(|status| wire::read_failed(&status))?;
+        }
         let appended = wire::appended(self.gateway.append(call, append).await?);
         Ok(v1::AppendResponse { shards: self.gateway.shards().count().into(), ..appended })
+    }
+
+    /// Refuses a condition until the upgrade is finalized, and gives it the types that its read has matched.
+    async fn ready_condition(&self, condition: &mut Condition) -> Result<(), Status> {
+        let allows =
+            |shard: &Shard| shard.state().region(Region::format).allows(Feature::CONDITIONS);
+        if !self.gateway.shards().iter().all(allows) {
+            Box::pin(self.require(Feature::CONDITIONS, "expectations")).await?;
+        }
+        if condition.follows_upcast() && condition.query.has_types() {
+            self.widen_condition(condition).await?;
+        }
+        Ok(())
     }
 }
 

@@ -8,9 +8,10 @@ use anabranch_core::context::Scope;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
+use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, SessionToken};
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, reveal};
-use anabranch_engine::gateway::validate::check_name;
+use anabranch_engine::gateway::validate::{check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
 use anabranch_engine::shard::Shard;
 use anabranch_log::store::PlacedEvent;
@@ -70,7 +71,7 @@ impl Api {
         let scope = super::scope::of_spec(&spec, upcast);
         self.check_scope(&pass, &spec, &scope).await?;
         let extras = Extras { scope, annotating, with_sources };
-        if upcast && !spec.filter.types.is_empty() {
+        if upcast && (!spec.filter.types.is_empty() || spec.filter.query.has_types()) {
             let frames = self.upcast_by_type(Arc::clone(&pass), spec, extras, trace).await?;
             return Ok(self.while_allowed(pass, Vec::new(), frames));
         }
@@ -153,11 +154,23 @@ impl Api {
     }
 
     fn spec(&self, request: v1::ReadRequest) -> Result<Spec, Status> {
+        let mut query = Query::default();
         let target = match request.target {
             None => return Err(Problem::Missing.of("target").into()),
             Some(WireTarget::Stream(stream)) => Target::Stream(self.name("stream", stream)?),
             Some(WireTarget::Category(name)) => Target::Category(self.name("category", name)?),
             Some(WireTarget::All(_)) => Target::All,
+            Some(WireTarget::Query(wire)) => {
+                let (asked, within) = <(Query, Within)>::from(wire);
+                let limits = &self.gateway.settings().limits;
+                check_query("query", &asked, &within, limits).map_err(Failed::from)?;
+                query = asked;
+                if query.items.is_empty() {
+                    // The reader ends a read with items with a cursor, also if it finds nothing.
+                    query.items.push(Item::default());
+                }
+                target_of(within)
+            }
         };
         let direction = match v1::Direction::try_from(request.direction) {
             Ok(v1::Direction::Backwards) => Direction::Backwards,
@@ -179,7 +192,7 @@ impl Api {
             from: from(request.from, direction)?,
             max_events: Some(request.max_events).filter(|events| *events > 0),
             follow: request.follow,
-            filter: self.filter(request.filter.unwrap_or_default())?,
+            filter: Filter { query, ..self.filter(request.filter.unwrap_or_default())? },
             session: session.context,
             session_wait: self.session_wait(request.session_deadline_ms),
             runs: request.runs,
@@ -220,10 +233,19 @@ impl Api {
             times,
             with_settings: false,
             reader: None,
+            query: Query::default(),
             type_test: None,
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })
+    }
+}
+
+pub(super) fn target_of(within: Within) -> Target {
+    match within {
+        Within::All => Target::All,
+        Within::Category(name) => Target::Category(name),
+        Within::Stream(name) => Target::Stream(name),
     }
 }
 

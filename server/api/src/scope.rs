@@ -1,4 +1,4 @@
-//! Cursors that come back with another target or filter.
+//! Cursors that come back with another target, filter or query.
 //!
 //! Such a read is refused if the cursor has passed over an event that it wants. So a reader may narrow its filter, or
 //! add a type that has no events yet.
@@ -8,6 +8,7 @@ use anabranch_core::Cursor;
 use anabranch_core::context::Scope;
 use anabranch_core::event::category;
 use anabranch_core::groups::Settings;
+use anabranch_core::query::{Item, Query};
 use anabranch_engine::gateway::Pass;
 use anabranch_log::store::PlacedEvent;
 use anabranch_proto::convert::invalid;
@@ -31,8 +32,10 @@ pub(super) fn of_target(target: &Target) -> Scope {
 
 pub(super) fn of_spec(Spec { target, filter, .. }: &Spec, upcast: bool) -> Scope {
     let scope = of_target(target).filtered(&filter.types, &filter.stream_prefixes);
-    let scope = filter.times.iter().cloned().fold(scope, Scope::during);
-    if upcast && !filter.types.is_empty() { scope.upcast() } else { scope }
+    let scope = filter.times.iter().cloned().fold(scope, Scope::during).matching(&filter.query);
+    // A condition may add types to a query that has none.
+    let types_matter = !filter.types.is_empty() || !filter.query.items.is_empty();
+    if upcast && types_matter { scope.upcast() } else { scope }
 }
 
 pub(super) fn of_group(Settings { category, types, stream_prefixes, .. }: &Settings) -> Scope {
@@ -80,27 +83,39 @@ impl Api {
             return Ok(());
         }
         let mut wanted = spec.filter.clone();
-        let mut delivered = wanted.types.clone();
-        delivered.retain(|kind| old.has_type(Some(kind)));
-        for (scope, types) in [(scope, &mut wanted.types), (old, &mut delivered)] {
-            if scope.is_upcast() {
-                types.extend(self.older_types(&spec.target, types, &mut 0).await?);
-            }
+        let older = if scope.is_upcast() || old.is_upcast() {
+            self.older_types(&spec.target, &spec.filter, &mut 0).await?
+        } else {
+            Default::default()
+        };
+        if scope.is_upcast() {
+            older.widen(&spec.filter, &mut wanted);
         }
-        let has_type = |kind: Option<&str>| {
-            old.has_type(kind) || delivered.iter().any(|one| Some(&**one) == kind)
+        let was_delivered = |kind: Option<&str>, tags: &[String]| {
+            let has = |kind: &str| old.has_events(Some(kind), tags);
+            old.has_events(kind, tags)
+                || (old.is_upcast() && kind.is_some_and(|kind| older.newer(kind).any(has)))
         };
         let is_left_out = |one: &PlacedEvent| {
             let event = &one.event;
             let unix_ms = event.happened().unix_ms.unwrap_or(one.stamp().unix_ms());
-            !(has_type(Some(&event.kind))
+            !(was_delivered(Some(&event.kind), &Vec::from_iter(event.tags().map(str::to_owned)))
                 && old.has_stream(&event.stream, category(&event.stream))
                 && old.times().contains(&unix_ms))
         };
         // One search for each way in which the read is wider, so that the index skips what was delivered.
         let mut wider = Vec::new();
-        if let Some(types) = added(&wanted.types, has_type) {
-            wider.push(Filter { types, ..wanted.clone() });
+        if let Some(types) = added(&wanted.types, |kind| was_delivered(kind, &[]))
+            && !old.has_matches(&wanted.query, &types)
+        {
+            let items =
+                Vec::from_iter(wanted.query.items.iter().filter_map(|Item { types, tags }| {
+                    let types = added(types, |kind| was_delivered(kind, tags))?;
+                    Some(Item { types, tags: tags.clone() })
+                }));
+            if !items.is_empty() || wanted.query.items.is_empty() {
+                wider.push(Filter { types, query: Query { items }, ..wanted.clone() });
+            }
         }
         if let Some(stream_prefixes) = added(&wanted.stream_prefixes, |prefix| {
             has_streams(old, &spec.target, prefix.unwrap_or_default())

@@ -5,6 +5,7 @@ mod cluster;
 mod elsewhere;
 mod homed;
 mod lanes;
+mod queries;
 mod rights;
 mod roaming;
 mod served;
@@ -63,7 +64,7 @@ fn every_limit_is_refused_with_its_field_its_number_and_what_was_found() {
         append_bytes: 60,
         append_streams: 2,
     };
-    let any = Some(expectation::Expected::Any(expectation::Any {}));
+    let any = || Some(expectation::Expected::Any(expectation::Any {}));
     let with = |change: fn(&mut v1::NewEvent)| {
         let mut changed = event("a-2");
         change(&mut changed);
@@ -116,9 +117,9 @@ fn every_limit_is_refused_with_its_field_its_number_and_what_was_found() {
             3,
         ),
         (with(|e| e.metadata = [(String::new(), "v".into())].into()), "events[1].metadata", 0, 0),
-        (expecting(vec![expect("a", any); 3]), "expectations", 2, 3),
-        (expecting(vec![expect("a", any), expect("a", any)]), "expectations[1].stream", 0, 0),
-        (expecting(vec![expect("", any)]), "expectations[0].stream", 0, 0),
+        (expecting(vec![expect("a", any()); 3]), "expectations", 2, 3),
+        (expecting(vec![expect("a", any()), expect("a", any())]), "expectations[1].stream", 0, 0),
+        (expecting(vec![expect("", any())]), "expectations[0].stream", 0, 0),
         (expecting(vec![expect("a", None)]), "expectations[0].expected", 0, 0),
         (producing(v1::Producer { id: vec![1; 4].into(), ..tag(1) }), "producer.id", 16, 4),
         (producing(tag(0)), "producer.sequence", 0, 0),

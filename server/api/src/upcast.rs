@@ -1,14 +1,17 @@
 //! Old events in their newest form, for readers that ask for it.
 
 mod by_type;
+mod widen;
 
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::event::category;
+use anabranch_core::query::{Item, tag_key};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::refusal_status;
 use anabranch_proto::v1::RecordedEvent;
+use anabranch_views::read::Filter;
 use tonic::Status;
 
 use super::Api;
@@ -28,7 +31,7 @@ impl Api {
         &self,
         shard: &Shard,
         mut events: Vec<RecordedEvent>,
-        wanted: Option<Arc<[String]>>,
+        wanted: Option<Arc<Filter>>,
     ) -> Result<Vec<RecordedEvent>, Status> {
         let categories = events.iter().map(|event| category(&event.stream)).collect();
         let schemas = self.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
@@ -37,13 +40,22 @@ impl Api {
         }
         Ok(blocking(move || {
             events.retain_mut(|event| {
-                let mut is_wanted =
-                    wanted.as_ref().is_none_or(|types| types.contains(&event.r#type));
-                if let Some(schema) = schemas.get(category(&event.stream))
-                    && let Some((kind, payload)) = schema.upcast(&event.r#type, &event.payload)
-                {
-                    is_wanted |=
-                        wanted.as_ref().is_some_and(|types| schema.leads_to(&event.r#type, types));
+                let schema = schemas.get(category(&event.stream));
+                let newest = schema.and_then(|schema| schema.upcast(&event.r#type, &event.payload));
+                let applied = schema.filter(|_| newest.is_some());
+                let has_type = |types: &[String]| {
+                    types.is_empty()
+                        || types.contains(&event.r#type)
+                        || applied.is_some_and(|schema| schema.leads_to(&event.r#type, types))
+                };
+                let matches = |item: &Item| {
+                    has_type(&item.types)
+                        && item.tags.iter().all(|tag| event.metadata.contains_key(&tag_key(tag)))
+                };
+                let is_wanted = wanted.as_deref().is_none_or(|Filter { types, query, .. }| {
+                    has_type(types) && (query.is_all() || query.items.iter().any(matches))
+                });
+                if let Some((kind, payload)) = newest {
                     event.r#type = kind.to_owned();
                     event.payload = payload.into();
                 }

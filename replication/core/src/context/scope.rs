@@ -11,8 +11,8 @@ use crate::id::{Incarnation, Origin, RegionName, ShardId};
 
 /// Region name of the entries, and so the version of their format.
 const CARRIER: &str = "1";
-/// Number of entries that hold the largest filter.
-const CARRIERS_MAX: usize = 256;
+/// Number of entries that hold the largest filter and query.
+const CARRIERS_MAX: usize = 512;
 
 const STREAM: u8 = 1;
 const CATEGORY: u8 = 2;
@@ -21,8 +21,13 @@ const TYPE: u8 = 4;
 const SINCE: u8 = 5;
 const BEFORE: u8 = 6;
 const UPCAST: u8 = 7;
+/// Beginning of an item of the query. Its types and tags follow.
+const ITEM: u8 = 8;
+const ITEM_TYPE: u8 = 9;
+const ITEM_TAG: u8 = 10;
+const LISTED: u8 = 16;
 
-/// Target and filter of a read, with names as 32-bit hashes. The default has all events. Clones are cheap.
+/// Target, filter and query of a read, with names as 32-bit hashes. The default has all events. Clones are cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scope(Option<Arc<Vec<(u8, u64)>>>);
 
@@ -48,6 +53,12 @@ impl Scope {
         let typed = types.iter().fold(self, |scope, kind| scope.with(TYPE, hash(kind)));
         prefixes.iter().fold(typed, |scope, prefix| scope.with(PREFIX, hash_with_length(prefix)))
     }
+    /// Adds an item of the query.
+    pub(crate) fn with_item(self, types: &[String], tags: &[String]) -> Self {
+        let begun = self.with(ITEM, 0);
+        let typed = types.iter().fold(begun, |scope, kind| scope.with(ITEM_TYPE, hash(kind)));
+        tags.iter().fold(typed, |scope, tag| scope.with(ITEM_TAG, hash(tag)))
+    }
     /// Adds a range of times, in Unix milliseconds.
     pub fn during(self, times: Range<u64>) -> Self {
         self.with(SINCE, times.start).with(BEFORE, times.end)
@@ -56,7 +67,18 @@ impl Scope {
     pub fn upcast(self) -> Self {
         self.with(UPCAST, 0)
     }
+    /// Notes the last breach that was listed at the next event of a shard: its rank, and a part of its id.
+    pub fn with_listed(self, shard: ShardId, (rank, id): (u64, u64)) -> Self {
+        self.with(LISTED, shard.0.into()).with(LISTED, rank).with(LISTED, id)
+    }
 
+    /// Returns the note of [`with_listed`](Self::with_listed).
+    pub fn listed(&self, shard: ShardId) -> Option<(u64, u64)> {
+        let values = Vec::from_iter(self.values(LISTED));
+        let [_, rank, id] =
+            values.as_chunks::<3>().0.iter().find(|of| of[0] == u64::from(shard.0))?;
+        Some((*rank, *id))
+    }
     /// Returns true if it has all events, or the cursor does not tell.
     pub fn is_all(&self) -> bool {
         self.0.is_none()
@@ -65,9 +87,17 @@ impl Scope {
     pub fn is_upcast(&self) -> bool {
         self.values(UPCAST).next().is_some()
     }
-    /// Returns true if it has a type. `None` asks for all types.
-    pub fn has_type(&self, kind: Option<&str>) -> bool {
-        self.has_name(TYPE, kind)
+    /// Returns true if it has all events of a type that carry these tags. `None` asks for all types.
+    pub fn has_events(&self, kind: Option<&str>, tags: &[impl AsRef<str>]) -> bool {
+        let wanted = kind.map(hash);
+        let tags = Vec::from_iter(tags.iter().map(|tag| hash(tag.as_ref())));
+        let has = |item: &[(u8, u64)]| {
+            let of = |part| item.iter().filter(move |one| one.0 == part).map(|one| one.1);
+            (of(ITEM_TYPE).next().is_none() || of(ITEM_TYPE).any(|one| Some(one) == wanted))
+                && of(ITEM_TAG).all(|one| tags.contains(&one))
+        };
+        let mut items = self.conditions().split(|one| one.0 == ITEM).skip(1).peekable();
+        self.has_name(TYPE, kind) && (items.peek().is_none() || items.any(has))
     }
     /// Returns true if it has a stream, which is of this category.
     pub fn has_stream(&self, stream: &str, category: &str) -> bool {

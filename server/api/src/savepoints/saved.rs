@@ -92,7 +92,7 @@ impl Selection {
         }
         self.waits_in(state, cut, |event| {
             !(scope.has_stream(event.stream, category(event.stream))
-                && scope.has_type(Some(event.kind))
+                && scope.has_events(Some(event.kind), &Vec::from_iter(event.tags()))
                 && scope.times() == Scope::default().times())
         })
     }

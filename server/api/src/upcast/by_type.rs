@@ -1,23 +1,18 @@
-//! Reads with `upcast` and a filter of types. They also find the events that become one of these types.
+//! Reads with `upcast` and types in their filter or query. They also find the events that become one of these types.
 //!
 //! The index knows only stored types. So the reader asks for every type that may become a wanted one, and the events
 //! that do not are dropped here. A new schema may add such types. The frame that was read without them is then
 //! discarded, and the read begins again at the cursor before it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anabranch_base::env::blocking;
 use anabranch_base::traces::TraceParent;
-use anabranch_core::event::category;
 use anabranch_core::limits::HEARTBEAT_DEFAULT;
 use anabranch_engine::gateway::Pass;
 use anabranch_engine::gateway::read::Reading;
-use anabranch_proto::convert::refusal_status;
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_response::{Frame as WireFrame, Heartbeat};
-use anabranch_views::read::{Content, From, Spec, Target};
-use anabranch_views::schemas;
+use anabranch_views::read::{Content, Filter, From, Spec};
 use futures_util::{StreamExt, stream};
 use tonic::Status;
 
@@ -31,8 +26,8 @@ struct ByType {
     pass: Arc<Pass>,
     extras: Extras,
     trace: Option<TraceParent>,
-    /// Types that the caller has asked for.
-    wanted: Arc<[String]>,
+    /// Filter that the caller has asked for.
+    wanted: Arc<Filter>,
     /// Rest of the read. Its filter has stored types.
     spec: Spec,
     /// `None` only while it is replaced.
@@ -58,7 +53,7 @@ impl Api {
             pass,
             extras,
             trace,
-            wanted: spec.filter.types.clone().into(),
+            wanted: Arc::new(spec.filter.clone()),
             spec,
             reader: None,
             checked: 0,
@@ -75,29 +70,6 @@ impl Api {
             next.map(|next| next.map(|response| (response, read)))
         });
         Ok(frames.boxed())
-    }
-
-    /// Returns the types that may become `wanted` ones. For all streams, only schemas after the position `checked` count.
-    pub(crate) async fn older_types(
-        &self,
-        target: &Target,
-        wanted: &[String],
-        checked: &mut u64,
-    ) -> Result<BTreeSet<String>, Status> {
-        let shard = self.gateway.shards().first();
-        let categories = match target {
-            Target::Stream(name) | Target::Category(name) => vec![category(name).to_owned()],
-            Target::All => {
-                let state = Arc::clone(shard.state());
-                let end = state.region(|region| region.position());
-                let new = std::mem::replace(checked, end)..end;
-                let changed = blocking(move || schemas::set_within(&*state, new)).await;
-                changed.map_err(|error| of_read(error.into()))?
-            }
-        };
-        let categories = categories.iter().map(String::as_str).collect();
-        let schemas = self.gateway.schemas(shard, categories).await.map_err(refusal_status)?;
-        Ok(schemas.values().flat_map(|schema| schema.old_types_of(wanted)).cloned().collect())
     }
 }
 
@@ -119,12 +91,9 @@ impl ByType {
     /// Adds the types that new schemas turn into wanted ones. Returns true if there are any.
     #[anabranch_base::boxed]
     async fn widen(&mut self) -> Result<bool, Status> {
-        let mut added =
+        let older =
             self.api.older_types(&self.spec.target, &self.wanted, &mut self.checked).await?;
-        let types = &mut self.spec.filter.types;
-        added.retain(|kind| !types.contains(kind));
-        types.extend(added.iter().cloned());
-        Ok(!added.is_empty())
+        Ok(older.widen(&self.wanted, &mut self.spec.filter))
     }
 
     #[anabranch_base::boxed]

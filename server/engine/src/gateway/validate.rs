@@ -6,7 +6,11 @@ use std::fmt;
 use anabranch_core::atlas::members;
 use anabranch_core::event::Event;
 use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::limits::{
+    EVENT_TAGS, ITEM_ENTRIES, QUERY_BYTES, QUERY_ENTRIES, QUERY_ITEMS, TAG_BYTES,
+};
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, tag_of};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Limits, groups, kafka};
@@ -32,7 +36,7 @@ const ENTRY_WEIGHT: usize = 160;
 /// Checks an append against the limits. Every refusal names the field, the limit and what was found. Fields
 /// are named as in `anabranch.v1`.
 pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
-    let Submission { request, expectations, .. } = &append.submission;
+    let Submission { request, expectations, condition, .. } = &append.submission;
     let events = &request.events;
     if events.is_empty() {
         return Err(Invalid::new("events", "is empty", 0, 0));
@@ -56,7 +60,11 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
     }
     check_streams(&append.submission, limits)?;
     let entries: usize = events.iter().map(|event| event.metadata.len()).sum();
-    let weight = bytes + EVENT_WEIGHT * events.len() + ENTRY_WEIGHT * entries;
+    let mut weight = bytes + EVENT_WEIGHT * events.len() + ENTRY_WEIGHT * entries;
+    if let Some(condition) = condition {
+        check_condition(condition, limits)?;
+        weight += condition.query.names().map(|name| name.len() + ENTRY_WEIGHT).sum::<usize>();
+    }
     Ok(Checked { bytes, weight })
 }
 
@@ -66,11 +74,87 @@ impl Append {
     /// # Errors
     /// [`Invalid`] names the field of the event that no node would accept.
     pub fn check_event(event: &Event) -> Result<(), Invalid> {
+        if event.metadata.contains_key(CONDITION_KEY) {
+            // A node drops it.
+            let mut event = event.clone();
+            event.metadata.remove(CONDITION_KEY);
+            return Self::check_event(&event);
+        }
         check_event(0, event, &Limits::DEFAULT).map(drop).map_err(|wrong| Invalid {
             field: wrong.field.trim_start_matches("events[0].").to_owned(),
             ..wrong
         })
     }
+}
+
+/// Checks the condition of an append.
+pub fn check_condition(condition: &Condition, limits: &Limits) -> Result<(), Invalid> {
+    check_query("condition.query", &condition.query, &condition.within, limits)?;
+    let within = match &condition.within {
+        Within::All => None,
+        Within::Category(name) | Within::Stream(name) => Some(name),
+    };
+    let types = condition.query.items.iter().flat_map(|item| &item.types);
+    if let Some(name) = types.chain(within).find(|name| name.starts_with('$')) {
+        let problem = format!("names {name}, but the store's own events never match a condition");
+        return Err(Invalid::new("condition.query", problem, 0, 0));
+    }
+    if !condition.fits_cursor() {
+        let problem = "is the cursor of a narrower read, which may have passed over matching events; read with the query and the streams of the condition";
+        return Err(Invalid::new("condition.after", problem, 0, 0));
+    }
+    Ok(())
+}
+
+/// Checks the query of a read or a condition.
+pub fn check_query(
+    field: &str,
+    query: &Query,
+    within: &Within,
+    limits: &Limits,
+) -> Result<(), Invalid> {
+    at_most(format_args!("{field}.items"), "items", QUERY_ITEMS, query.items.len())?;
+    for (nth, item) in query.items.iter().enumerate() {
+        let types = format_args!("{field}.items[{nth}].types");
+        at_most(types, "types", ITEM_ENTRIES, item.types.len())?;
+        item.types.iter().try_for_each(|kind| check_text(types, kind, limits))?;
+        let tags = format_args!("{field}.items[{nth}].tags");
+        at_most(tags, "tags", ITEM_ENTRIES, item.tags.len())?;
+        item.tags.iter().try_for_each(|tag| check_tag(tags, tag))?;
+    }
+    at_most(field, "types and tags", QUERY_ENTRIES, query.names().count())?;
+    at_most(field, "bytes", QUERY_BYTES, query.names().map(str::len).sum())?;
+    match within {
+        Within::All => Ok(()),
+        Within::Category(name) if name.contains('-') => {
+            let problem = "has a '-', so no stream belongs to it";
+            Err(Invalid::new(format!("{field}.category"), problem, 0, 0))
+        }
+        Within::Category(name) => check_text(format_args!("{field}.category"), name, limits),
+        Within::Stream(name) => check_text(format_args!("{field}.stream"), name, limits),
+    }
+}
+
+fn check_tag(field: impl fmt::Display, tag: &str) -> Result<(), Invalid> {
+    if tag.is_empty() || tag.contains(char::is_control) {
+        let problem = "has a tag that is empty or holds a control character";
+        return Err(Invalid::new(field.to_string(), problem, 0, 0));
+    }
+    at_most(field, "bytes in a tag", TAG_BYTES, tag.len())
+}
+
+fn check_tags(field: fmt::Arguments<'_>, event: &Event) -> Result<(), Invalid> {
+    let mut tags = 0;
+    for (key, value) in &event.metadata {
+        let Some(tag) = tag_of(key) else { continue };
+        check_tag(field, tag)?;
+        if !value.is_empty() {
+            let problem = format!("has a value for `{key}`; the value of a tag must be empty");
+            return Err(Invalid::new(field.to_string(), problem, 0, 0));
+        }
+        tags += 1;
+    }
+    at_most(field, "tags", EVENT_TAGS, tags)
 }
 
 /// Checks the name of something that is asked for.
@@ -118,6 +202,9 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
     let payload = format_args!("events[{nth}].payload");
     at_most(payload, "bytes", limits.payload_bytes, event.payload.len())?;
     let metadata = format_args!("events[{nth}].metadata");
+    if !event.metadata.is_empty() {
+        check_tags(metadata, event)?;
+    }
     let bytes: usize = event.metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
     // The key and the headers of a Kafka record may fill the room that its value leaves, in base64.
     let spare = if event.kind == kafka::RECORD {

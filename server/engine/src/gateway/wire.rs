@@ -9,6 +9,7 @@ use std::time::Duration;
 use anabranch_base::traces::TraceParent;
 use anabranch_core::event::{Event, EventId, ProducerTag, Request};
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Record};
+use anabranch_core::query::{CONDITION_KEY, Condition};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Refusal, SessionToken, Stamp};
@@ -28,17 +29,12 @@ use super::{Append, AppendError, Appended, Doubt, Failed};
 pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
     let mut events = read_events(message.events)?;
     events.extend(message.done.map(read_done).transpose()?);
-    let expectations = message.expectations.into_iter().enumerate();
-    let expectations = expectations.map(|(nth, expectation)| {
-        let field = || format!("expectations[{nth}].expected");
-        Expectation::try_from(expectation).map_err(|_| Invalid::new(field(), "is missing", 0, 0))
-    });
-    let expectations = expectations.collect::<Result<_, _>>()?;
+    let (expectations, condition) = read_expectations(message.expectations)?;
     let producer = message.producer.map(read_producer).transpose()?;
     let first_sent = duration(message.first_sent_ms_ago);
     let request = Request { producer, events };
     Ok(Append {
-        submission: Submission { request, expectations, first_sent },
+        submission: Submission { request, expectations, condition, first_sent },
         seen: read_token(message.session_token)?.context,
         seen_within: duration(message.session_deadline_ms.into()),
         regions: message.regions,
@@ -46,6 +42,35 @@ pub fn read_append(message: v1::AppendRequest) -> Result<Append, Invalid> {
         own_rights_only: message.own_rights_only,
         trace: TraceParent::parse(&message.traceparent),
     })
+}
+
+/// Reads the expectations on streams, and the condition among them.
+fn read_expectations(
+    wire: Vec<v1::Expectation>,
+) -> Result<(Vec<Expectation>, Option<Box<Condition>>), Invalid> {
+    use v1::expectation::Expected::Condition as ByQuery;
+    let mut on_streams = Vec::new();
+    let mut condition = None;
+    for (nth, one) in wire.into_iter().enumerate() {
+        let wrong = |field: &str, problem: &str| {
+            Invalid::new(format!("expectations[{nth}].{field}"), problem, 0, 0)
+        };
+        match one.expected {
+            Some(ByQuery(_)) if condition.is_some() => {
+                return Err(wrong("condition", "is the second one; put all items into one query"));
+            }
+            Some(ByQuery(_)) if !one.stream.is_empty() => {
+                return Err(wrong("stream", "must be empty in a condition; name it in the query"));
+            }
+            Some(ByQuery(wire)) => {
+                let read = Condition::try_from(*wire)
+                    .map_err(|error| Invalid::new(error.field, error.problem.to_string(), 0, 0))?;
+                condition = Some(Box::new(read));
+            }
+            _ => on_streams.push(one.try_into().map_err(|_| wrong("expected", "is missing"))?),
+        }
+    }
+    Ok((on_streams, condition))
 }
 
 pub fn read_events(events: Vec<v1::NewEvent>) -> Result<Vec<Event>, Invalid> {
@@ -72,7 +97,9 @@ pub(super) fn unpack(payload: Bytes) -> Result<Vec<Event>, Invalid> {
     read_events(v1::AppendRequest::decode(payload).map_err(bad)?.events)
 }
 
-fn read_event(nth: usize, event: v1::NewEvent) -> Result<Event, Invalid> {
+fn read_event(nth: usize, mut event: v1::NewEvent) -> Result<Event, Invalid> {
+    // A copy of an event was not checked against the condition of its original.
+    event.metadata.remove(CONDITION_KEY);
     let bytes = event.id.len();
     // Nothing else can be wrong with the form of an event.
     Event::try_from(event).map_err(|_| {
@@ -129,10 +156,11 @@ fn short_ms(duration: Option<Duration>) -> u32 {
 
 /// Writes an append. Payloads are not copied.
 pub(super) fn append(append: Append) -> v1::AppendRequest {
-    let Submission { request, expectations, first_sent } = append.submission;
+    let Submission { request, expectations, condition, first_sent } = append.submission;
+    let condition = condition.map(|condition| v1::Expectation::from(*condition));
     v1::AppendRequest {
         events: request.events.into_iter().map(Into::into).collect(),
-        expectations: expectations.into_iter().map(Into::into).collect(),
+        expectations: expectations.into_iter().map(Into::into).chain(condition).collect(),
         producer: request.producer.map(Into::into),
         regions: append.regions,
         regions_deadline_ms: short_ms(append.regions_within),
@@ -222,7 +250,7 @@ impl From<AppendError> for Status {
 }
 
 /// Reads the status by which a node, or another region, says that it has not acknowledged an append.
-pub(super) fn read_failed(status: &Status) -> Failed {
+pub fn read_failed(status: &Status) -> Failed {
     let leader = status.metadata().get(LEADER).and_then(|leader| leader.to_str().ok());
     let why = || status.message().to_owned();
     let unknown = |waited_ms: u32| {

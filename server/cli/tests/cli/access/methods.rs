@@ -54,6 +54,11 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
         stream: "wages-1".into(),
         expected: Some(expectation::Expected::Revision(7)),
     };
+    let by_query = |within| Query { items: Vec::new(), within };
+    let unless = |within| {
+        Expectation::from(Condition { query: Some(by_query(within)), ..Default::default() })
+    };
+    let in_wages = || Some(query::Within::Category("wages".into()));
     let of_wages = RetentionRule {
         scope: Some(retention_rule::Scope::Stream("wages-1".into())),
         ..Default::default()
@@ -81,9 +86,12 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
         Conflicts.resolve ResolveRequest { stream: "wages-1" };
         Events.append AppendRequest { events: [new("orders-1", "Placed"), new("wages-1", "Paid")].concat() };
         Events.append AppendRequest { events: new("orders-1", "Placed"), expectations: [on_wages] };
+        Events.append AppendRequest { events: new("orders-1", "Placed"), expectations: [unless(in_wages())] };
+        Events.append AppendRequest { events: new("orders-1", "Placed"), expectations: [unless(None)] };
         Events.append AppendRequest { events: new("wages-1", "$stream-deleted") };
         Events.append AppendRequest { events: new("$forgotten-ann", "SubjectForgotten") };
         Events.append AppendRequest { events: new("$prepared-pay/eu", "TransactionAborted") };
+        Events.read ReadRequest { target: read_request::Target::Query(by_query(in_wages())) };
         Events.read ReadRequest { target: read_request::Target::Stream("wages-1".into()) };
         Events.read ReadRequest { target: read_request::Target::Category("$prepared".into()) };
         Groups.create CreateGroupRequest { group: "all" };

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Verb};
+use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Streams, Verb};
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::query::Within;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Event, Refusal, groups, retention};
@@ -25,7 +26,7 @@ impl Gateway {
         append: &Append,
         deadline: Instant,
     ) -> Result<Vec<String>, Failed> {
-        let Submission { request, expectations, .. } = &append.submission;
+        let Submission { request, expectations, condition, .. } = &append.submission;
         call.pass.check_appends(&request.events)?;
         // A wrong expectation tells the revision of its stream.
         let may_change = |stream| {
@@ -34,6 +35,9 @@ impl Gateway {
         };
         for on in expectations.iter().filter(|on| !may_change(&on.stream)) {
             call.pass.check_on(Verb::Read, &on.stream)?;
+        }
+        if let Some(condition) = condition {
+            call.pass.check_within(&condition.within)?;
         }
         let mut actions = Vec::new();
         for event in request.events.iter().filter(|event| event.is_of_the_store()) {
@@ -149,6 +153,16 @@ fn check_own(shard: &Shard, event: &Event) -> Result<(), Invalid> {
 }
 
 impl Pass {
+    /// Refuses unless the caller may read all streams of a condition. A failed condition names an event, and a cursor
+    /// passes over the events that its reader may not see.
+    pub fn check_within(&self, within: &Within) -> Result<(), Refusal> {
+        self.check(&Verb::Read.on(match within.clone() {
+            Within::All => Streams::ALL,
+            Within::Category(name) => Streams::Category(name),
+            Within::Stream(name) => Streams::Stream(name),
+        }))
+    }
+
     /// Refuses unless the caller may append these events. Passes over the store's own events.
     pub(in crate::gateway) fn check_appends(&self, events: &[Event]) -> Result<(), Refusal> {
         events

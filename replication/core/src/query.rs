@@ -1,0 +1,294 @@
+//! Tags, queries and the conditions of appends: dynamic consistency boundaries (docs/dcb.md).
+
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
+
+use crate::context::{Context, Scope};
+use crate::event::{Event, EventRef, EventView, category};
+
+/// Beginning of the metadata keys that are tags. Their values are empty.
+pub const TAG_PREFIX: &str = "$tag:";
+/// Key of the metadata in which a node stores a regional condition, in the first event of its append.
+pub const CONDITION_KEY: &str = "$condition";
+
+/// Returns the metadata key of a tag.
+pub fn tag_key(tag: &str) -> String {
+    [TAG_PREFIX, tag].concat()
+}
+
+/// Returns the tag that a metadata key stands for.
+pub fn tag_of(key: &str) -> Option<&str> {
+    key.strip_prefix(TAG_PREFIX)
+}
+
+impl Event {
+    /// Returns the tags, in the order of their bytes.
+    pub fn tags(&self) -> impl Iterator<Item = &str> {
+        let from = (Bound::Included(TAG_PREFIX), Bound::Unbounded);
+        self.metadata.range::<str, _>(from).map_while(|(key, _)| tag_of(key))
+    }
+}
+
+impl<'a> EventRef<'a> {
+    /// Returns the tags, in the order of their bytes.
+    pub fn tags(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.keys_after(TAG_PREFIX)
+    }
+}
+
+impl EventView {
+    /// Returns the tags, in the order of their bytes.
+    pub fn tags(&self) -> impl Iterator<Item = &str> {
+        self.keys_after(TAG_PREFIX)
+    }
+}
+
+/// Part of a query. It matches an event that has one of its types and all of its tags.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Item {
+    /// Types of events. An empty list matches every type.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub types: Vec<String>,
+    /// Tags that an event must all have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+}
+
+impl Item {
+    /// Returns true if it matches an event of this type, whose tags pass `has_tag`.
+    pub fn matches(&self, kind: &str, has_tag: impl Fn(&str) -> bool) -> bool {
+        (self.types.is_empty() || self.types.iter().any(|wanted| wanted == kind))
+            && self.tags.iter().all(|tag| has_tag(tag))
+    }
+}
+
+/// Selection of events by types and tags. In JSON it is the list of its items.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Query {
+    /// An event must match one of these. An empty list matches every event.
+    pub items: Vec<Item>,
+}
+
+impl Query {
+    /// Returns true if it matches every event.
+    pub fn is_all(&self) -> bool {
+        self.items.is_empty() || self.items.contains(&Item::default())
+    }
+    /// Returns true if an item names a type.
+    pub fn has_types(&self) -> bool {
+        self.items.iter().any(|item| !item.types.is_empty())
+    }
+    /// Returns the types and tags of all items.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.items.iter().flat_map(|item| item.types.iter().chain(&item.tags)).map(String::as_str)
+    }
+    /// Returns true if it matches an event of this type, whose tags pass `has_tag`.
+    pub fn matches(&self, kind: &str, has_tag: impl Fn(&str) -> bool) -> bool {
+        self.items.is_empty() || self.items.iter().any(|item| item.matches(kind, &has_tag))
+    }
+    /// Returns true if it matches the event.
+    pub fn matches_event(&self, event: &Event) -> bool {
+        self.matches(&event.kind, |wanted| event.tags().any(|tag| tag == wanted))
+    }
+    /// Returns true if it matches the event.
+    pub fn matches_ref(&self, event: &EventRef<'_>) -> bool {
+        self.matches(event.kind, |wanted| event.tags().any(|tag| tag == wanted))
+    }
+    /// Returns true if it matches the event.
+    pub fn matches_view(&self, event: &EventView) -> bool {
+        self.matches(&event.kind, |wanted| event.tags().any(|tag| tag == wanted))
+    }
+}
+
+impl Scope {
+    /// Adds a query.
+    pub fn matching(self, query: &Query) -> Self {
+        if query.is_all() {
+            return self;
+        }
+        query.items.iter().fold(self, |scope, item| scope.with_item(&item.types, &item.tags))
+    }
+
+    /// Returns true if it has all events that match `query` and have one of `types`. An empty list has every type.
+    pub fn has_matches(&self, query: &Query, types: &[String]) -> bool {
+        let has = |item: &Item| {
+            let kinds = if item.types.is_empty() { types } else { &item.types };
+            if kinds.is_empty() {
+                return self.has_events(None, &item.tags);
+            }
+            let mut wanted = kinds.iter().filter(|kind| types.is_empty() || types.contains(kind));
+            wanted.all(|kind| self.has_events(Some(kind), &item.tags))
+        };
+        if query.items.is_empty() { has(&Item::default()) } else { query.items.iter().all(has) }
+    }
+}
+
+/// Streams in which a condition looks for events.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Within {
+    /// All streams.
+    #[default]
+    All,
+    /// All streams of a category.
+    Category(String),
+    /// One stream.
+    Stream(String),
+}
+
+impl Within {
+    /// Returns true if the stream is one of them.
+    pub fn contains(&self, stream: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Category(name) => name == category(stream),
+            Self::Stream(name) => name == stream,
+        }
+    }
+}
+
+/// Condition of an append: no event matches the query, except those that the writer has read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Condition {
+    /// Events that the writer's decision depends on.
+    pub query: Query,
+    /// Events that the writer's cursor covers. It is empty without a cursor.
+    pub after: Context,
+    /// Streams whose events count.
+    pub within: Within,
+    /// True to refuse the append unless a home checks it for all regions.
+    pub strict: bool,
+}
+
+/// Value of [`CONDITION_KEY`], as JSON.
+#[derive(Serialize, Deserialize)]
+struct Stored<Q, W> {
+    query: Q,
+    within: W,
+}
+
+impl Condition {
+    /// Returns true if the event lies in the boundary, wherever the cursor is. The store's own events never do.
+    pub fn matches_event(&self, event: &Event) -> bool {
+        !event.is_of_the_store()
+            && self.within.contains(&event.stream)
+            && self.query.matches_event(event)
+    }
+    /// Does the same as [`matches_event`](Self::matches_event). A stub never matches.
+    pub fn matches_ref(&self, event: &EventRef<'_>) -> bool {
+        !event.is_of_the_store()
+            && !event.is_stub()
+            && self.within.contains(event.stream)
+            && self.query.matches_ref(event)
+    }
+    /// Does the same as [`matches_ref`](Self::matches_ref).
+    pub fn matches_view(&self, event: &EventView) -> bool {
+        !event.is_of_the_store()
+            && !event.is_stub()
+            && self.within.contains(&event.stream)
+            && self.query.matches_view(event)
+    }
+
+    /// Returns true if the read that gave the cursor has also matched the types that are upcast to its own.
+    pub fn follows_upcast(&self) -> bool {
+        self.after.scope.is_upcast()
+    }
+    /// Returns true if the read that gave the cursor has left out no event of the boundary.
+    pub fn fits_cursor(&self) -> bool {
+        let scope = &self.after.scope;
+        let has_streams = match &self.within {
+            Within::All => scope.has_streams("", None),
+            Within::Category(name) => {
+                scope.has_stream(name, name) && scope.has_streams(&format!("{name}-"), Some(name))
+            }
+            Within::Stream(name) => scope.has_stream(name, category(name)),
+        };
+        has_streams
+            && scope.times() == Scope::default().times()
+            && scope.has_matches(&self.query, &[])
+    }
+
+    /// Returns the value of [`CONDITION_KEY`]: the query and the streams.
+    pub fn text(&self) -> String {
+        let stored = Stored { query: &self.query, within: &self.within };
+        serde_json::to_string(&stored).expect("lists of texts are valid JSON")
+    }
+    /// Reads the result of [`text`](Self::text). The condition has no cursor, and is not strict.
+    pub fn from_text(text: &str) -> Option<Self> {
+        let Stored { query, within } = serde_json::from_str(text).ok()?;
+        Some(Self { query, within, ..Self::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::SliceReader;
+    use crate::{Request, RequestRef, Seq};
+
+    /// Reads items such as `A B #x | #y`.
+    fn query(text: &str) -> Query {
+        let item = |text: &str| {
+            let words = text.split_whitespace().map(str::to_owned);
+            let (tags, types) = words.partition(|word| word.starts_with('#'));
+            Item { types, tags }
+        };
+        Query { items: text.split_terminator('|').map(item).collect() }
+    }
+
+    #[test]
+    fn an_item_needs_one_of_its_types_and_all_of_its_tags() {
+        let mut event = Event::bare("course-1".into(), "A", "".into());
+        let keys = ["#z", "$tag", "$tag:#x", "$tag:#y", "$tags"];
+        event.metadata = keys.map(|key| (key.to_owned(), String::new())).into();
+        let mut bytes = Vec::new();
+        Request { producer: None, events: vec![event.clone()] }.encode(&mut bytes);
+        let bytes = bytes::Bytes::from(bytes);
+        let stored = RequestRef::decode(&mut SliceReader::new(&bytes), Seq(1)).unwrap().events[0];
+        let matching = ["", "B| ", "B A", "#y #x", "B #x|A #y"].map(|text| (text, true));
+        let others = ["B", "#z", "#x #z", "B #x|A #z"].map(|text| (text, false));
+        for (text, wanted) in matching.into_iter().chain(others) {
+            assert_eq!(query(text).matches_event(&event), wanted, "{text}");
+            assert_eq!(query(text).matches_ref(&stored), wanted, "{text}");
+            assert_eq!(query(text).matches_view(&stored.view(&bytes)), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_cursor_fits_only_conditions_within_its_read() {
+        let read = |text| Scope::default().matching(&query(text));
+        let course = || Within::Category("course".into());
+        for (scope, asked, within, fits) in [
+            (read(""), "A #x", Within::All, true),
+            (read("#x"), "A #x #y", course(), true),
+            (read("A #x|B"), "A B #x", Within::All, true),
+            (read("A #x|B #y"), "A #y", Within::All, false),
+            (read("A #x"), "#x", Within::All, false),
+            (read("#x #y"), "#x", Within::All, false),
+            (read("#x"), "#x|#y", Within::All, false),
+            (read("#x"), "", Within::All, false),
+            (read("#x").during(1..2), "#x", Within::All, false),
+            (read("#x").filtered(&["A".into()], &[]), "#x", Within::All, false),
+            (Scope::category("course"), "#x", course(), true),
+            (Scope::category("course"), "#x", Within::All, false),
+            (Scope::stream("course-1"), "#x", course(), false),
+        ] {
+            let mut condition = Condition { query: query(asked), within, ..Condition::default() };
+            condition.after.scope = scope.clone();
+            assert_eq!(condition.fits_cursor(), fits, "{asked} after {scope:?}");
+        }
+    }
+
+    #[test]
+    fn a_stored_condition_keeps_its_recorded_text() {
+        let within = Within::Category("course".into());
+        let condition = Condition { query: query("A #x|B"), within, ..Condition::default() };
+        let text = r##"{"query":[{"types":["A"],"tags":["#x"]},{"types":["B"]}],"within":{"category":"course"}}"##;
+        assert_eq!(condition.text(), text);
+        assert_eq!(Condition::from_text(text), Some(condition));
+        assert_eq!(Condition::default().text(), r#"{"query":[],"within":"all"}"#);
+    }
+}

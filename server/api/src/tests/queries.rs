@@ -1,0 +1,227 @@
+//! Queries and conditions on the wire: limits, cursors, upcasters and the format.
+
+use anabranch_core::query::{CONDITION_KEY, Item, Query, Within, tag_key};
+use anabranch_core::{Format, Limits, Region};
+use anabranch_proto::v1;
+use anabranch_proto::v1::events_client::EventsClient;
+use anabranch_proto::v1::read_request::{From, Target};
+use anabranch_proto::v1::read_response::Frame;
+use anabranch_proto::v1::refusal::Reason;
+use bytes::Bytes;
+use tokio::time::{Duration, sleep, timeout};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::cluster::{Cluster, SOON};
+use super::{append_of, check, event, reason};
+
+/// Reads an item such as `A B #x`.
+fn item(text: &str) -> Item {
+    let (tags, types) =
+        text.split_whitespace().map(str::to_owned).partition(|word| word.starts_with('#'));
+    Item { types, tags }
+}
+
+fn query(text: &str) -> v1::Query {
+    (Query { items: text.split_terminator('|').map(item).collect() }, Within::All).into()
+}
+
+fn tagged(text: &str) -> v1::NewEvent {
+    let Item { types, tags } = item(text);
+    let metadata = tags.iter().map(|tag| (tag_key(tag), String::new())).collect();
+    v1::NewEvent { r#type: types.concat(), metadata, payload: "{}".into(), ..event("course-1") }
+}
+
+fn unless(query: v1::Query, after: &Bytes) -> v1::AppendRequest {
+    let condition = v1::Condition { query: Some(query), after: after.clone(), strict: false };
+    v1::AppendRequest { expectations: vec![condition.into()], ..append_of(vec![tagged("Decided")]) }
+}
+
+#[test]
+fn bad_tags_and_conditions_are_refused_with_their_field_and_limit() {
+    let tags = |count: usize, bytes: usize| {
+        String::from_iter((0..count).map(|nth| format!(" #{nth:0width$}", width = bytes - 1)))
+    };
+    let with_tags = |count, bytes| append_of(vec![tagged(&format!("A{}", tags(count, bytes)))]);
+    let with_pair = |key: &str, value: &str| {
+        append_of(vec![v1::NewEvent {
+            metadata: [(key.into(), value.into())].into(),
+            ..event("a")
+        }])
+    };
+    let asking =
+        |text: &str, times| unless(query(&format!("{text}|").repeat(times)), &Bytes::new());
+    let changed = |change: fn(&mut Vec<v1::Expectation>)| {
+        let mut request = asking("A", 1);
+        change(&mut request.expectations);
+        request
+    };
+    let dashed = (Query::default(), Within::Category("a-1".into())).into();
+    for (request, field, limit, actual) in [
+        (with_tags(33, 3), "events[0].metadata", 32, 33),
+        (with_tags(1, 257), "events[0].metadata", 256, 257),
+        (with_pair("$tag:", ""), "events[0].metadata", 0, 0),
+        (with_pair("$tag:a", "b"), "events[0].metadata", 0, 0),
+        (asking("A", 65), "condition.query.items", 64, 65),
+        (asking(&"A ".repeat(33), 1), "condition.query.items[0].types", 32, 33),
+        (asking(&tags(33, 3), 1), "condition.query.items[0].tags", 32, 33),
+        (asking(&tags(27, 3), 19), "condition.query", 512, 513),
+        (asking(&tags(29, 113), 5), "condition.query", 16_384, 16_385),
+        (asking("$stream-deleted", 1), "condition.query", 0, 0),
+        (unless(dashed, &Bytes::new()), "condition.query.category", 0, 0),
+        (unless(query("A"), &"cut".into()), "condition.after", 0, 0),
+        (changed(|all| all[0] = v1::Condition::default().into()), "condition.query", 0, 0),
+        (changed(|all| all.extend_from_within(..)), "expectations[1].condition", 0, 0),
+        (changed(|all| all[0].stream = "a".into()), "expectations[0].stream", 0, 0),
+    ] {
+        let status = check(&request, &Limits::DEFAULT).expect_err(field);
+        let Reason::Invalid(wrong) = reason(&status) else { panic!("{status:?}") };
+        assert_eq!((&*wrong.field, wrong.limit, wrong.actual), (field, limit, actual));
+    }
+    for largest in [with_tags(32, 256), asking(&tags(8, 32), 64), asking(&tags(32, 256), 2)] {
+        check(&largest, &Limits::DEFAULT).unwrap();
+    }
+}
+
+/// A session at one node.
+struct Caller {
+    events: EventsClient<Channel>,
+    token: Bytes,
+    upcast: bool,
+}
+
+impl Caller {
+    async fn of(cluster: &Cluster, node: usize) -> Self {
+        Self { events: cluster.events(node).await, token: Bytes::new(), upcast: false }
+    }
+
+    async fn append(&mut self, request: v1::AppendRequest) -> Result<(), Status> {
+        self.token = self.events.append(request).await?.into_inner().session_token;
+        Ok(())
+    }
+
+    async fn write(&mut self, events: &str) {
+        self.append(append_of(events.split('|').map(tagged).collect())).await.unwrap();
+    }
+
+    async fn read(
+        &mut self,
+        text: &str,
+        after: Option<&Bytes>,
+    ) -> Result<(Vec<v1::RecordedEvent>, Bytes), Status> {
+        let request = v1::ReadRequest {
+            target: Some(Target::Query(query(text))),
+            from: after.cloned().map(From::Cursor),
+            session_token: self.token.clone(),
+            session_deadline_ms: SOON.as_millis() as u32,
+            upcast: self.upcast,
+            ..Default::default()
+        };
+        let mut frames = self.events.read(request).await?.into_inner();
+        let (mut events, mut cursor) = (Vec::new(), Bytes::new());
+        while let Some(response) = frames.message().await? {
+            cursor = response.cursor;
+            if let Some(Frame::Batch(batch)) = response.frame {
+                events.extend(batch.events);
+            }
+        }
+        assert!(!cursor.is_empty(), "a read by query ends with a cursor");
+        Ok((events, cursor))
+    }
+}
+
+async fn finalize(cluster: &Cluster) {
+    let is_old =
+        || cluster.shards.iter().any(|one| one.state().region(Region::format) < Format::NEWEST);
+    let finalizing = async {
+        while is_old() {
+            cluster.shards.iter().for_each(|shard| shard.call_for_format(Format::NEWEST));
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(SOON, finalizing).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_passes_a_condition_on_and_only_the_node_stores_one() {
+    let cluster = Cluster::start(2).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 1 - cluster.leader()).await;
+    caller.read("", None).await.unwrap();
+    let (_, stale) = caller.read("#x", None).await.unwrap();
+    let mut copy = tagged("A #x");
+    copy.metadata.insert(CONDITION_KEY.into(), "{}".into());
+    caller.append(append_of(vec![copy])).await.unwrap();
+    let (events, fresh) = caller.read("#x", None).await.unwrap();
+    assert_eq!(events[0].metadata, tagged("A #x").metadata);
+
+    let status = caller.append(unless(query("#x"), &stale)).await.unwrap_err();
+    let Reason::ConditionFailed(failed) = reason(&status) else { panic!("{status:?}") };
+    assert_eq!(failed.event, events[0].dot);
+    let status = caller.append(unless(query("#x|#y"), &fresh)).await.unwrap_err();
+    assert!(status.message().starts_with("condition.after:"), "{status:?}");
+    caller.append(unless(query("A #x"), &fresh)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_is_refused_before_the_upgrade_is_finalized() {
+    // The other region is never heard, so the log keeps its first format.
+    let cluster = Cluster::start_region("eu", &["eu", "us"], 1, Default::default()).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    let status = caller.append(unless(query("#x"), &Bytes::new())).await.unwrap_err();
+    assert!(status.message().contains("format 3"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cursor_of_a_query_resumes_only_reads_that_lose_nothing() {
+    let cluster = Cluster::start(1).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    caller.write("A #x #y|B #x|C #y").await;
+    for (first, second, skipped) in [
+        ("#x", "#x", None),
+        ("#x", "A #y|#z", None),
+        ("A B #x", "#x", None),
+        ("#x", "#x|#y", Some("skip C")),
+        ("#x", "", Some("skip C")),
+        ("A #x", "A B #x", Some("skip B")),
+        ("#x #y", "#x", Some("skip B")),
+    ] {
+        let (_, cursor) = caller.read(first, None).await.unwrap();
+        match (caller.read(second, Some(&cursor)).await, skipped) {
+            (Ok((events, _)), None) if events.is_empty() => {}
+            (Err(status), Some(words)) if status.message().contains(words) => {}
+            other => panic!("{second} after {first}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upcasting_read_and_its_condition_match_the_same_old_types() {
+    let cluster = Cluster::start(1).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    let payload =
+        r#"{"types":{"Old":{},"New":{},"Decided":{}},"upcasters":{"Old":{"to":"New"}}}"#.into();
+    let schema = v1::NewEvent { r#type: "SchemaSet".into(), payload, ..event("$schema-course") };
+    caller.append(append_of(vec![schema])).await.unwrap();
+    caller.write("Old #x|Old #y|New #x").await;
+    let (events, plain) = caller.read("New #x", None).await.unwrap();
+    assert_eq!(events.len(), 1);
+
+    caller.upcast = true;
+    let status = caller.read("New #x", Some(&plain)).await.unwrap_err();
+    assert!(status.message().contains("skip Old"), "{status:?}");
+    let (events, by_type) = caller.read("New #x|Decided #y", None).await.unwrap();
+    let found = Vec::from_iter(events.iter().map(|one| (&*one.r#type, one.revision)));
+    assert_eq!(found, [("New", 0), ("New", 2)]);
+    caller.read("New #x", Some(&by_type)).await.unwrap();
+    let (_, by_tag) = caller.read("#x", None).await.unwrap();
+    caller.append(unless(query("New #x"), &by_type)).await.unwrap();
+
+    caller.write("Old #x").await;
+    for cursor in [by_type, by_tag] {
+        let status = caller.append(unless(query("New #x"), &cursor)).await.unwrap_err();
+        assert!(matches!(reason(&status), Reason::ConditionFailed(_)), "{status:?}");
+    }
+    caller.append(unless(query("New #x"), &plain)).await.unwrap();
+}
