@@ -294,9 +294,37 @@ bugs! {
     KafkaOffsetsByRegion = "kafka-offsets-by-region",
     /// Compaction by key also removes the record before a replaced one (law: the last record of a key stays).
     KafkaCompactionTakesNeighbour = "kafka-compaction-takes-neighbour",
+    /// A condition misses the commands on their way (law 12).
+    ConditionOnAppliedOnly = "condition-on-applied-only",
+    /// A condition misses the imports on their way (law 12).
+    ConditionMissesImports = "condition-misses-imports",
+    /// A condition misses the earlier appends of its own bundle (law 12).
+    ConditionMissesOwnBundle = "condition-misses-own-bundle",
+    /// A condition misses the events that are applied (law 12).
+    ConditionLogNotSearched = "condition-log-not-searched",
+    /// A region checks a condition whose streams have another home (law 12).
+    ConditionIgnoresHome = "condition-ignores-home",
+    /// A retry is refused because its first attempt fails its condition (law 12).
+    ConditionBeforeRetry = "condition-before-retry",
+    /// A regional condition is not stored, so no breach of it is listed (law 12).
+    ConditionNotStored = "condition-not-stored",
+    /// A breach is listed only if it comes before the conditional append (law 12).
+    LaterBreachMissed = "later-breach-missed",
 }
 
 impl Bug {
+    /// Bugs about conditions by query. Only the simulation's runs with conditions can find them.
+    pub const OF_CONDITIONS: &[Self] = &[
+        Self::ConditionOnAppliedOnly,
+        Self::ConditionMissesImports,
+        Self::ConditionMissesOwnBundle,
+        Self::ConditionLogNotSearched,
+        Self::ConditionIgnoresHome,
+        Self::ConditionBeforeRetry,
+        Self::ConditionNotStored,
+        Self::LaterBreachMissed,
+    ];
+
     /// Bugs about Kafka's protocol. Only the simulation's runs with its clients can find them.
     pub const OF_KAFKA: &[Self] = &[
         Self::KafkaOldGenerationCommits,

@@ -11,11 +11,14 @@
 //! the sequencer is dropped. The next leader starts a new one from the applied state.
 
 mod admit;
+mod condition;
 mod groups;
 mod overlay;
 mod prepared;
+mod recent;
 mod retention;
 mod revisions;
+mod terms;
 mod vote;
 
 use std::collections::BTreeMap;
@@ -33,12 +36,16 @@ use crate::digest::Digest;
 use crate::event::{ContentHash, Request};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
-use crate::refusal::{Refusal, WrongRevision};
+use crate::query::Within;
+use crate::refusal::{ConditionFailed, Refusal, WrongRevision};
 use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::signing::Secret;
 use crate::stamp::{ClockBehind, Stamp, StampClock};
 pub use crate::submission::{Expectation, Expected, Submission};
+use condition::Unmet;
 use overlay::{OnItsWay, Overlay};
+use recent::Recent;
+use terms::Terms;
 
 /// Longest time that a message is assumed to take. A retry can be older than it says by this much.
 const UNDER_WAY: Duration = Duration::from_secs(4);
@@ -46,6 +53,9 @@ const UNDER_WAY: Duration = Duration::from_secs(4);
 /// Number of a command of one sequencer, from 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
+
+/// A submission, and an applied event that fails its condition.
+pub type Searched = (Submission, Option<Box<ConditionFailed>>);
 
 /// Outcome of a submission.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +83,8 @@ pub enum Verdict {
     },
     /// It is refused: nothing is written.
     Refused(Refusal),
+    /// The cursor of its condition is too far behind. Search the applied log, move the cursor, and submit it again.
+    Unsearched(Box<Submission>),
 }
 
 /// Command with its number.
@@ -103,6 +115,7 @@ pub struct Sequencer {
     floor: Stamp,
     position: u64,
     overlay: Overlay,
+    recent: Recent,
     /// Other regions that this one does not hear from now.
     silent: Vec<RegionName>,
 }
@@ -130,6 +143,7 @@ impl Sequencer {
             floor: Stamp::ZERO,
             position: region.position(),
             overlay: Overlay::default(),
+            recent: Recent::default(),
             silent: Vec::new(),
         })
     }
@@ -172,6 +186,20 @@ impl Sequencer {
         region: &Region,
         submissions: Vec<Submission>,
     ) -> Result<(Option<Ticketed>, Vec<Verdict>), ClockBehind> {
+        self.sequence_searched(unix_ms, region, submissions.into_iter().map(|one| (one, None)))
+    }
+
+    /// Does the same as [`sequence`](Self::sequence). Each submission comes with the applied event that fails its
+    /// condition, if the caller has found one.
+    ///
+    /// # Errors
+    /// [`ClockBehind`].
+    pub fn sequence_searched(
+        &mut self,
+        unix_ms: u64,
+        region: &Region,
+        submissions: impl IntoIterator<Item = Searched>,
+    ) -> Result<(Option<Ticketed>, Vec<Verdict>), ClockBehind> {
         let stamp = self.clock.propose(unix_ms, self.last_stamp.max(self.floor))?;
         let mut draft = Draft::new(self.next_ticket, stamp, self.head(&self.own).0.next());
         let verdicts = submissions
@@ -181,7 +209,11 @@ impl Sequencer {
         Ok((self.finish(draft), verdicts))
     }
 
-    fn decide(&mut self, region: &Region, submission: Submission, draft: &mut Draft) -> Verdict {
+    fn decide(&mut self, region: &Region, searched: Searched, draft: &mut Draft) -> Verdict {
+        let (mut submission, mut matched) = searched;
+        if let Some(matched) = matched.take_if(|_| planted::is(Bug::ConditionBeforeRetry)) {
+            return Verdict::Refused((*matched).into());
+        }
         let content = submission.request.content_hash();
         let first_sent = self.first_sent(&submission, draft.stamp);
         if let Some(verdict) = self.known(region, &submission.request, content, first_sent) {
@@ -191,6 +223,11 @@ impl Sequencer {
         let strays = || crate::kafka::kind::forbids(region, &submission, length);
         if let Some(refusal) = self.forbids(region, &submission).or_else(strays) {
             return Verdict::Refused(refusal);
+        }
+        match self.check_condition(region, &mut submission, matched, draft) {
+            Ok(()) => {}
+            Err(Unmet::Refused(refusal)) => return Verdict::Refused(refusal),
+            Err(Unmet::Unsearched) => return Verdict::Unsearched(Box::new(submission)),
         }
         let mut expectations = submission.expectations;
         if planted::is(Bug::CheckOnlyIgnored) {
@@ -317,7 +354,7 @@ impl Sequencer {
         }
     }
 
-    fn finish(&mut self, draft: Draft) -> Option<Ticketed> {
+    fn finish(&mut self, mut draft: Draft) -> Option<Ticketed> {
         if draft.requests.is_empty() {
             return None;
         }
@@ -331,7 +368,10 @@ impl Sequencer {
         };
         let (command, encoded) =
             Command::local(self.position, draft.revisions, header, &draft.requests);
-        command.bundles().iter().for_each(|placed| self.pass(&placed.bundle));
+        if let Some(terms) = &mut draft.terms {
+            terms.catch_up(draft.first, &draft.requests);
+        }
+        command.bundles().iter().for_each(|placed| self.pass(&placed.bundle, draft.terms.take()));
         Some(self.send(draft.way, command, encoded))
     }
 
@@ -377,7 +417,7 @@ impl Sequencer {
                     };
                     self.overlay.remember(region, &request, Arc::new(receipt), &mut way);
                 }
-                self.pass(&bundle);
+                self.pass(&bundle, planted::is(Bug::ConditionMissesImports).then(Terms::default));
                 PlacedBundle { bundle, revisions }
             })
             .collect();
@@ -408,6 +448,7 @@ impl Sequencer {
     /// Notes that a command was applied. The region's state now contains its changes, so they leave
     /// the prediction.
     pub fn applied(&mut self, ticket: Ticket) {
+        self.recent.land(ticket);
         while self.overlay.on_their_way.front().is_some_and(|way| way.ticket <= ticket) {
             let way = self.overlay.on_their_way.pop_front().expect("looked at just now");
             self.overlay.land(&way);
@@ -418,8 +459,9 @@ impl Sequencer {
         self.heads.get(origin).copied().unwrap_or((Seq(0), Chain::START))
     }
 
-    /// Moves the prediction past a bundle.
-    fn pass(&mut self, bundle: &Bundle) {
+    /// Moves the prediction past a bundle. `terms` is its index, if it has one already.
+    fn pass(&mut self, bundle: &Bundle, terms: Option<Terms>) {
+        self.recent.push(self.next_ticket, bundle, terms);
         self.position += u64::from(bundle.header().events);
         self.frontier.advance(bundle.origin(), bundle.last());
         self.heads.insert(bundle.origin().clone(), (bundle.last(), bundle.chain()));
@@ -447,12 +489,25 @@ struct Draft {
     requests: Vec<Request>,
     revisions: Vec<u64>,
     way: OnItsWay,
+    /// Index of the requests, once a condition has needed it.
+    terms: Option<Terms>,
+    /// Streams of the last condition whose confirmed home was this region.
+    at_home: Option<Within>,
 }
 
 impl Draft {
     fn new(ticket: Ticket, stamp: Stamp, first: Seq) -> Self {
         let way = OnItsWay::new(ticket);
-        Self { ticket, stamp, first, requests: Vec::new(), revisions: Vec::new(), way }
+        Self {
+            ticket,
+            stamp,
+            first,
+            requests: Vec::new(),
+            revisions: Vec::new(),
+            way,
+            terms: None,
+            at_home: None,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use crate::event::{Event, part_of};
 use crate::groups::Record;
 use crate::id::ShardId;
 use crate::prepared;
+use crate::query::Within;
 use crate::refusal::Invalid;
 use crate::sequencer::Submission;
 use crate::system::SystemStream;
@@ -80,6 +81,15 @@ pub fn destination(
     for stream in written.chain(expected).filter(|stream| !follows(stream)) {
         add(shard_of(stream, shards), stream)?;
     }
+    match submission.condition.as_ref().map(|condition| &condition.within) {
+        None => {}
+        Some(Within::Stream(stream)) => add(shard_of(stream, shards), stream.as_str())?,
+        Some(Within::All | Within::Category(_)) => {
+            let problem = "spans several shards, and a condition is atomic within one; limit it to a stream, or use an \
+                           installation with one shard (docs/shards.md)";
+            return Err(Invalid::new("condition.within", problem, 1, shards.into()));
+        }
+    }
     let mut changes_rule = false;
     let of_rules = |event: &&Event| event.stream.starts_with('$') && is_of_rules(&event.stream);
     for event in events.iter().filter(of_rules).take_while(|_| chosen.is_none()) {
@@ -112,6 +122,7 @@ fn several(one: &str, its: ShardId, other: &str, theirs: ShardId) -> Invalid {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::query::Condition;
     use crate::sequencer::{Expectation, Expected};
 
     fn append(streams: &[&str]) -> Submission {
@@ -157,6 +168,20 @@ mod tests {
             .push(Expectation { stream: "cart-3".into(), expected: Expected::Exists });
         assert!(destination(&expecting, None, 16).is_err());
         assert!(destination(&append(&["cart-2"]), Some(shard_of("cart-3", 16)), 16).is_err());
+    }
+
+    #[test]
+    fn a_condition_must_lie_in_the_shard_of_its_append() {
+        let fits = |within, shards| {
+            let condition = Some(Box::new(Condition { within, ..Condition::default() }));
+            destination(&Submission { condition, ..append(&["cart-2"]) }, None, shards).is_ok()
+        };
+        assert!(fits(Within::All, 1) && fits(Within::Stream("order-2".into()), 16));
+        for within in
+            [Within::All, Within::Category("cart".into()), Within::Stream("cart-3".into())]
+        {
+            assert!(!fits(within, 16));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::event::{Event, Request};
+use crate::query::Condition;
 
 /// Condition on a stream, in this region, that must hold for an append to be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct Submission {
     pub request: Request,
     /// Expectations that must all hold.
     pub expectations: Vec<Expectation>,
+    /// Condition by query that must hold too.
+    pub condition: Option<Box<Condition>>,
     /// Time since it was first sent. `None` if this is the first attempt.
     pub first_sent: Option<Duration>,
 }
@@ -41,7 +44,7 @@ impl From<Event> for Submission {
     /// Appends one event, without a producer and without conditions.
     fn from(event: Event) -> Self {
         let request = Request { producer: None, events: vec![event] };
-        Self { request, expectations: Vec::new(), first_sent: None }
+        Self { request, expectations: Vec::new(), condition: None, first_sent: None }
     }
 }
 

@@ -49,6 +49,7 @@ impl Access for Api {
         let submission = Submission {
             request: Events { producer: None, events },
             expectations: Vec::new(),
+            condition: None,
             first_sent: None,
         };
         let session_token = match self

@@ -25,7 +25,7 @@ use super::error::{keeps_changing, plain, unreadable};
 use super::event::LINK;
 use super::marker::only_markers_follow;
 use super::settings::{Kept, is_soft_deleted, last_kept};
-use super::{KurrentDb, link, subject};
+use super::{KurrentDb, link, subject, tags};
 
 /// Number of events at the end of a stream in which a retry without an expected revision is looked for.
 const SEARCHED: u64 = 10_000;
@@ -128,6 +128,7 @@ impl KurrentDb {
     /// Adds an event to an append.
     pub(super) fn add(&self, to: &mut Gathered, mut event: Event) -> Result<(), Status> {
         subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
+        tags::lift(&mut event).map_err(Status::invalid_argument)?;
         let limits = &self.gateway().settings().limits;
         let texts = event.metadata.iter().map(|(key, value)| key.len() + value.len());
         to.bytes +=
@@ -237,7 +238,8 @@ impl KurrentDb {
         let mut expectations = self.first_expectations(&checks).await?;
         loop {
             let request = Request { producer: None, events: events.clone() };
-            let submission = Submission { request, expectations, first_sent: None };
+            let submission =
+                Submission { request, expectations, condition: None, first_sent: None };
             let within = Some(deadline.saturating_duration_since(Instant::now()));
             let failed = match self
                 .gateway()

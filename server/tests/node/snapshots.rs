@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_client::{Client, event};
+use anabranch_client::{AppendError, Client, Condition, EventId, EventQuery, Refusal, event};
 use anabranch_log::disk::{Disk, MemoryDisk};
 use anabranch_server::config::{Config, Size, Span};
 use anabranch_server::node::{Environment, Node, Restore, RestoreError, Scope, Survivor};
@@ -162,6 +162,45 @@ async fn a_new_node_begins_from_a_snapshot_and_can_lead_alone() {
     region.run(1).await;
     region.keep_one().await;
     region.check(1).await;
+    region.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_began_from_a_snapshot_checks_conditions_and_the_tags_of_retries() {
+    let mut region = Purging::start(1, 2).await;
+    let client = client(&region.configs);
+    let seat = |tag: &str| EventQuery::new(&["Taken"], &[tag]);
+    let take = |stream: &str, id, tag: &str| {
+        client.append(stream, event("Taken").id(EventId([id; 16])).tag(tag))
+    };
+    let free = |tag: &str| Condition::new(seat(tag));
+    let (_, before) = client.read_query(seat("a")).collect_with_cursor().await.unwrap();
+    let first = take("seat-1", 1, "a").condition(free("a")).await.unwrap().first;
+    let (_, after) = client.read_query(seat("a")).collect_with_cursor().await.unwrap();
+    take("gone-1", 2, "b").await.unwrap();
+    region.purge().await;
+    region.run(1).await;
+    let alone = voters(&region.configs[0].nodes, Some(1));
+    region.shard(0).raft().change_membership(alone, SOON).await.unwrap();
+    region.stop(0).await;
+    region.keep_one().await;
+
+    let failed_by = |error: AppendError| Some(error.refusal()?.condition_failed()?.event);
+    for stale in [free("a"), free("a").after(before)] {
+        let error = take("seat-2", 3, "a").condition(stale).await.unwrap_err();
+        assert_eq!(failed_by(error).as_ref(), Some(&first));
+    }
+    take("seat-2", 3, "a").condition(free("a").after(after)).await.unwrap();
+    let second = take("seat-3", 4, "b").condition(free("b")).await.expect("the match is purged");
+    let retry = take("seat-3", 4, "b").condition(free("b")).await.unwrap();
+    assert_eq!(retry.first, second.first);
+    let other = take("seat-3", 4, "c").await.unwrap_err();
+    assert!(
+        matches!(other.refusal(), Some(Refusal::Invalid(wrong)) if wrong.field == "events.id"),
+        "{other}"
+    );
+    client.delete("seat-3").await.unwrap();
+    take("seat-4", 5, "b").condition(free("b")).await.expect("the match is deleted");
     region.stop_all().await;
 }
 

@@ -22,7 +22,8 @@ const US: usize = 2;
 impl World {
     pub async fn ask(&self, region: usize, event: Event) -> Result<Appended, AppendError> {
         let request = Request { producer: None, events: vec![event] };
-        let submission = Submission { request, expectations: Vec::new(), first_sent: None };
+        let submission =
+            Submission { request, expectations: Vec::new(), condition: None, first_sent: None };
         self.shard(region).append(submission, 1, SOON).await
     }
 
@@ -35,7 +36,11 @@ impl World {
         let expectations = vec![Expectation { stream: stream.into(), expected }];
         let request = Request { producer: None, events: vec![event(stream, "x")] };
         self.shard(region)
-            .append(Submission { request, expectations, first_sent: None }, 1, SOON)
+            .append(
+                Submission { request, expectations, condition: None, first_sent: None },
+                1,
+                SOON,
+            )
             .await
     }
 

@@ -118,6 +118,7 @@ async fn of_many_writers_that_expect_no_stream_one_succeeds() {
         let expectation = Expectation { stream: "name-x".into(), expected: Expected::NoStream };
         let submission = Submission {
             expectations: vec![expectation],
+            condition: None,
             first_sent: None,
             request: anabranch_core::Request {
                 producer: None,

@@ -87,6 +87,7 @@ pub fn submission(stream: &str, payload: &str) -> Submission {
     Submission {
         request: Request { producer: None, events },
         expectations: Vec::new(),
+        condition: None,
         first_sent: None,
     }
 }

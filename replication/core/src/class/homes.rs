@@ -6,6 +6,7 @@ use super::{Change, is_pattern};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::event::category;
 use crate::id::{Dot, Origin, RegionName, Seq};
+use crate::query::Within;
 use crate::stamp::Stamp;
 
 /// Region that appends to a stream.
@@ -225,6 +226,10 @@ impl Homes {
         let newest = self.declared(category).map(|declared| self.apart(category, declared).0);
         newest.unwrap_or_default().saturating_add(1)
     }
+    /// Returns the categories and patterns that have or had a home.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.categories.keys().map(|name| &**name)
+    }
     /// Returns the homed categories, by name.
     pub fn categories(&self) -> impl Iterator<Item = (&str, &Declared)> {
         let all = self.categories.iter().map(|(name, declared)| (&**name, declared));
@@ -338,6 +343,17 @@ impl Homes {
             homes.streams.insert(stream.as_str().into(), Home::decode(reader)?);
         }
         Ok(homes)
+    }
+}
+
+impl Within {
+    /// Returns the pattern, category or stream that gives these streams a home. If they have one home, it is that of a
+    /// stream with this name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::All => "*",
+            Self::Category(name) | Self::Stream(name) => name,
+        }
     }
 }
 

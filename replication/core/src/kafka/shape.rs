@@ -105,7 +105,12 @@ impl Shape {
         };
         let expectations =
             empty.into_iter().map(|stream| (stream, 0)).chain(own).map(expect).collect();
-        Submission { request: Request { producer: None, events }, expectations, first_sent: None }
+        Submission {
+            request: Request { producer: None, events },
+            expectations,
+            condition: None,
+            first_sent: None,
+        }
     }
 }
 

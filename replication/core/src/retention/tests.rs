@@ -34,6 +34,7 @@ fn append(region: &mut Region, appends: Vec<Vec<Event>>) -> Vec<Refusal> {
     let submission = |events| Submission {
         request: Request { producer: None, events },
         expectations: Vec::new(),
+        condition: None,
         first_sent: None,
     };
     let mut sequencer = Sequencer::new(region, Duration::from_secs(1)).unwrap();

@@ -52,16 +52,20 @@ fn waits_for(silent: &[RegionName], what: String, home: &RegionName) -> Option<R
 }
 
 /// Refuses while some regions are not known to hold the declaration of a home, or its end.
-fn not_held_by_all(region: &Region, category: &str, declared: &Declared) -> Option<Refusal> {
+pub(super) fn not_held_by_all(
+    region: &Region,
+    category: &str,
+    declared: &Declared,
+) -> Option<Refusal> {
     let waits_for = region.unconfirmed(declared);
     (!waits_for.is_empty())
         .then(|| Refusal::HomeUnconfirmed { category: category.to_owned(), waits_for })
 }
 
 /// Homes after all commands on their way.
-struct Predicted<'a> {
-    overlay: &'a Overlay,
-    region: &'a Region,
+pub(super) struct Predicted<'a> {
+    pub(super) overlay: &'a Overlay,
+    pub(super) region: &'a Region,
 }
 
 impl Lookup for Predicted<'_> {
@@ -339,21 +343,25 @@ impl Sequencer {
             return Some(Refusal::NotHome { stream: stream.to_owned(), home: home.clone() });
         }
         let strict = submission.expectations.iter().filter(|on| on.expected != Expected::Any);
-        strict.into_iter().find_map(|on| {
-            let of = category(&on.stream);
-            if let Some(declared) = homes.homed(of) {
-                return self.unconfirmed(region, of, homes.home_in(declared, &on.stream), declared);
-            }
-            let (pattern, declared) = homes.default_of(of)?;
-            let narrower = homes.above(of).filter(|(name, _)| name.len() > pattern.len());
-            let mut ended = narrower.chain(homes.declared(of).map(|declared| (of, declared)));
-            self.unconfirmed(region, pattern, &declared.home, declared)
-                .or_else(|| ended.find_map(|(name, end)| not_held_by_all(region, name, end)))
-        })
+        strict.into_iter().find_map(|on| self.unconfirmed_for(&homes, &on.stream))
+    }
+
+    /// Refuses while some regions have not confirmed the home of a stream.
+    pub(super) fn unconfirmed_for(&self, homes: &Predicted<'_>, stream: &str) -> Option<Refusal> {
+        let region = homes.region;
+        let of = category(stream);
+        if let Some(declared) = homes.homed(of) {
+            return self.unconfirmed(region, of, homes.home_in(declared, stream), declared);
+        }
+        let (pattern, declared) = homes.default_of(of)?;
+        let narrower = homes.above(of).filter(|(name, _)| name.len() > pattern.len());
+        let mut ended = narrower.chain(homes.declared(of).map(|declared| (of, declared)));
+        self.unconfirmed(region, pattern, &declared.home, declared)
+            .or_else(|| ended.find_map(|(name, end)| not_held_by_all(region, name, end)))
     }
 
     /// Refuses while some regions have not confirmed the first home of a category.
-    fn unconfirmed(
+    pub(super) fn unconfirmed(
         &self,
         region: &Region,
         category: &str,

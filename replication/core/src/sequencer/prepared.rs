@@ -20,6 +20,11 @@ impl Sequencer {
         else {
             return Ok(());
         };
+        if submission.condition.is_some() {
+            let problem =
+                "have a condition, which cannot be held between two phases; append in one phase";
+            return Err(Invalid::new("expectations", problem, 0, 0).into());
+        }
         let Event { stream, kind, .. } = &events[at];
         let names_prepare = submission.expectations.iter().any(|on| {
             on.stream == *stream

@@ -9,7 +9,7 @@ fn leading(region: &Region) -> Sequencer {
 }
 
 fn plain(request: Request) -> Submission {
-    Submission { request, expectations: Vec::new(), first_sent: None }
+    Submission { request, expectations: Vec::new(), condition: None, first_sent: None }
 }
 
 fn expecting(stream: &str, expected: Expected) -> Expectation {
@@ -102,6 +102,7 @@ fn expectations_see_what_is_on_its_way() {
     let create = || Submission {
         request: request(&["cart-1"]),
         expectations: vec![expecting("cart-1", Expected::NoStream)],
+        condition: None,
         first_sent: None,
     };
     let batch = vec![create(), create()];
@@ -150,7 +151,7 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
     let (none, verdict) = ask(
         &mut sequencer,
         &region,
-        Submission { request: request(&["x"]), expectations, first_sent: None },
+        Submission { request: request(&["x"]), expectations, condition: None, first_sent: None },
     );
     let wrong = |(expectation, actual)| WrongRevision { expectation, actual };
     assert_eq!(
@@ -158,8 +159,12 @@ fn every_expectation_that_fails_is_reported_and_only_those() {
         Verdict::Refused(Refusal::WrongRevision { found: fails.map(wrong).into(), more: 0 })
     );
     assert!(none.is_none());
-    let fine =
-        Submission { request: request(&["x"]), expectations: holds.into(), first_sent: None };
+    let fine = Submission {
+        request: request(&["x"]),
+        expectations: holds.into(),
+        condition: None,
+        first_sent: None,
+    };
     assert!(matches!(ask(&mut sequencer, &region, fine).1, Verdict::Sequenced { .. }));
 }
 
@@ -177,7 +182,7 @@ fn a_retry_joins_its_first_and_later_repeats_it() {
         sequencer.applied(ticket);
         // A retry succeeds even if its expectations no longer hold.
         let expectations = vec![expecting("s-1", Expected::NoStream)];
-        let retry = Submission { request: asked, expectations, first_sent: None };
+        let retry = Submission { request: asked, expectations, condition: None, first_sent: None };
         assert_eq!(ask(&mut sequencer, &region, retry).1, Verdict::Repeated(receipt));
     }
 }

@@ -175,6 +175,7 @@ impl World {
                     self.check_receipt(at, &submission.request, &receipt, Mine::Perhaps);
                 }
                 Verdict::Forgotten { .. } => self.forgotten += 1,
+                Verdict::Unsearched(_) => panic!("the model sets no conditions"),
                 Verdict::Refused(refusal) => match refusal {
                     Refusal::WrongRevision { found, .. } => assert!(!found.is_empty()),
                     Refusal::Fenced { .. }
@@ -218,7 +219,7 @@ impl World {
         let producer = by_sequence.then(|| self.next_tag());
         let expectations = (0..self.rng.below(3)).map(|_| self.expectation()).collect();
         let request = Request { producer, events };
-        let submission = Submission { request, expectations, first_sent: None };
+        let submission = Submission { request, expectations, condition: None, first_sent: None };
         if by_sequence || by_id {
             self.sent.push((self.now_ms, submission.clone()));
         }

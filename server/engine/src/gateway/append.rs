@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
 use super::first_release::later_feature;
+use super::retry::Sent;
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
@@ -273,6 +274,9 @@ impl Gateway {
         let Admitted { began, deadline, call, .. } = admitted;
         let account = &call.pass.account;
         let hops = call.hops;
+        if let Some(condition) = &append.submission.condition {
+            append.seen.merge(&condition.after);
+        }
         self.await_seen(&append, deadline).await?;
         self.check_schemas(shard, account, &mut append.submission).await?;
         self.check_receipts(shard, account, &append.submission.request.events).await?;
@@ -356,6 +360,7 @@ impl Gateway {
         let place =
             place.ok_or_else(|| Refusal::queue_full("of this caller waiting", BUSY_RETRY))?;
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
+        let sent = Sent::of(&submission.request, plain);
         self.await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.
         self.check_current(shard, call)?;
@@ -377,9 +382,13 @@ impl Gateway {
             described(appended, streams, leader)
         };
         let appending = async {
-            let appended = shard.append_here(Some(deadline), submission).await?;
-            if let Some(plain) = plain.filter(|_| appended.repeated) {
-                Box::pin(subjects::check_retry(shard, account, plain, &appended)).await?;
+            let appended = if submission.condition.is_some() {
+                Box::pin(self.append_on_condition(shard, call, deadline, submission)).await?
+            } else {
+                shard.append_searched(Some(deadline), submission, None).await?
+            };
+            if let Some(sent) = sent.filter(|_| appended.repeated) {
+                Box::pin(sent.check(shard, account, &appended)).await?;
             }
             // The log has it: an append that waits for other regions takes no room from new ones.
             drop(place);
@@ -404,6 +413,9 @@ impl Gateway {
         log(&error, trace);
         Err(match error {
             shard::AppendError::Refused(refusal) => refusal.into(),
+            shard::AppendError::Unsearched(_) => {
+                Refusal::too_many("new events to check the condition in time", BUSY_RETRY).into()
+            }
             shard::AppendError::Forgotten { until } => {
                 AppendError::Forgotten { until_unix_ms: until.unix_ms() }
             }
@@ -479,7 +491,7 @@ fn keep_trace(append: &mut Append, limits: &Limits) {
 
 /// Returns true if the append is about a group or a transaction, about a category that has a home, or about its home itself.
 fn has_home(shard: &Shard, append: &Append) -> bool {
-    let Submission { request, expectations, .. } = &append.submission;
+    let Submission { request, expectations, condition, .. } = &append.submission;
     // Their record is the last event.
     if request.events.last().is_some_and(|event| {
         matches!(
@@ -494,7 +506,8 @@ fn has_home(shard: &Shard, append: &Append) -> bool {
         let has_home = |stream: &str| is_of_classes(stream) || homes.of(stream).is_some();
         !homes.is_empty()
             && (request.events.iter().any(|event| has_home(&event.stream))
-                || expectations.iter().any(|on| has_home(&on.stream)))
+                || expectations.iter().any(|on| has_home(&on.stream))
+                || condition.as_ref().is_some_and(|of| has_home(of.within.name())))
     })
 }
 
@@ -571,7 +584,8 @@ mod tests {
                 payload: bytes::Bytes::new(),
             };
             let request = Request { producer: None, events: vec![event] };
-            let submission = Submission { request, expectations: Vec::new(), first_sent: None };
+            let submission =
+                Submission { request, expectations: Vec::new(), condition: None, first_sent: None };
             let mut append = Append { trace: TraceParent::parse(trace), ..submission.into() };
             keep_trace(&mut append, limits);
             let metadata = &append.submission.request.events[0].metadata;

@@ -6,14 +6,11 @@ use anabranch_base::admission::Account;
 use anabranch_base::keys::{KeyError, Keys};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::subject::{FORGOTTEN, STREAM_PREFIX};
-use anabranch_core::{Dot, Event, Refusal, Request, groups, prepared};
+use anabranch_core::{Event, Refusal, Request, groups, prepared};
 use anabranch_log::Lack;
-use anabranch_log::store::StoreError;
-use anabranch_views::read::groups::by_dots;
 
-use super::read::has_other_payload;
 use super::validate::check_group;
-use crate::shard::{AppendError, Appended, Shard};
+use crate::shard::Shard;
 
 /// Checks the subject that the `nth` event of an append names or forgets.
 pub(super) fn check(nth: usize, event: &Event) -> Result<(), Invalid> {
@@ -53,7 +50,7 @@ pub(super) fn refusal(problem: impl ToString) -> Refusal {
     Refusal::NotNow(Invalid::new("subject", problem.to_string(), 0, 0))
 }
 
-/// Encrypts the payloads that have a subject. Returns the request as it was, if a retry needs [`check_retry`].
+/// Encrypts the payloads that have a subject. Returns the request as it was, if a retry has to be compared with it.
 pub(super) async fn encrypt(
     shard: &Shard,
     account: &Account,
@@ -93,43 +90,5 @@ pub(super) async fn encrypt(
             "the leader cannot store a key: {:#}",
             anyhow::Error::from(error)
         ))),
-    }
-}
-
-/// Refuses a request that the sequencer took for a retry, if its payloads differ from the first ones. The sequencer
-/// cannot compare encrypted payloads. Those that are forgotten, compacted or purged by now count as equal.
-pub(super) async fn check_retry(
-    shard: &Shard,
-    account: &Account,
-    request: Request,
-    first: &Appended,
-) -> Result<(), AppendError> {
-    let reused = match request.events.iter().find_map(|event| event.id) {
-        Some(id) => Refusal::IdReused { id },
-        None => {
-            Refusal::SequenceReused { sequence: request.producer.map_or(0, |tag| tag.sequence) }
-        }
-    };
-    let receipt = &first.receipt;
-    let dot =
-        |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
-    let dots: Vec<_> = (0..receipt.events).map(dot).collect();
-    let state = Arc::clone(shard.state());
-    let differs = account.append_work(move |_| -> Result<bool, StoreError> {
-        let stored = by_dots(state.store(), dots.clone(), |one| one.event)?;
-        for (dot, sent) in dots.iter().zip(&request.events) {
-            let Some(stored) = stored.get(dot) else { continue };
-            if has_other_payload(&state, stored, sent)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    });
-    match differs.await {
-        Ok(false) => Ok(()),
-        Ok(true) => Err(AppendError::Refused(reused)),
-        Err(error) => Err(AppendError::Unknown {
-            reason: format!("the first attempt cannot be read: {error}"),
-        }),
     }
 }

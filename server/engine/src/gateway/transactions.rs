@@ -224,7 +224,12 @@ fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
 fn decided(stream: String, revision: u64, kind: &str, mut events: Vec<Event>) -> Submission {
     events.push(Event::bare(stream.clone(), kind, Bytes::new()));
     let expectations = vec![Expectation { stream, expected: Expected::Revision(revision) }];
-    Submission { request: Request { producer: None, events }, expectations, first_sent: None }
+    Submission {
+        request: Request { producer: None, events },
+        expectations,
+        condition: None,
+        first_sent: None,
+    }
 }
 
 /// Returns true if the events end with the record of a commit.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::query::Condition;
+use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::region::Receipt;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::stamp::ClockBehind;
@@ -40,6 +42,9 @@ pub enum AppendError {
     /// It is refused: nothing was written.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The log has to be searched for its condition, which the gateway does. Nothing was written.
+    #[error("the cursor of the condition is too far behind the log")]
+    Unsearched(Box<Submission>),
     /// It was written long ago or never, and the region cannot tell any more. Nothing was written now.
     #[error(
         "it was appended long ago or never, and this region cannot tell any more: requests up to Unix \
@@ -159,6 +164,16 @@ impl Shard {
         deadline: Option<Instant>,
         submission: Submission,
     ) -> Result<Appended, AppendError> {
+        self.append_searched(deadline, submission, None).await
+    }
+
+    /// Does the same as [`append_here`](Self::append_here). `found` is an applied event that fails the condition.
+    pub(crate) async fn append_searched(
+        &self,
+        deadline: Option<Instant>,
+        submission: Submission,
+        found: Option<Box<ConditionFailed>>,
+    ) -> Result<Appended, AppendError> {
         if let Some(lack) = self.inner.log.lack() {
             return Err(lack.into());
         }
@@ -171,8 +186,14 @@ impl Shard {
         let bytes = u32::try_from(weight(&submission)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.inner.room).try_acquire_many_owned(bytes);
         let room = room.map_err(|_| full())?;
-        let job =
-            Job { submission, since: Instant::now(), reply, claim: claim.clone(), _room: room };
+        let job = Job {
+            submission,
+            found,
+            since: Instant::now(),
+            reply,
+            claim: claim.clone(),
+            _room: room,
+        };
         self.inner.jobs.try_send(job).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => full().into(),
             mpsc::error::TrySendError::Closed(_) => stopped(),
@@ -251,7 +272,13 @@ pub(super) fn weight(submission: &Submission) -> usize {
         let texts = event.stream.len() + event.kind.len();
         64 + texts + event.payload.len() + event.metadata.iter().map(entry).sum::<usize>()
     };
-    64 + submission.request.events.iter().map(event).sum::<usize>()
+    // JSON takes up to six bytes for one.
+    let condition = |Condition { query, within, .. }: &Condition| {
+        let names = query.names().chain([within.name()]).map(|name| 6 * name.len() + 3);
+        64 + 24 * query.items.len() + names.sum::<usize>()
+    };
+    64 + submission.condition.as_deref().map_or(0, condition)
+        + submission.request.events.iter().map(event).sum::<usize>()
 }
 
 fn stopped() -> AppendError {
@@ -277,8 +304,12 @@ mod tests {
             let request = Request { producer: None, events: vec![event(texts, entries); 3] };
             let mut encoded = Vec::new();
             request.encode(&mut encoded);
-            let weight =
-                weight(&Submission { request, expectations: Vec::new(), first_sent: None });
+            let weight = weight(&Submission {
+                request,
+                expectations: Vec::new(),
+                condition: None,
+                first_sent: None,
+            });
             let bytes = encoded.len();
             assert!(
                 bytes <= weight && weight < bytes + 64 * (4 + 3 * entries),

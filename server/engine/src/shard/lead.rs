@@ -27,8 +27,9 @@ use std::time::Duration;
 use anabranch_base::env::{Clock, Seeds};
 use anabranch_core::import::Importer;
 use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
+use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::region::{Receipt, Region};
-use anabranch_core::sequencer::{Sequencer, Submission, Ticket, Ticketed};
+use anabranch_core::sequencer::{Searched, Sequencer, Submission, Ticket, Ticketed};
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Origin, RegionName};
 use anabranch_gossip::{Gossip, Sink};
@@ -72,6 +73,8 @@ const QUIET_AFTER_MS: u64 = 2_000;
 /// Append that waits for its verdict.
 pub(super) struct Job {
     pub(super) submission: Submission,
+    /// Applied event that fails its condition.
+    pub(super) found: Option<Box<ConditionFailed>>,
     /// Time at which it began to wait.
     pub(super) since: Instant,
     pub(super) reply: Reply,
@@ -83,9 +86,9 @@ pub(super) struct Job {
 
 impl Job {
     /// Returns the submission as of now. A retry that has waited was first sent that much longer ago.
-    fn take_up(mut self) -> (Submission, Reply) {
+    fn take_up(mut self) -> (Searched, Reply) {
         self.submission.grow_older(self.since.elapsed());
-        (self.submission, self.reply)
+        ((self.submission, self.found), self.reply)
     }
 }
 
@@ -452,13 +455,13 @@ impl Reign {
         }
         let unix_ms = lead.watch.stamping_ms(unix_ms, self.sequencer.last_stamp());
         let (submissions, replies): (Vec<_>, Vec<_>) = jobs.into_iter().map(Job::take_up).unzip();
-        if submissions.iter().any(changes_class) {
+        if submissions.iter().any(|(submission, _)| changes_class(submission)) {
             self.sequencer.set_silent(lead.silent(Instant::now() < self.sessions_open));
         }
         self.sequencer.set_floor(lead.state.siblings().newest());
         let state = Arc::clone(&lead.state);
         let sequenced =
-            state.region(|region| self.sequencer.sequence(unix_ms, region, submissions));
+            state.region(|region| self.sequencer.sequence_searched(unix_ms, region, submissions));
         match sequenced {
             Ok((command, verdicts)) => {
                 if let Some(command) = command {

@@ -188,6 +188,7 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         let submission = Submission {
             request: Request { producer: None, events },
             expectations: vec![Expectation { stream, expected }],
+            condition: None,
             first_sent: None,
         };
         // The state was decided here, so a node that no longer leads must not pass it on.

@@ -227,8 +227,12 @@ impl Site {
         self.append_requests(ms, requests.collect());
     }
     pub fn append_requests(&self, ms: u64, requests: Vec<Request>) {
-        let submission =
-            |request| Submission { request, expectations: Vec::new(), first_sent: None };
+        let submission = |request| Submission {
+            request,
+            expectations: Vec::new(),
+            condition: None,
+            first_sent: None,
+        };
         let submissions = requests.into_iter().map(submission).collect();
         self.ticketed(|sequencer, region| {
             sequencer.sequence(EPOCH_UNIX_MS + ms, region, submissions).unwrap().0

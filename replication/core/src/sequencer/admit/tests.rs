@@ -1,3 +1,5 @@
+mod conditions;
+
 use std::time::Duration;
 
 use super::*;
@@ -34,12 +36,22 @@ impl Lone {
 
     fn verdict(&mut self, events: Vec<Event>) -> Verdict {
         let request = Request { producer: None, events };
-        self.ask(Submission { request, expectations: Vec::new(), first_sent: None })
+        self.ask(Submission {
+            request,
+            expectations: Vec::new(),
+            condition: None,
+            first_sent: None,
+        })
     }
 
     fn strict(&mut self, stream: &str, expected: Expected) -> Verdict {
         let expectations = vec![Expectation { stream: stream.into(), expected }];
-        self.ask(Submission { request: request(&[stream]), expectations, first_sent: None })
+        self.ask(Submission {
+            request: request(&[stream]),
+            expectations,
+            condition: None,
+            first_sent: None,
+        })
     }
 
     /// Puts another region's bundle on its way into the log.
@@ -291,6 +303,7 @@ fn streams_of_different_homes_are_not_appended_to_at_once() {
     let verdict = eu.ask(Submission {
         request: request(&["account-1"]),
         expectations: vec![looks],
+        condition: None,
         first_sent: None,
     });
     assert_eq!(verdict, pair(("account-1", "eu"), ("account-2", "us")));

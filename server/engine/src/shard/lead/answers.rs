@@ -57,6 +57,10 @@ impl Reign {
                 let _ = reply.send(Err(Refusal::NotHome { stream, home }.into()));
                 return;
             }
+            Verdict::Unsearched(submission) => {
+                let _ = reply.send(Err(AppendError::Unsearched(submission)));
+                return;
+            }
             Verdict::Refused(refusal) => refusal.into(),
             Verdict::Forgotten { until } => AppendError::Forgotten { until },
         };
