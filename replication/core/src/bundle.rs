@@ -12,9 +12,11 @@
 //! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
 
 mod gap;
+mod layout;
 mod outline;
 mod tally;
 
+pub use layout::Layout;
 pub use outline::Outline;
 pub use tally::{Counts, Tally};
 

@@ -298,6 +298,18 @@ impl Command {
         }
     }
 
+    /// Returns for each bundle the offset at which it ends in the encoded command.
+    pub fn bundle_ends(&self) -> impl Iterator<Item = usize> {
+        let mut end = 1 + self.position().map_or(0, varint_len);
+        if let Self::Import { bundles, .. } = self {
+            end += varint_len(bundles.len() as u64);
+        }
+        self.bundles().iter().map(move |placed| {
+            end += placed.encoded_len();
+            end
+        })
+    }
+
     /// Replaces deleted events by stubs ([`Bundle::compacted`]). Returns the bytes that these events had.
     pub fn compact(&mut self, deleted: &Deleted, give_way: &dyn Fn()) -> usize {
         let bundles = match self {
