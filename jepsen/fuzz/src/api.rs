@@ -151,7 +151,7 @@ impl Maker<'_> {
         for field in descriptor.fields().filter(|field| !field.is_map() && depth < 5) {
             let is_needed = matches!(field.kind(), Kind::String)
                 || matches!(field.name(), "events" | "items")
-                || field.full_name() == "anabranch.v1.Condition.query";
+                || field.full_name() == "anabranch.v1.AppendCondition.query";
             if self.random.random_bool(if is_needed { 0.9 } else { 0.3 }) {
                 let value = self.value(field.name(), field.kind(), depth);
                 message.set_field(

@@ -33,8 +33,8 @@ impl From<v1::Query> for (Query, Within) {
     }
 }
 
-impl From<v1::Condition> for v1::Expectation {
-    fn from(condition: v1::Condition) -> Self {
+impl From<v1::AppendCondition> for v1::Expectation {
+    fn from(condition: v1::AppendCondition) -> Self {
         Self { stream: String::new(), expected: Some(Expected::Condition(Box::new(condition))) }
     }
 }
@@ -43,14 +43,14 @@ impl From<Condition> for v1::Expectation {
     fn from(Condition { query, after, within, strict }: Condition) -> Self {
         // A condition does not depend on the order that was read.
         let after = Cursor { order: ReadOrder::Regional, context: after }.encode();
-        v1::Condition { query: Some((query, within).into()), after, strict }.into()
+        v1::AppendCondition { query: Some((query, within).into()), after, strict }.into()
     }
 }
 
-impl TryFrom<v1::Condition> for Condition {
+impl TryFrom<v1::AppendCondition> for Condition {
     type Error = ConvertError;
 
-    fn try_from(wire: v1::Condition) -> Result<Self, ConvertError> {
+    fn try_from(wire: v1::AppendCondition) -> Result<Self, ConvertError> {
         let (query, within) = required("condition.query", wire.query)?.into();
         let after = if wire.after.is_empty() {
             Context::new()

@@ -1,5 +1,6 @@
 //! Tags, queries and the conditions of appends: dynamic consistency boundaries (docs/dcb.md).
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,14 @@ pub fn tag_key(tag: &str) -> String {
 /// Returns the tag that a metadata key stands for.
 pub fn tag_of(key: &str) -> Option<&str> {
     key.strip_prefix(TAG_PREFIX)
+}
+
+/// Returns the tags in metadata, and its other pairs. A pair with a value, which earlier releases may have stored, stays a pair.
+pub fn split_tags(metadata: &BTreeMap<String, String>) -> (Vec<&str>, BTreeMap<&str, &str>) {
+    let pairs = metadata.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let is_tag = |(key, value): &(&str, &str)| value.is_empty() && tag_of(key).is_some();
+    let (tags, others): (BTreeMap<_, _>, _) = pairs.partition(is_tag);
+    (tags.into_keys().filter_map(tag_of).collect(), others)
 }
 
 impl Event {

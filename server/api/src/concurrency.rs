@@ -49,7 +49,7 @@ impl Annotating {
 
 fn asked(delivered: &Delivered, order: ReadOrder) -> Asked {
     let event = &delivered.event;
-    let nth = event.seq().0 - event.source.bundle().first().0;
+    let nth = event.source.skipped + event.seq().0 - event.source.bundle().first().0;
     let position =
         delivered.global_position.filter(|_| order == ReadOrder::Global).unwrap_or(event.position);
     Asked {

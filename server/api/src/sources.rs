@@ -10,7 +10,9 @@ use anabranch_views::read::Delivered;
 /// those of each shard.
 pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source> {
     let bundle_of = |one: &Delivered| {
-        (one.event.origin().shard, one.event.source.entry, one.event.source.ordinal)
+        // Two excerpts of one bundle differ in their positions.
+        let source = &one.event.source;
+        (one.event.origin().shard, source.entry, source.position..source.end_position())
     };
     let mut sources = Vec::with_capacity(events.len());
     for neighbours in events.chunk_by(|one, next| bundle_of(one) == bundle_of(next)) {

@@ -33,7 +33,7 @@ fn tagged(text: &str) -> v1::NewEvent {
 }
 
 fn unless(query: v1::Query, after: &Bytes) -> v1::AppendRequest {
-    let condition = v1::Condition { query: Some(query), after: after.clone(), strict: false };
+    let condition = v1::AppendCondition { query: Some(query), after: after.clone(), strict: false };
     v1::AppendRequest { expectations: vec![condition.into()], ..append_of(vec![tagged("Decided")]) }
 }
 
@@ -70,7 +70,7 @@ fn bad_tags_and_conditions_are_refused_with_their_field_and_limit() {
         (asking("$stream-deleted", 1), "condition.query", 0, 0),
         (unless(dashed, &Bytes::new()), "condition.query.category", 0, 0),
         (unless(query("A"), &"cut".into()), "condition.after", 0, 0),
-        (changed(|all| all[0] = v1::Condition::default().into()), "condition.query", 0, 0),
+        (changed(|all| all[0] = v1::AppendCondition::default().into()), "condition.query", 0, 0),
         (changed(|all| all.extend_from_within(..)), "expectations[1].condition", 0, 0),
         (changed(|all| all[0].stream = "a".into()), "expectations[0].stream", 0, 0),
     ] {

@@ -56,7 +56,7 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
     };
     let by_query = |within| Query { items: Vec::new(), within };
     let unless = |within| {
-        Expectation::from(Condition { query: Some(by_query(within)), ..Default::default() })
+        Expectation::from(AppendCondition { query: Some(by_query(within)), ..Default::default() })
     };
     let in_wages = || Some(query::Within::Category("wages".into()));
     let of_wages = RetentionRule {
