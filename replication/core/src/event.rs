@@ -296,7 +296,7 @@ impl<'a> EventRef<'a> {
     pub(crate) fn keys_after(
         &self,
         prefix: &'static str,
-    ) -> impl Iterator<Item = &'a str> + use<'a> {
+    ) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
         keys_after(self.metadata, prefix)
     }
 
@@ -510,22 +510,22 @@ impl EventView {
         pairs(&self.metadata).map(|(key, value)| (shared(key), shared(value))).collect()
     }
 
-    pub(crate) fn keys_after(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
+    pub(crate) fn keys_after(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &[u8])> {
         keys_after(&self.metadata, prefix)
     }
 }
 
-/// Returns the rest of each key that begins with `prefix`. Unlike [`pairs`], it skips all other texts unread.
+/// Returns the rest of each key that begins with `prefix`, and its value. Unlike [`pairs`], it skips all other texts unread.
 fn keys_after<'a>(
     metadata: &'a [u8],
     prefix: &'static str,
-) -> impl Iterator<Item = &'a str> + use<'a> {
+) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
     let mut reader = SliceReader::new(metadata);
     let count = reader.varint("metadata").expect(READ_BEFORE);
     (0..count).filter_map(move |_| {
         let key = reader.slice("metadata key").expect(READ_BEFORE);
-        reader.slice("metadata value").expect(READ_BEFORE);
-        std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()
+        let value = reader.slice("metadata value").expect(READ_BEFORE);
+        Some((std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?, value))
     })
 }
 

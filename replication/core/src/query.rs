@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::{Context, Scope};
 use crate::event::{Event, EventRef, EventView, category};
 
-/// Beginning of the metadata keys that are tags. Their values are empty.
+/// Beginning of the metadata keys that are tags. With a value that is not empty, such a key is ordinary metadata.
 pub const TAG_PREFIX: &str = "$tag:";
 /// Key of the metadata in which a node stores a regional condition, in the first event of its append.
 pub const CONDITION_KEY: &str = "$condition";
@@ -18,12 +18,12 @@ pub fn tag_key(tag: &str) -> String {
     [TAG_PREFIX, tag].concat()
 }
 
-/// Returns the tag that a metadata key stands for.
+/// Returns the tag that a metadata key stands for, if its value is empty.
 pub fn tag_of(key: &str) -> Option<&str> {
     key.strip_prefix(TAG_PREFIX)
 }
 
-/// Returns the tags in metadata, and its other pairs. A pair with a value, which earlier releases may have stored, stays a pair.
+/// Returns the tags in metadata, and its other pairs.
 pub fn split_tags(metadata: &BTreeMap<String, String>) -> (Vec<&str>, BTreeMap<&str, &str>) {
     let pairs = metadata.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     let is_tag = |(key, value): &(&str, &str)| value.is_empty() && tag_of(key).is_some();
@@ -31,25 +31,40 @@ pub fn split_tags(metadata: &BTreeMap<String, String>) -> (Vec<&str>, BTreeMap<&
     (tags.into_keys().filter_map(tag_of).collect(), others)
 }
 
+/// Returns true if a pair of metadata is a stored condition. Any other value under its key is the client's.
+pub fn is_condition(key: &str, value: &str) -> bool {
+    key == CONDITION_KEY && Condition::from_text(value).is_some()
+}
+
+/// Removes the stored condition from metadata, if there is one.
+pub fn drop_condition(metadata: &mut BTreeMap<String, String>) {
+    if metadata.get(CONDITION_KEY).is_some_and(|value| is_condition(CONDITION_KEY, value)) {
+        metadata.remove(CONDITION_KEY);
+    }
+}
+
 impl Event {
     /// Returns the tags, in the order of their bytes.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
         let from = (Bound::Included(TAG_PREFIX), Bound::Unbounded);
-        self.metadata.range::<str, _>(from).map_while(|(key, _)| tag_of(key))
+        self.metadata
+            .range::<str, _>(from)
+            .map_while(|(key, value)| Some((tag_of(key)?, value)))
+            .filter_map(|(tag, value)| value.is_empty().then_some(tag))
     }
 }
 
 impl<'a> EventRef<'a> {
     /// Returns the tags, in the order of their bytes.
     pub fn tags(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        self.keys_after(TAG_PREFIX)
+        self.keys_after(TAG_PREFIX).filter_map(|(tag, value)| value.is_empty().then_some(tag))
     }
 }
 
 impl EventView {
     /// Returns the tags, in the order of their bytes.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
-        self.keys_after(TAG_PREFIX)
+        self.keys_after(TAG_PREFIX).filter_map(|(tag, value)| value.is_empty().then_some(tag))
     }
 }
 
@@ -174,6 +189,7 @@ pub struct Condition {
 
 /// Value of [`CONDITION_KEY`], as JSON.
 #[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Stored<Q, W> {
     query: Q,
     within: W,
@@ -253,6 +269,7 @@ mod tests {
         let mut event = Event::bare("course-1".into(), "A", "".into());
         let keys = ["#z", "$tag", "$tag:#x", "$tag:#y", "$tags"];
         event.metadata = keys.map(|key| (key.to_owned(), String::new())).into();
+        event.metadata.insert(tag_key("#z"), "a value".into());
         let mut bytes = Vec::new();
         Request { producer: None, events: vec![event.clone()] }.encode(&mut bytes);
         let bytes = bytes::Bytes::from(bytes);

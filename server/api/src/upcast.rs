@@ -50,7 +50,9 @@ impl Api {
                 };
                 let matches = |item: &Item| {
                     has_type(&item.types)
-                        && item.tags.iter().all(|tag| event.metadata.contains_key(&tag_key(tag)))
+                        && item.tags.iter().all(|tag| {
+                            event.metadata.get(&tag_key(tag)).is_some_and(String::is_empty)
+                        })
                 };
                 let is_wanted = wanted.as_deref().is_none_or(|Filter { types, query, .. }| {
                     has_type(types) && (query.is_all() || query.items.iter().any(matches))

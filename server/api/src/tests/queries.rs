@@ -1,6 +1,6 @@
 //! Queries and conditions on the wire: limits, cursors, upcasters and the format.
 
-use anabranch_core::query::{CONDITION_KEY, Item, Query, Within, tag_key};
+use anabranch_core::query::{CONDITION_KEY, Condition, Item, Query, Within, tag_key};
 use anabranch_core::{Format, Limits, Region};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
@@ -61,7 +61,12 @@ fn bad_tags_and_conditions_are_refused_with_their_field_and_limit() {
         (with_tags(33, 3), "events[0].metadata", 32, 33),
         (with_tags(1, 257), "events[0].metadata", 256, 257),
         (with_pair("$tag:", ""), "events[0].metadata", 0, 0),
-        (with_pair("$tag:a", "b"), "events[0].metadata", 0, 0),
+        (
+            v1::AppendRequest { events: with_pair(CONDITION_KEY, "own").events, ..asking("A", 1) },
+            "events[0].metadata",
+            0,
+            0,
+        ),
         (asking("A", 65), "condition.query.items", 64, 65),
         (asking(&"A ".repeat(33), 1), "condition.query.items[0].types", 32, 33),
         (asking(&tags(33, 3), 1), "condition.query.items[0].tags", 32, 33),
@@ -150,9 +155,13 @@ async fn a_follower_passes_a_condition_on_and_only_the_node_stores_one() {
     caller.read("", None).await.unwrap();
     let (_, stale) = caller.read("#x", None).await.unwrap();
     let mut copy = tagged("A #x");
-    copy.metadata.insert(CONDITION_KEY.into(), "{}".into());
-    caller.append(append_of(vec![copy])).await.unwrap();
+    copy.metadata.insert(CONDITION_KEY.into(), Condition::default().text());
+    let mut own = tagged("B #y");
+    own.metadata.extend([CONDITION_KEY, "$tag:#x"].map(|key| (key.into(), "own".into())));
+    caller.append(append_of(vec![copy, own.clone()])).await.unwrap();
     let (events, fresh) = caller.read("#x", None).await.unwrap();
+    assert_eq!(caller.read("#y", None).await.unwrap().0[0].metadata, own.metadata);
+    assert_eq!(events.len(), 1, "a key with a value is no tag");
     assert_eq!(events[0].metadata, tagged("A #x").metadata);
 
     let status = caller.append(unless(query("#x"), &stale)).await.unwrap_err();

@@ -1,5 +1,6 @@
 //! Limits and rules that an append must keep before it is let in.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -10,7 +11,7 @@ use anabranch_core::limits::{
     EVENT_TAGS, ITEM_ENTRIES, QUERY_BYTES, QUERY_ENTRIES, QUERY_ITEMS, TAG_BYTES,
 };
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, tag_of};
+use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, drop_condition};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Limits, groups, kafka};
@@ -63,6 +64,10 @@ pub fn check(append: &Append, limits: &Limits) -> Result<Checked, Invalid> {
     let mut weight = bytes + EVENT_WEIGHT * events.len() + ENTRY_WEIGHT * entries;
     if let Some(condition) = condition {
         check_condition(condition, limits)?;
+        if events[0].metadata.contains_key(CONDITION_KEY) {
+            let problem = "has the key `$condition`, under which the node stores the condition";
+            return Err(Invalid::new("events[0].metadata", problem, 0, 0));
+        }
         weight += condition.query.names().map(|name| name.len() + ENTRY_WEIGHT).sum::<usize>();
     }
     Ok(Checked { bytes, weight })
@@ -74,13 +79,12 @@ impl Append {
     /// # Errors
     /// [`Invalid`] names the field of the event that no node would accept.
     pub fn check_event(event: &Event) -> Result<(), Invalid> {
+        let mut event = Cow::Borrowed(event);
         if event.metadata.contains_key(CONDITION_KEY) {
-            // A node drops it.
-            let mut event = event.clone();
-            event.metadata.remove(CONDITION_KEY);
-            return Self::check_event(&event);
+            // A node does so too.
+            drop_condition(&mut event.to_mut().metadata);
         }
-        check_event(0, event, &Limits::DEFAULT).map(drop).map_err(|wrong| Invalid {
+        check_event(0, &event, &Limits::DEFAULT).map(drop).map_err(|wrong| Invalid {
             field: wrong.field.trim_start_matches("events[0].").to_owned(),
             ..wrong
         })
@@ -145,13 +149,8 @@ fn check_tag(field: impl fmt::Display, tag: &str) -> Result<(), Invalid> {
 
 fn check_tags(field: fmt::Arguments<'_>, event: &Event) -> Result<(), Invalid> {
     let mut tags = 0;
-    for (key, value) in &event.metadata {
-        let Some(tag) = tag_of(key) else { continue };
+    for tag in event.tags() {
         check_tag(field, tag)?;
-        if !value.is_empty() {
-            let problem = format!("has a value for `{key}`; the value of a tag must be empty");
-            return Err(Invalid::new(field.to_string(), problem, 0, 0));
-        }
         tags += 1;
     }
     at_most(field, "tags", EVENT_TAGS, tags)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anabranch_base::traces::TraceParent;
 use anabranch_core::event::{Event, EventId, ProducerTag, Request};
 use anabranch_core::groups::{HELD_MAX, Outcome, Receipt, Record};
-use anabranch_core::query::{CONDITION_KEY, Condition};
+use anabranch_core::query::{Condition, drop_condition};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Refusal, SessionToken, Stamp};
@@ -99,7 +99,7 @@ pub(super) fn unpack(payload: Bytes) -> Result<Vec<Event>, Invalid> {
 
 fn read_event(nth: usize, mut event: v1::NewEvent) -> Result<Event, Invalid> {
     // A copy of an event was not checked against the condition of its original.
-    event.metadata.remove(CONDITION_KEY);
+    drop_condition(&mut event.metadata);
     let bytes = event.id.len();
     // Nothing else can be wrong with the form of an event.
     Event::try_from(event).map_err(|_| {
