@@ -25,6 +25,7 @@ use crate::failure::Failure;
 use crate::groups::Delivery;
 use crate::nodes::Node;
 use crate::producer::{Line, Slot};
+use crate::query::Condition;
 use crate::retry::{ATTEMPT_MIN, AppendRetry, Policy, Step, Whom};
 
 /// Number of regions that must store an append durably before it is acknowledged, including its own
@@ -119,6 +120,8 @@ pub struct Append {
     stream: String,
     events: Vec<v1::NewEvent>,
     expectations: Vec<Expectation>,
+    /// A node refuses more than one, so none is dropped silently.
+    conditions: Vec<Condition>,
     regions: Regions,
     within: Duration,
     timeout: Duration,
@@ -141,6 +144,7 @@ impl Append {
             stream,
             events,
             expectations: Vec::new(),
+            conditions: Vec::new(),
             regions: Regions(1),
             within: Duration::ZERO,
             timeout,
@@ -181,9 +185,17 @@ impl Append {
         self.expectations.push(Expectation { stream: stream.into(), expected });
         self
     }
+    /// Sets a condition by query. An append can have one, besides its expected revisions.
+    ///
+    /// A [strict](Condition::strict) one may move to a fallback region, because the same home checks it. Any other needs
+    /// [`expect_elsewhere`](Self::expect_elsewhere) for that.
+    pub fn condition(mut self, condition: Condition) -> Self {
+        self.conditions.push(condition);
+        self
+    }
     /// Lets an append with a condition move to a fallback region. Off by default.
     ///
-    /// Unless the stream has a home, two regions may then accept the same revision.
+    /// Unless the stream has a home, two regions may then both accept the same condition.
     pub fn expect_elsewhere(self, expect_elsewhere: bool) -> Self {
         Self { expect_elsewhere, ..self }
     }
@@ -332,7 +344,8 @@ impl Sending {
     fn new(append: Append, slot: Option<Slot>, deadline: Instant) -> Result<Self, AppendError> {
         let client = append.client;
         let now = Instant::now();
-        let expects = append.expectations.iter().any(|e| e.expected != Expected::Any);
+        let expects = append.expectations.iter().any(|e| e.expected != Expected::Any)
+            || append.conditions.iter().any(|condition| !condition.0.strict);
         // Another region may not hold an earlier attempt yet, and would write again.
         let is_repeat = append.first_sent.is_some();
         let stays = (expects && !append.expect_elsewhere) || (is_repeat && !append.retry_elsewhere);
@@ -356,9 +369,11 @@ impl Sending {
         let sent_before = sent_before(now, append.first_sent, append.retry_of.as_ref());
         let first_sent = sent_before.map_or(Some(now), |before| now.checked_sub(before));
         let retry_key = RetryKey { region: chosen.name.clone(), tag, first_sent };
+        let on_streams = append.expectations.into_iter().map(v1::Expectation::from);
+        let by_query = append.conditions.into_iter().map(|condition| condition.0.into());
         let message = v1::AppendRequest {
             events: append.events,
-            expectations: append.expectations.into_iter().map(Into::into).collect(),
+            expectations: on_streams.chain(by_query).collect(),
             producer: Some(tag.into()),
             regions: append.regions.0,
             regions_deadline_ms: 0,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::refusal::WriteLost;
-use anabranch_core::refusal::{Invalid, Refusal};
+use anabranch_core::refusal::{ConditionFailed, Invalid, Refusal};
 use anabranch_core::{Context, DecodeError};
 use anabranch_proto::convert::{ConvertError, cause, never_sent};
 use tonic::{Code, Status};
@@ -114,6 +114,10 @@ impl AppendError {
             Self::Refused(refusal) => Some(refusal),
             _ => None,
         }
+    }
+    /// Returns the event that has failed the append's [condition](crate::Condition). Read again, and decide again.
+    pub fn condition_failed(&self) -> Option<ConditionFailed> {
+        self.refusal()?.condition_failed()
     }
     /// Refuses because a field of the request is wrong.
     pub(crate) fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Self {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anabranch_core::aggregate::identity;
 use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::query::{tag_key, tag_of};
 use anabranch_core::{Bundle, Context, Dot, EventId, EventRef, Origin, ReadOrder, Stamp};
 use anabranch_proto::convert::{self, ConvertError, Problem, required};
 use anabranch_proto::v1;
@@ -46,6 +47,14 @@ impl NewEvent {
     pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.metadata.insert(key.into(), value.into());
         self
+    }
+    /// Adds a tag, by which [queries](crate::EventQuery) find the event. Tags are never encrypted.
+    pub fn tag(self, tag: impl AsRef<str>) -> Self {
+        self.metadata(tag_key(tag.as_ref()), "")
+    }
+    /// Adds several [tags](Self::tag).
+    pub fn tags<T: AsRef<str>>(self, tags: impl IntoIterator<Item = T>) -> Self {
+        tags.into_iter().fold(self, Self::tag)
     }
     /// Sets the time at which the event happened, in milliseconds since the Unix epoch. Reads can select by
     /// it. It does not change the order of events.
@@ -167,6 +176,10 @@ impl Event {
     /// same in every region.
     pub fn id(&self) -> EventId {
         self.own_id.unwrap_or_else(|| EventId::of_dot(&self.dot))
+    }
+    /// Returns the tags, sorted. Each is also in the metadata, as the key `$tag:NAME`.
+    pub fn tags(&self) -> impl Iterator<Item = &str> {
+        self.metadata.iter().filter_map(|(key, value)| tag_of(key).filter(|_| value.is_empty()))
     }
     /// Returns the wall-clock time of the stamp, in milliseconds since the Unix epoch.
     pub fn unix_ms(&self) -> u64 {

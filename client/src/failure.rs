@@ -14,6 +14,11 @@ use crate::append::{Appended, RetryKey};
 use crate::error::{AppendError, ReadError};
 use crate::plain::SPEAKS_TLS;
 
+/// Explanation for a node that takes a query for a missing field. This client never leaves such a field out.
+const KNOWS_NO_QUERIES: &str =
+    "the node is of a release before 0.3.0, which has no queries; upgrade it";
+const MISSING: &str = "is missing";
+
 /// Failure of one attempt to append.
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -141,6 +146,11 @@ impl Failure {
         };
         match reason {
             Reason::Unknown(_) => Self::NoAnswer(status),
+            Reason::Invalid(wrong)
+                if wrong.field.ends_with(".expected") && wrong.problem == MISSING =>
+            {
+                Self::Final(AppendError::invalid("condition", KNOWS_NO_QUERIES))
+            }
             Reason::Forgotten(forgotten) => {
                 let until_unix_ms = forgotten.until_unix_ms;
                 Self::Final(AppendError::Forgotten { until_unix_ms })
@@ -211,6 +221,10 @@ impl ReadFailure {
     /// Reads what the server answered.
     pub(crate) fn of(status: Status) -> Self {
         match refusal_of(&status).and_then(|refusal| refusal.reason) {
+            Some(Reason::Invalid(wrong)) if wrong.field == "target" && wrong.problem == MISSING => {
+                let problem = KNOWS_NO_QUERIES.into();
+                Self::Final(ReadError::Invalid { field: "query".into(), problem })
+            }
             Some(Reason::Invalid(Invalid { field, problem, .. })) => {
                 Self::Final(ReadError::Invalid { field, problem })
             }

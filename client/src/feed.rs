@@ -77,7 +77,7 @@ impl Plan {
     }
 
     /// Returns the requested order, or else the order of the cursor where the read begins.
-    fn order(&self) -> ReadOrder {
+    pub(crate) fn order(&self) -> ReadOrder {
         match (self.order, &self.from) {
             (Some(order), _) => order,
             (None, Some(From::Cursor(cursor))) => cursor.order,
@@ -410,7 +410,10 @@ impl Feed {
 
     fn backwards(&mut self, events: Vec<Event>, sign: Sign) -> Frame {
         if let Some(last) = events.last() {
-            let of_stream = matches!(self.plan.target, Target::Stream(_));
+            let of_stream = match &self.plan.target {
+                Target::Query(query) => matches!(query.within, Some(v1::query::Within::Stream(_))),
+                target => matches!(target, Target::Stream(_)),
+            };
             let regional = self.plan.order() == ReadOrder::Regional;
             let (at, from): (u64, fn(u64) -> WireFrom) = match last.global_position() {
                 Some(position) => (position, WireFrom::Position),

@@ -31,6 +31,7 @@
 //! - **Conflicts** ([`Conflicts`], [`Policy`]): events that regions wrote at the same time, and which of them
 //!   counts.
 //! - **Homes** ([`Classes`]): categories that only one region writes, so that conditions hold everywhere.
+//! - **Dynamic consistency boundaries** ([`EventQuery`], [`Condition`]): rules over several streams, by tags.
 //! - **Back-pressure**: all queues are bounded. If too many appends are in progress, the next `await` waits,
 //!   or is refused ([`Append::fail_fast`]).
 //!
@@ -62,6 +63,7 @@ mod nodes;
 mod plain;
 mod producer;
 mod progress;
+mod query;
 mod read;
 mod retention;
 mod retry;
@@ -83,7 +85,9 @@ pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as Conflict
 pub use anabranch_core::cursor::Cursor;
 pub use anabranch_core::event::ProducerTag;
 pub use anabranch_core::groups::{GroupRefused, Outcome, Why as GroupRefusal};
-pub use anabranch_core::refusal::{Inactive, Invalid, Refusal, WriteLost, WrongRevision};
+pub use anabranch_core::refusal::{
+    ConditionFailed, Inactive, Invalid, Refusal, WriteLost, WrongRevision,
+};
 pub use anabranch_core::retention::{Rule, Scope};
 pub use anabranch_core::shard::shard_of;
 pub use anabranch_core::{Context, Dot, EventId, Origin, ProducerId, ReadOrder as Order, Stamp};
@@ -111,6 +115,7 @@ pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 pub use health::status_of_leader;
 pub use login::{Channel, Login};
 pub use producer::Producer;
+pub use query::{Condition, EventQuery};
 pub use read::{Events, Filter, From, Read};
 pub use retention::Purged;
 pub use session::{BadToken, Session};

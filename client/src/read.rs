@@ -9,7 +9,7 @@ use anabranch_core::{Cursor, DecodeError, ReadOrder};
 use anabranch_proto::v1;
 use anabranch_proto::v1::read_request::Target;
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, ready};
+use futures_util::{Stream, StreamExt, TryStreamExt, ready};
 
 use crate::client::Client;
 use crate::error::ReadError;
@@ -159,12 +159,21 @@ impl Read {
     /// # Errors
     /// The first error of the stream.
     pub async fn collect(self) -> Result<Vec<Event>, ReadError> {
-        let mut events = self.events();
-        let mut all = Vec::new();
-        while let Some(event) = events.next().await {
-            all.push(event?);
+        self.events().try_collect().await
+    }
+    /// Reads all events, and also returns the cursor after them, for [`Condition::after`](crate::Condition::after).
+    ///
+    /// # Errors
+    /// The first error of the stream. [`ReadError::Invalid`] for a backward read, which has no cursor.
+    pub async fn collect_with_cursor(self) -> Result<(Vec<Event>, Cursor), ReadError> {
+        if self.plan.direction == Direction::Backwards {
+            let problem = "a backward read has no cursor".into();
+            return Err(ReadError::Invalid { field: "direction".into(), problem });
         }
-        Ok(all)
+        let start = self.plan.first_cursor().unwrap_or_else(|| Cursor::start(self.plan.order()));
+        let mut events = self.events();
+        let all = events.by_ref().try_collect().await?;
+        Ok((all, events.cursor().unwrap_or(start)))
     }
 }
 

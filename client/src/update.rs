@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::error::{AppendError, ReadError};
 use crate::event::{Event, NewEvent};
 use crate::groups::Delivery;
+use crate::query::{Condition, EventQuery};
 use crate::retry::Backoff;
 
 type Decide<'a> = Box<dyn FnMut(&[Event]) -> Vec<NewEvent> + Send + 'a>;
@@ -24,7 +25,7 @@ pub enum UpdateError {
     /// The stream could not be read. Nothing was written.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The append failed. A wrong revision means that other writers were faster until the time-out.
+    /// The append failed. A wrong revision or a failed condition means that other writers were faster until the time-out.
     #[error(transparent)]
     Append(#[from] AppendError),
 }
@@ -35,6 +36,8 @@ pub struct Update<'a> {
     client: Client,
     stream: String,
     decide: Decide<'a>,
+    query: Option<EventQuery>,
+    strict: bool,
     upcast: bool,
     regions: Regions,
     within: Duration,
@@ -57,6 +60,8 @@ impl Client {
             client: self.clone(),
             stream: stream.into(),
             decide: Box::new(decide),
+            query: None,
+            strict: false,
             upcast: false,
             regions: Regions(1),
             within: Duration::ZERO,
@@ -68,6 +73,14 @@ impl Client {
 }
 
 impl<'a> Update<'a> {
+    /// Decides by the events of a query instead of the stream, and appends only if no further one matches it.
+    pub fn query(self, query: EventQuery) -> Self {
+        Self { query: Some(query), ..self }
+    }
+    /// Does as [`Condition::strict`]. It needs a [query](Self::query).
+    pub fn strict(self, strict: bool) -> Self {
+        Self { strict, ..self }
+    }
     /// Does as [`Read::upcast`](crate::Read::upcast).
     pub fn upcast(self, upcast: bool) -> Self {
         Self { upcast, ..self }
@@ -90,6 +103,34 @@ impl<'a> Update<'a> {
     }
 
     async fn run(mut self) -> Result<Option<Appended>, UpdateError> {
+        match self.query.take() {
+            Some(query) => self.by_query(query).await,
+            None if self.strict => Err(AppendError::invalid("strict", "needs a query").into()),
+            None => self.by_revision().await,
+        }
+    }
+
+    async fn by_query(mut self, query: EventQuery) -> Result<Option<Appended>, UpdateError> {
+        let started = Instant::now();
+        let mut backoff = Backoff::default();
+        loop {
+            let read = self.client.read_query(query.clone()).upcast(self.upcast);
+            let (history, cursor) = read.timeout(self.timeout).collect_with_cursor().await?;
+            let events = (self.decide)(&history);
+            if events.is_empty() {
+                return Ok(None);
+            }
+            let condition = Condition::new(query.clone()).after(cursor).strict(self.strict);
+            match self.append(events).condition(condition).await {
+                Err(error)
+                    if error.condition_failed().is_some() && started.elapsed() < self.timeout => {}
+                result => return Ok(Some(result?)),
+            }
+            sleep(backoff.next(self.client.jitter())).await;
+        }
+    }
+
+    async fn by_revision(mut self) -> Result<Option<Appended>, UpdateError> {
         let started = Instant::now();
         let mut backoff = Backoff::default();
         let mut refused = None;
@@ -106,7 +147,8 @@ impl<'a> Update<'a> {
             if events.is_empty() {
                 return Ok(None);
             }
-            match self.append(events, next).await {
+            let expected = next.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+            match self.append(events).expect(expected).await {
                 Err(AppendError::Refused(Refusal::WrongRevision { .. }))
                     if started.elapsed() < self.timeout => {}
                 result => return Ok(Some(result?)),
@@ -129,11 +171,10 @@ impl<'a> Update<'a> {
         Ok((history, is_of_own_region))
     }
 
-    fn append(&self, events: Vec<NewEvent>, next: u64) -> crate::Append {
+    fn append(&self, events: Vec<NewEvent>) -> crate::Append {
         let append = self
             .client
             .append(&self.stream, events)
-            .expect(next.checked_sub(1).map_or(Expected::NoStream, Expected::Revision))
             .expect_elsewhere(self.expect_elsewhere)
             .acknowledge(self.regions, self.within)
             .timeout(self.timeout);

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anabranch_client::{AppendError, Client, Doubt, Expect, Refusal, Regions, event};
+use anabranch_client::{
+    AppendError, Client, Condition, Doubt, EventQuery, Expect, Refusal, Regions, event,
+};
 use anabranch_proto::convert::refused;
 use anabranch_proto::v1;
 use anabranch_proto::v1::refusal::{self, Reason};
@@ -184,6 +186,23 @@ async fn an_append_without_a_condition_moves_to_a_fallback_region_if_it_was_neve
     assert!(matches!(error, AppendError::Unavailable { .. }), "{error}: refused, not unknown");
     let appended = append().await.unwrap();
     assert_eq!(appended.retry_key.region, "eu");
+}
+
+#[tokio::test]
+async fn only_a_strict_condition_moves_to_a_fallback_region() {
+    let other = Node::start().await;
+    let (_kept, address) = support::vacant();
+    let builder = Client::builder().region("us", [address]);
+    let client = builder.fallback_region("eu", [other.address.clone()]).build().unwrap();
+    let append = |strict| {
+        let condition = Condition::new(EventQuery::new(&[], &["tea"])).strict(strict);
+        client.append("cart-1", event("Happened")).condition(condition)
+    };
+    for moved in 0..2 {
+        append(false).timeout(SHORT).await.unwrap_err();
+        assert_eq!(other.appended().len(), moved);
+        assert_eq!(append(true).await.unwrap().region(), "eu");
+    }
 }
 
 #[tokio::test]
