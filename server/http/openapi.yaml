@@ -38,6 +38,8 @@ paths:
         - $ref: "#/components/parameters/cursor"
         - $ref: "#/components/parameters/order"
         - $ref: "#/components/parameters/type"
+        - $ref: "#/components/parameters/tag"
+        - $ref: "#/components/parameters/query"
         - $ref: "#/components/parameters/stream_prefix"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/before"
@@ -65,6 +67,8 @@ paths:
         - $ref: "#/components/parameters/cursor"
         - $ref: "#/components/parameters/order"
         - $ref: "#/components/parameters/type"
+        - $ref: "#/components/parameters/tag"
+        - $ref: "#/components/parameters/query"
         - $ref: "#/components/parameters/stream_prefix"
         - $ref: "#/components/parameters/since"
         - $ref: "#/components/parameters/before"
@@ -355,6 +359,17 @@ components:
       in: query
       description: Only events of these types.
       schema: {$ref: "#/components/schemas/Names"}
+    tag:
+      name: tag
+      in: query
+      description: Only events that have all of these tags.
+      schema: {$ref: "#/components/schemas/Tags"}
+    query:
+      name: query
+      in: query
+      description: Only events that match this Query, written as JSON.
+      schema: {type: string}
+      example: '[{"types":["Enrolled"],"tags":["course:logic"]}]'
     stream_prefix:
       name: stream_prefix
       in: query
@@ -407,6 +422,28 @@ components:
     Names: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Name"}}
     Receipts: {type: array, maxItems: 500, items: {$ref: "#/components/schemas/Hex"}}
     Metadata: {type: object, maxProperties: 64, additionalProperties: {type: string}}
+    Tags: {type: array, maxItems: 32, items: {type: string, minLength: 1, maxLength: 256}}
+    Query:
+      description: An event must have one of the types and all tags of some item. An empty list matches everything.
+      type: array
+      maxItems: 64
+      items:
+        type: object
+        additionalProperties: false
+        properties:
+          types: {type: array, maxItems: 32, items: {$ref: "#/components/schemas/Name"}}
+          tags: {$ref: "#/components/schemas/Tags"}
+    Condition:
+      description: The append fails with `condition_failed` if an event that `after` does not cover matches the query.
+      type: object
+      additionalProperties: false
+      required: [query]
+      properties:
+        query: {$ref: "#/components/schemas/Query"}
+        category: {type: string, description: "Look only in this category."}
+        stream: {type: string, description: "Look only in this stream. Not together with category."}
+        after: {$ref: "#/components/schemas/Hex", description: "Cursor of a read with this query or a wider one."}
+        strict: {type: boolean, default: false, description: "Refuse the append unless a home checks it for all regions."}
     NewEvent:
       type: object
       additionalProperties: false
@@ -416,6 +453,7 @@ components:
         data: {description: "Any JSON, stored byte for byte. Not together with data_hex."}
         data_hex: {$ref: "#/components/schemas/Hex"}
         metadata: {$ref: "#/components/schemas/Metadata"}
+        tags: {$ref: "#/components/schemas/Tags"}
         id: {type: string, format: uuid}
     Append:
       type: object
@@ -424,6 +462,7 @@ components:
       properties:
         events: {type: array, minItems: 1, maxItems: 10000, items: {$ref: "#/components/schemas/NewEvent"}}
         expected_revision: {oneOf: [{type: integer, minimum: 0}, {type: string, enum: [no_stream, exists, any]}]}
+        condition: {$ref: "#/components/schemas/Condition"}
         regions: {type: integer, minimum: 1, maximum: 4294967295, description: "Regions that must hold the events before the answer."}
         first_sent_ms_ago: {type: integer, minimum: 0, description: "For a retry, the time since the first attempt."}
         ack: {$ref: "#/components/schemas/Done"}
@@ -447,13 +486,14 @@ components:
         session_token: {$ref: "#/components/schemas/Hex"}
     Event:
       type: object
-      required: [stream, type, metadata, id, dot, region, revision, time, unix_ms]
+      required: [stream, type, metadata, tags, id, dot, region, revision, time, unix_ms]
       properties:
         stream: {type: string}
         type: {type: string}
         data: {description: "The payload, if it is JSON. Otherwise there is data_hex."}
         data_hex: {$ref: "#/components/schemas/Hex"}
         metadata: {type: object, additionalProperties: {type: string}}
+        tags: {type: array, items: {type: string}}
         id: {type: string, format: uuid}
         dot: {type: string}
         region: {type: string}
@@ -591,6 +631,9 @@ components:
         field: {type: string}
         limit: {type: integer, minimum: 0}
         revision: {type: [integer, "null"], description: "Present revision; null if there is no such stream."}
+        dot: {type: string, description: "Event that has failed a condition, with its stream and type."}
+        stream: {type: string}
+        type: {type: string}
         retry_after_ms: {type: integer, minimum: 0}
         home: {type: string}
         held: {type: integer, minimum: 0}

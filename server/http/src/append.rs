@@ -1,7 +1,11 @@
 //! Appends to one stream.
 
+use std::collections::BTreeMap;
+
 use anabranch_base::hex::from_hex;
 use anabranch_core::Limits;
+use anabranch_core::limits::EVENT_TAGS;
+use anabranch_core::query::tag_key;
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_proto::v1::append_request::Done;
 use anabranch_proto::v1::expectation::{Any, Exists, Expected, NoStream};
@@ -10,6 +14,7 @@ use bytes::Bytes;
 
 use crate::body::{self, Field, Object};
 use crate::call::Call;
+use crate::condition::condition;
 use crate::{Answer, Failure, groups, show};
 
 const KEY: &str = "Idempotency-Key";
@@ -17,7 +22,7 @@ const KEY_BYTES_MAX: usize = 255;
 
 pub(crate) async fn append(mut call: Call) -> Answer {
     let wait_ms = call.query.wait_ms()?;
-    let names = ["events", "expected_revision", "regions", "first_sent_ms_ago", "ack"];
+    let names = ["events", "expected_revision", "condition", "regions", "first_sent_ms_ago", "ack"];
     let mut body = body::read(&call.body)?.object(&names)?;
     let mut events = body.required("events")?.list(Limits::DEFAULT.append_events, event)?;
     // The name is copied for each event.
@@ -25,7 +30,9 @@ pub(crate) async fn append(mut call: Call) -> Answer {
         return Err(Failure::beyond("stream", "bytes", Limits::DEFAULT.name_bytes));
     }
     events.iter_mut().for_each(|event| event.stream.clone_from(&call.name));
-    let options = options(&call, body, wait_ms)?;
+    let condition = body.optional("condition", condition)?;
+    let mut options = options(&call, body, wait_ms)?;
+    options.expectations.extend(condition);
     send(call, v1::AppendRequest { events, ..options }).await
 }
 
@@ -80,26 +87,26 @@ fn apply_key(call: &Call, events: &mut [v1::NewEvent]) -> Result<Option<v1::Prod
 }
 
 fn event(field: Field<'_>) -> Result<v1::NewEvent, Failure> {
-    let mut event = field.object(&["type", "data", "data_hex", "metadata", "id"])?;
+    let mut event = field.object(&["type", "data", "data_hex", "metadata", "tags", "id"])?;
     let payload = match (event.optional("data", Ok)?, event.optional("data_hex", Field::bytes)?) {
         (Some(data), Some(_)) => return Err(data.wrong("cannot be given together with data_hex")),
         (Some(data), None) => Bytes::copy_from_slice(data.json.as_bytes()),
         (None, bytes) => bytes.unwrap_or_default(),
     };
+    let mut metadata = event.or_default("metadata", pairs)?;
+    let tags = event.or_default("tags", |tags| tags.list(EVENT_TAGS, Field::text))?;
+    metadata.extend(tags.iter().map(|tag| (tag_key(tag), String::new())));
     Ok(v1::NewEvent {
         stream: String::new(),
         r#type: event.required("type")?.text()?,
         id: event.or_default("id", uuid)?,
-        metadata: event.or_default("metadata", |pairs| {
-            pairs
-                .map()?
-                .members
-                .into_iter()
-                .map(|(name, value)| Ok((name, value.text()?)))
-                .collect()
-        })?,
+        metadata,
         payload,
     })
+}
+
+fn pairs(field: Field<'_>) -> Result<BTreeMap<String, String>, Failure> {
+    field.map()?.members.into_iter().map(|(name, value)| Ok((name, value.text()?))).collect()
 }
 
 fn uuid(field: Field<'_>) -> Result<Bytes, Failure> {

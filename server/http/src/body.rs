@@ -31,13 +31,18 @@ pub(crate) struct Object<'a> {
 
 /// Checks that a body is JSON.
 pub(crate) fn read(body: &[u8]) -> Result<Field<'_>, Failure> {
+    read_as(BODY, body)
+}
+
+/// Checks that a part of a request is JSON.
+pub(crate) fn read_as<'a>(name: &str, body: &'a [u8]) -> Result<Field<'a>, Failure> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     if is_too_deep(body) {
-        return Err(Failure::beyond(BODY, "levels of nesting", DEPTH_MAX));
+        return Err(Failure::beyond(name, "levels of nesting", DEPTH_MAX));
     }
     match serde_json::from_slice::<&RawValue>(body) {
-        Ok(json) => Ok(Field { path: BODY.into(), json: json.get() }),
-        Err(error) => Err(Failure::invalid(BODY, format!("is not JSON in UTF-8: {error}"))),
+        Ok(json) => Ok(Field { path: name.into(), json: json.get() }),
+        Err(error) => Err(Failure::invalid(name, format!("is not JSON in UTF-8: {error}"))),
     }
 }
 

@@ -70,6 +70,10 @@ impl Failure {
             Reason::Invalid(wrong) => self.of_field(wrong),
             Reason::WrongRevisions(wrong) => called("wrong_revision")
                 .with("revision", wrong.found.first().and_then(|one| one.actual)),
+            Reason::ConditionFailed(found) => called("condition_failed")
+                .with("dot", show::dot(found.event.as_ref()))
+                .with("stream", found.stream)
+                .with("type", found.r#type),
             Reason::Overload(load) => self.with("retry_after_ms", load.retry_after_ms),
             Reason::Unknown(_) => self.named(StatusCode::GATEWAY_TIMEOUT, "unknown"),
             Reason::RegionsShort(short) => self
@@ -114,7 +118,7 @@ impl Failure {
             "events[0].stream" => "stream",
             "credits" => "limit",
             "settlements" => "receipts",
-            other => &other.replace(".payload", ".data"),
+            other => &other.replace(".payload", ".data").replace("query.items", "query"),
         };
         let failure = self.with("message", format!("{field}: {problem}")).with("field", field);
         if limit > 0 { failure.with("limit", limit) } else { failure }

@@ -7,6 +7,7 @@ mod aggregates;
 mod append;
 mod body;
 mod call;
+mod condition;
 mod door;
 mod failure;
 mod follow;

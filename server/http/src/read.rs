@@ -3,6 +3,7 @@
 use anabranch_base::hex::to_hex;
 use anabranch_core::{Cursor, ReadOrder};
 use anabranch_engine::gateway::route::decoded;
+use anabranch_proto::v1::query::Within;
 use anabranch_proto::v1::read_request::{All, End, From, Start, Target};
 use anabranch_proto::v1::read_response::Frame;
 use anabranch_proto::v1::{Direction, Order};
@@ -10,7 +11,7 @@ use anabranch_proto::{Message, v1};
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::{Answer, Failure, show};
+use crate::{Answer, Failure, condition, show};
 
 pub(crate) const READ: &str = "/anabranch.v1.Events/Read";
 /// Size at which a page takes no further events.
@@ -33,11 +34,18 @@ pub(crate) fn request(call: &mut Call) -> Result<v1::ReadRequest, Failure> {
     }
     let order =
         query.choice("order", &[("regional", Order::Regional), ("global", Order::Global)])?;
+    let items = condition::items(query)?;
+    let within = match call.name.clone() {
+        name if call.kind == "category" => Some(Within::Category(name)),
+        name if call.kind == "stream" => Some(Within::Stream(name)),
+        _ => None,
+    };
     Ok(v1::ReadRequest {
-        target: Some(match call.name.clone() {
-            name if call.kind == "category" => Target::Category(name),
-            name if call.kind == "stream" => Target::Stream(name),
-            _ => Target::All(All {}),
+        target: Some(match within {
+            within if !items.is_empty() => Target::Query(v1::Query { items, within }),
+            Some(Within::Category(name)) => Target::Category(name),
+            Some(Within::Stream(name)) => Target::Stream(name),
+            None => Target::All(All {}),
         }),
         from: places.into_iter().flatten().next(),
         order: order.unwrap_or_default().into(),

@@ -6,6 +6,7 @@ use anabranch_base::hex::to_hex;
 use anabranch_base::utc::utc;
 use anabranch_core::Dot;
 use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::query::split_tags;
 use anabranch_proto::convert::event_id;
 use anabranch_proto::v1;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -40,6 +41,7 @@ pub(crate) fn why(refused: &v1::refusal::Group) -> String {
 
 pub(crate) fn event(event: &v1::RecordedEvent) -> String {
     let own_time = event.metadata.get(TIME_KEY).and_then(|time| parse_time(time));
+    let (tags, metadata) = split_tags(&event.metadata);
     let mut object = json!({
         "dot": dot(event.dot.as_ref()),
         "region": event.dot.as_ref().and_then(|dot| Some(&dot.origin.as_ref()?.region)),
@@ -49,7 +51,8 @@ pub(crate) fn event(event: &v1::RecordedEvent) -> String {
         "type": event.r#type,
         "time": utc(own_time.unwrap_or(event.unix_ms)),
         "unix_ms": event.unix_ms,
-        "metadata": event.metadata,
+        "metadata": metadata,
+        "tags": tags,
     });
     match event.global_position {
         Some(position) => object["global_position"] = position.into(),
