@@ -7,7 +7,7 @@
 //! `region` is the region in which the event happened. `time` is its time, as a date or in seconds since 1970. `data`
 //! is the payload, byte for byte as written in the file. A payload that is not valid JSON is written as
 //! `data_hex` instead. `metadata` holds text pairs and is optional. So are `ms`, the milliseconds after `time`,
-//! `region`, `time` and `id`. An export also writes the [`Source`] of each event.
+//! `region`, `time`, `tags` and `id`. An export also writes the [`Source`] of each event.
 
 mod fields;
 mod objects;
@@ -15,6 +15,7 @@ mod rows;
 mod scanner;
 mod source;
 mod table;
+mod tags;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,6 +27,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tempfile::{NamedTempFile, TempPath};
 
+use anabranch_core::query::split_tags;
 use anabranch_core::{EventId, Origin};
 use anabranch_server::hex::to_hex;
 
@@ -54,7 +56,7 @@ pub struct Entry {
     pub kind: String,
     /// Payload of the event. JSON text, unless the file has `data_hex`.
     pub payload: Bytes,
-    /// Metadata of the event.
+    /// Metadata of the event, with its tags.
     pub metadata: BTreeMap<String, String>,
     /// Line of the event in the file, from 1; 0 for an entry that is still to be written.
     /// In an array and in indented JSON, each event counts as one line.
@@ -92,7 +94,9 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     data_hex: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    metadata: BTreeMap<String, String>,
+    metadata: BTreeMap<&'a str, &'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -342,6 +346,7 @@ fn render(entry: &Entry) -> Vec<u8> {
     // A raw value loses the whitespace around it. A payload with such whitespace is written in hex, to
     // keep every byte.
     let data = data.filter(|raw| one_line && raw.get().len() == entry.payload.len());
+    let (tags, metadata) = split_tags(&entry.metadata);
     let line = Line {
         region: entry.region.clone(),
         time: entry.unix_ms / 1_000,
@@ -350,7 +355,8 @@ fn render(entry: &Entry) -> Vec<u8> {
         r#type: entry.kind.clone(),
         data,
         data_hex: data.is_none().then(|| to_hex(&entry.payload)),
-        metadata: entry.metadata.clone(),
+        metadata,
+        tags,
         id: entry.id.map(|id| id.to_string()),
         source: entry.source.clone(),
     };

@@ -12,6 +12,7 @@ use super::Exit;
 use super::aggregate::DEFINE_ONE;
 use super::connect::{Connect, explain};
 use super::print::clean;
+use super::query::Unless;
 
 /// Append one event
 #[derive(Debug, clap::Args)]
@@ -32,6 +33,11 @@ pub struct Args {
     /// same --session file to both commands
     #[arg(long, value_name = "WHAT", default_value = "any")]
     expect: Expected,
+    #[command(flatten)]
+    condition: Unless,
+    /// Tag of the event, by which queries find it; can be repeated
+    #[arg(long, value_name = "TAG")]
+    tag: Vec<String>,
     /// Metadata of the event; can be repeated
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = pair)]
     meta: Vec<(String, String)>,
@@ -45,7 +51,7 @@ pub struct Args {
     #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u64>, default_value_t = 10)]
     within: u64,
     /// Only prepare the event under this name; `anabranch transactions commit` appends it
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["expect", "regions", "json"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["expect", "Unless", "regions", "json"])]
     prepare: Option<String>,
     /// Print the result as JSON
     #[arg(long)]
@@ -85,7 +91,9 @@ pub fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Appends the event and prints the result.
 pub async fn run(args: Args) -> Result<Exit> {
-    let mut new = event(args.r#type).payload(payload(&args.data, &args.content_type)?);
+    let condition = args.condition.condition()?;
+    let mut new =
+        event(args.r#type).tags(args.tag).payload(payload(&args.data, &args.content_type)?);
     if !args.content_type.is_empty() {
         new = new.metadata("content-type", args.content_type);
     }
@@ -101,10 +109,13 @@ pub async fn run(args: Args) -> Result<Exit> {
         println!("{name} is prepared");
         return Ok(Exit::Done);
     }
-    let append = client
+    let mut append = client
         .append(&args.stream, new)
         .expect(args.expect.0)
         .acknowledge(Regions(args.regions), Duration::from_secs(args.within));
+    if let Some(condition) = condition {
+        append = append.condition(condition);
+    }
     tell(&args.stream, append.await, args.json)
 }
 
@@ -161,6 +172,9 @@ fn refused(stream: &str, error: AppendError) -> anyhow::Error {
         if let Some(actual) = actual {
             return anyhow::anyhow!("nothing was written: {actual}");
         }
+    }
+    if let Some(failed) = error.condition_failed() {
+        return anyhow::anyhow!("nothing was written: {}", clean(&failed.to_string()));
     }
     if let AppendError::NoDefinition { .. } = &error {
         return anyhow::anyhow!("nothing was written: {error}; {DEFINE_ONE}");

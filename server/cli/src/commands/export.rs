@@ -10,6 +10,7 @@ use crate::history::{Entry, HistoryError, HistoryWriter, Source};
 use crate::screen::Progress;
 use anabranch_client::{Client, Event, From, Order};
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
+use anabranch_core::query::drop_condition;
 use anabranch_core::{Context, Cursor};
 use anyhow::Result;
 use indicatif::HumanCount;
@@ -197,6 +198,7 @@ fn entry(event: Event) -> Entry {
     let id = Some(event.id());
     let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
     metadata.remove(TIME_KEY);
+    drop_condition(&mut metadata);
     let region = metadata.remove(REGION_KEY).unwrap_or(region);
     let source = source.map(|source| {
         let anabranch_client::Source { context, identity, place } = *source;

@@ -26,6 +26,7 @@ mod load;
 mod login;
 mod members;
 mod print;
+mod query;
 mod read;
 mod recover;
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use anabranch_client::{Event, Place};
 use anabranch_core::json::compact;
+use anabranch_core::query::split_tags;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -76,6 +77,7 @@ fn as_text(event: &Event) -> String {
         "{place}  {}  {stream}@{revision}  {kind}  {data}  {dot}",
         utc(event.happened_ms())
     );
+    line.extend(event.tags().flat_map(|tag| ["  #", tag]));
     if let Some(found) = &event.concurrency {
         let with: Vec<_> = found.with.iter().map(|run| run.newest().to_string()).collect();
         line += &format!("  {}, concurrent with {}", standing(found.standing), with.join(" and "));
@@ -95,6 +97,7 @@ pub fn with_member(object: &Value, name: &str, value: String) -> String {
 
 fn as_json(event: &Event) -> String {
     let data = compact(serde_json::from_slice(&event.payload).unwrap_or(RawValue::NULL));
+    let (tags, metadata) = split_tags(&event.metadata);
     let mut line = json!({
         "dot": event.dot.to_string(),
         "region": event.dot.origin.region.as_str(),
@@ -103,8 +106,11 @@ fn as_json(event: &Event) -> String {
         "revision": event.revision,
         "type": event.kind,
         "unix_ms": event.unix_ms(),
-        "metadata": event.metadata,
+        "metadata": metadata,
     });
+    if !tags.is_empty() {
+        line["tags"] = tags.into();
+    }
     if data == "null" {
         line["data_hex"] = to_hex(&event.payload).into();
     }

@@ -1,14 +1,22 @@
 //! `anabranch read`.
 
 use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
 
-use anabranch_client::{Client, Filter, From, Order, Read};
+use anabranch_client::{Client, Cursor, EventQuery, Filter, From, Order};
+use anabranch_core::query::Query;
 use anyhow::{Result, bail};
+use clap::ArgGroup;
 
 use super::Exit;
 use super::connect::{Connect, explain};
+use super::kept::{check_writable, replace};
 use super::print::Format;
+use super::query::{join, query, within};
 use super::times::Bounds;
+
+/// Flags of which a read needs one.
+const SELECTORS: [&str; 5] = ["stream", "category", "tag", "query", "all"];
 
 /// Print the events that exist now
 #[derive(Debug, clap::Args)]
@@ -26,6 +34,9 @@ pub struct Args {
     /// Stop after this many events; 0 means no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     limit: u64,
+    /// Write the cursor after the last event to this file, for `append --after` or `subscribe --cursor-file`
+    #[arg(long, value_name = "FILE", conflicts_with = "backwards")]
+    save_cursor: Option<PathBuf>,
     #[command(flatten)]
     format: Format,
     #[command(flatten)]
@@ -34,7 +45,8 @@ pub struct Args {
 
 /// Streams to read
 #[derive(Debug, clap::Args)]
-#[group(required = true, multiple = false)]
+#[group(multiple = false)]
+#[command(group = ArgGroup::new("events").required(true).multiple(true).args(SELECTORS))]
 pub struct Target {
     /// Read one stream
     #[arg(long, value_name = "NAME")]
@@ -42,7 +54,7 @@ pub struct Target {
     /// Read all streams of a category: `cart` has the streams `cart-1` and `cart-2`
     #[arg(long, value_name = "NAME", value_parser = category)]
     pub category: Option<String>,
-    /// Read all streams
+    /// Read all streams; the default with --tag or --query
     #[arg(long)]
     pub all: bool,
 }
@@ -59,6 +71,12 @@ pub struct Choice {
     /// Only events of this type; can be repeated
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
+    /// Only events with this tag; if repeated, with all of them
+    #[arg(long, value_name = "TAG")]
+    tag: Vec<String>,
+    /// Only events that match this query, such as type=Enrolled,tag=course:logic; if repeated, one of them
+    #[arg(long, value_name = "QUERY", value_parser = query)]
+    query: Vec<Query>,
     /// Only events of streams whose names begin with this text; can be repeated
     #[arg(long, value_name = "TEXT")]
     prefix: Vec<String>,
@@ -80,6 +98,10 @@ impl Choice {
                 status.position
             );
         }
+    }
+
+    pub fn query(&self, target: &Target) -> EventQuery {
+        join(&self.query, &self.tag, within(target.stream.clone(), target.category.clone()))
     }
 
     pub fn filter(&self) -> Filter {
@@ -123,20 +145,14 @@ pub fn from(text: &str) -> Result<From, String> {
     }
 }
 
-impl Target {
-    fn read(&self, client: &Client) -> Read {
-        match (&self.stream, &self.category) {
-            (Some(stream), _) => client.read_stream(stream),
-            (None, Some(category)) => client.read_category(category),
-            (None, None) => client.read_all(),
-        }
-    }
-}
-
 /// Prints the events that exist now.
 pub async fn run(args: Args) -> Result<Exit> {
+    args.save_cursor.as_deref().map(check_writable).transpose()?;
     let client = args.connect.client().await?;
-    let mut read = args.target.read(&client).order(args.choice.order).limit(args.limit);
+    let mut read = client
+        .read_query(args.choice.query(&args.target))
+        .order(args.choice.order)
+        .limit(args.limit);
     read = read.filter(args.choice.filter()).upcast(args.choice.upcast);
     if args.backwards {
         read = read.backwards();
@@ -164,7 +180,12 @@ pub async fn run(args: Args) -> Result<Exit> {
             return Ok(Exit::Done);
         }
     }
-    written(out.flush())?;
+    if written(out.flush())?
+        && let Some(file) = &args.save_cursor
+    {
+        let cursor = events.cursor().unwrap_or_else(|| Cursor::start(args.choice.order));
+        replace(file, &cursor.encode())?;
+    }
     let whole = !args.backwards && (args.limit == 0 || count < args.limit);
     if args.choice.order == Order::Global && whole {
         say_held_back(&client).await;

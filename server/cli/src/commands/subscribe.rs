@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
-use anabranch_client::{Client, From, Message, Subscribe, Subscription};
+use anabranch_client::{From, Message, Subscription};
 use anyhow::{Result, bail};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -28,7 +28,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 /// and skips none. It saves the cursor once a second and when it ends, also on SIGTERM or SIGINT. After a
 /// crash, it prints the events of the last second again.
 ///
-/// With another --stream, --category, --all, --type or --prefix, the command fails if it would skip older events.
+/// With another --stream, --category, --all, --type, --tag, --query or --prefix, the command fails if it would skip older events.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -50,20 +50,13 @@ pub struct Args {
     connect: Connect,
 }
 
-fn subscribe(target: &Target, client: &Client) -> Subscribe {
-    match (&target.stream, &target.category) {
-        (Some(stream), _) => client.subscribe_stream(stream),
-        (None, Some(category)) => client.subscribe_category(category),
-        (None, None) => client.subscribe_all(),
-    }
-}
-
 /// Prints events until interrupted, until the limit is reached, or until the reader closes the pipe.
 pub async fn run(args: Args) -> Result<Exit> {
     let mut stop = Stop::listen()?;
     args.cursor_file.as_deref().map(check_writable).transpose()?;
     let client = args.connect.patient_client().await?;
-    let mut subscribe = subscribe(&args.target, &client).order(args.choice.order);
+    let mut subscribe =
+        client.subscribe_query(args.choice.query(&args.target)).order(args.choice.order);
     subscribe = subscribe.filter(args.choice.filter()).upcast(args.choice.upcast);
     if args.conflicts {
         subscribe = subscribe.with_conflicts();

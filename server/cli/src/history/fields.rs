@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::json::compact;
+use anabranch_core::query::tag_key;
 use anabranch_server::hex::from_hex;
 use bytes::Bytes;
 use chrono::NaiveDate;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::source::parse_id;
-use super::{Entry, Source, cause};
+use super::{Entry, Source, cause, tags};
 use crate::date::date;
 
 /// Time from which a number is surely not in seconds. It means the year 5138, or 1973 in milliseconds.
@@ -29,6 +30,7 @@ pub struct Fields<'a> {
     data: Option<&'a RawValue>,
     data_hex: Option<&'a RawValue>,
     metadata: Option<&'a RawValue>,
+    tags: Option<&'a RawValue>,
     id: Option<&'a RawValue>,
     source: Option<&'a RawValue>,
 }
@@ -50,6 +52,7 @@ impl<'a> Fields<'a> {
             data: value("data"),
             data_hex: value("data_hex"),
             metadata: value("metadata"),
+            tags: value("tags"),
             id: value("id"),
             source: value("source"),
         }
@@ -100,6 +103,10 @@ impl<'a> Fields<'a> {
                 as_text(value).map_err(|problem| format!("metadata.{key:.40}: {problem}"))?;
             texts.insert(key, value);
         }
+        if let Some(raw) = self.tags {
+            let tags = tags::read(raw).map_err(|problem| format!("tags: {problem}"))?;
+            texts.extend(tags.iter().map(|tag| (tag_key(tag), String::new())));
+        }
         Ok(texts)
     }
 
@@ -149,7 +156,7 @@ fn field<'a, T: Deserialize<'a>>(
 }
 
 /// Returns a text without its quotes, and any other value as JSON.
-fn as_text(raw: &RawValue) -> Result<String, String> {
+pub(super) fn as_text(raw: &RawValue) -> Result<String, String> {
     if raw.get().starts_with('"') {
         serde_json::from_str(raw.get()).map_err(|error| cause(&error))
     } else {

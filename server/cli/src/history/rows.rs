@@ -10,8 +10,10 @@ use super::Entry;
 use super::fields::Fields;
 use super::scanner::{Problem, Scanner, check_length, is_line_end, unicode};
 
-const COLUMNS: [&str; 10] =
-    ["stream", "type", "data", "data_hex", "time", "ms", "region", "metadata", "id", "source"];
+const COLUMNS: [&str; 11] = [
+    "stream", "type", "data", "data_hex", "time", "ms", "region", "metadata", "tags", "id",
+    "source",
+];
 const JSON_COLUMNS: [&str; 4] = ["data", "ms", "metadata", "source"];
 /// Most lines above the header, such as a title or Excel's `sep=;`.
 const TITLES_MAX: usize = 20;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use anabranch_core::json::is_unicode;
+use anabranch_core::query::split_tags;
 use bytes::Bytes;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
@@ -26,6 +27,7 @@ const SCHEMA: &str = "message event {
     required binary metadata (JSON);
     optional binary data (JSON);
     optional binary data_bytes;
+    required binary tags (JSON);
 }";
 /// Bytes of memory at which the waiting rows are written as one row group.
 const GROUP_BYTES: usize = if cfg!(test) { 2 * ROW_BYTES } else { 64 * 1024 * 1024 };
@@ -67,15 +69,16 @@ impl Table {
 
     fn write_rows(&mut self) -> Result<()> {
         let numbers: [fn(&Entry) -> u64; 2] = [|row| row.line, |row| row.unix_ms];
-        let texts: [fn(&Entry) -> Option<Bytes>; 8] = [
+        let texts: [fn(&Entry) -> Option<Bytes>; 9] = [
             |row| Some(row.region.clone().into()),
             |row| Some(row.stream.clone().into()),
             |row| Some(row.kind.clone().into()),
             |row| Some(row.id?.to_string().into()),
             |row| Some(row.source.as_ref()?.dot.to_string().into()),
-            |row| Some(serde_json::json!(row.metadata).to_string().into()),
+            |row| Some(serde_json::json!(split_tags(&row.metadata).1).to_string().into()),
             |row| is_json(&row.payload).then(|| row.payload.clone()),
             |row| (!is_json(&row.payload)).then(|| row.payload.clone()),
+            |row| Some(serde_json::json!(split_tags(&row.metadata).0).to_string().into()),
         ];
         let rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
@@ -127,8 +130,10 @@ mod tests {
         let mut table = Table::new(file.try_clone().unwrap()).unwrap();
         for payload in ["{}", "no JSON", "3"] {
             let stream = "s-1".to_owned();
+            let metadata = [("$tag:x".to_owned(), String::new())].into();
+            let payload = payload.into();
             table
-                .add(&Entry { unix_ms: 1_500, stream, payload: payload.into(), ..Entry::default() })
+                .add(&Entry { unix_ms: 1_500, stream, payload, metadata, ..Entry::default() })
                 .unwrap();
         }
         table.finish().unwrap();
@@ -142,5 +147,6 @@ mod tests {
         assert_eq!(rows[2].get_long(0).unwrap(), 3);
         assert_eq!(rows[2].get_timestamp_millis(1).unwrap(), 1_500);
         assert_eq!(rows[2].get_string(3).unwrap(), "s-1");
+        assert_eq!(rows[2].get_string(10).unwrap(), r#"["x"]"#);
     }
 }

@@ -79,6 +79,32 @@ fn payloads_and_names_come_back_as_they_were_sent() {
 }
 
 #[test]
+fn the_cursor_of_a_query_serves_one_append() {
+    let (_node, http) = alone();
+    let query = json!([{ "types": ["T"], "tags": ["x"] }]);
+    let path = format!("categories/a?query={}", query.to_string().replace('"', "%22"));
+    let append = |condition: &Value| {
+        let events = json!([{ "type": "T", "tags": ["y", "x"] }]);
+        http.post("streams/a-1", &json!({ "events": events, "condition": condition }).to_string())
+    };
+    for found in 0..2 {
+        let page = http.get(&path).json(200);
+        assert_eq!(page["events"].as_array().unwrap().len(), found);
+        http.post("streams/a-1", ONE).json(200);
+        append(&json!({ "query": query, "after": page["cursor"] })).refuses(400, "condition.after");
+        let condition = json!({ "query": query, "category": "a", "after": page["cursor"] });
+        let first = append(&condition).json(200);
+        let second = append(&condition).json(409);
+        assert_eq!(second["error"], "condition_failed");
+        assert_eq!(second["dot"], first["dot"]);
+    }
+    assert_eq!(http.get("events?tag=x&tag=y").json(200)["events"][0]["tags"], json!(["x", "y"]));
+    assert_eq!(http.get(&format!("{path}&tag=z")).json(200)["events"], json!([]));
+    append(&json!({ "query": [{ "tag": "x" }] })).refuses(400, "condition.query[0].tag: is not");
+    http.get("events?query=x").refuses(400, "query: is not JSON");
+}
+
+#[test]
 fn a_wrong_request_names_its_cause_and_writes_nothing() {
     let (_node, http) = alone();
     let with = |more: &str| format!(r#"{{"events":[{{"type":"T"}}],{more}}}"#);

@@ -29,6 +29,7 @@ mod page;
 mod parked;
 mod pressure;
 mod purging;
+mod queries;
 mod region;
 mod routing;
 mod rules;

@@ -52,12 +52,13 @@ impl Dev {
 }
 
 /// Pages, each with the number of its commands.
-const PAGES: [(&str, usize); 6] = [
+const PAGES: [(&str, usize); 7] = [
     ("README.md", 7),
     ("docs/tutorial.md", 21),
     ("docs/aggregates.md", 20),
     ("docs/classes.md", 8),
     ("docs/rules.md", 19),
+    ("docs/dcb.md", 10),
     ("docs/traces.md", 2),
 ];
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anabranch_client::EventId;
 use anabranch_core::json::{Json, compact};
+use anabranch_core::query::is_condition;
 use anabranch_proto::convert::TRACEPARENT;
 use serde_json::value::RawValue;
 
@@ -174,7 +175,7 @@ pub fn content(
     let pairs = metadata
         .iter()
         .map(|(key, value)| [key.as_str(), without_zero_fraction(value)])
-        .filter(|[key, _]| *key != TRACEPARENT);
+        .filter(|[key, value]| *key != TRACEPARENT && !is_condition(key, value));
     let payload = &by_value(payload)[..];
     let mut hasher = blake3::Hasher::new();
     for part in

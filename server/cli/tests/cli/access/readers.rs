@@ -90,8 +90,8 @@ async fn write_and_hide(node: &Node) {
     node.done("kafka create topic --partitions 8");
     for (stream, subject, ..) in streams(node) {
         let category = anabranch_core::event::category(stream);
-        let [mut old, new] =
-            ["old", "new"].map(|age| event(category).payload(format!("\"<~{stream}/{age}~>\"")));
+        let [mut old, new] = ["old", "new"]
+            .map(|age| event(category).tag(category).payload(format!("\"<~{stream}/{age}~>\"")));
         if !subject.is_empty() {
             old = old.metadata("$subject", subject);
         }
@@ -117,10 +117,18 @@ async fn write_and_hide(node: &Node) {
 /// Returns who reads which category, and in which ways.
 fn readers(node: &Node) -> Vec<(&'static str, &'static str, Vec<Way>)> {
     if !has_keys(node) {
-        let runs = [Order::Regional, Order::Global].map(|order| {
-            [Mode::Forwards, Mode::Subscription].map(|mode| Way::Native(Target::All, order, mode))
-        });
-        return vec![(CERTIFICATE, "", runs.concat())];
+        let runs = |target| {
+            [Order::Regional, Order::Global]
+                .map(|order| {
+                    [Mode::Forwards, Mode::Subscription]
+                        .map(|mode| Way::Native(target, order, mode))
+                })
+                .concat()
+        };
+        return vec![
+            (CERTIFICATE, "", runs(Target::All)),
+            (CERTIFICATE, "open", runs(Target::Tag)),
+        ];
     }
     let of = |user| {
         [

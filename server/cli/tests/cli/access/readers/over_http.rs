@@ -11,6 +11,7 @@ pub fn read(http: &Http, name: &str, target: Target, order: &str, mode: Mode) ->
         Target::Streams => (format!("streams/{name}"), String::new()),
         Target::Category => (format!("categories/{name}"), String::new()),
         Target::Type => ("events".into(), format!("&type={name}")),
+        Target::Tag => ("events".into(), format!("&tag={name}")),
         Target::All => ("events".into(), String::new()),
     };
     let how = match mode {

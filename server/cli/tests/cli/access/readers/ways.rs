@@ -1,6 +1,6 @@
 //! The ways to read the events of a category.
 
-use anabranch_client::{Event, Filter, Message, Outcome};
+use anabranch_client::{Event, EventQuery, Filter, Message, Outcome};
 use anabranch_proto::kurrentdb::persistent_subscriptions_client::PersistentSubscriptionsClient;
 use anabranch_proto::kurrentdb::read_response::Content;
 use anabranch_proto::kurrentdb::streams_client::StreamsClient;
@@ -21,6 +21,8 @@ pub enum Target {
     Streams,
     Category,
     Type,
+    /// Only for the native and the HTTP API.
+    Tag,
     All,
 }
 
@@ -54,6 +56,12 @@ impl Way {
         all.extend([false, true].map(|upcast| Self::Group { upcast }));
         for (order, name) in [(Order::Regional, "regional"), (Order::Global, "global")] {
             all.push(Self::Export(name));
+            for mode in [Mode::Forwards, Mode::Backwards, Mode::Subscription] {
+                all.extend([
+                    Self::Native(Target::Tag, order, mode),
+                    Self::Http(Target::Tag, name, mode),
+                ]);
+            }
             for target in [Target::Streams, Target::Category, Target::Type, Target::All] {
                 all.push(Self::Console(target, name));
                 for mode in [Mode::Forwards, Mode::Backwards, Mode::Subscription] {
@@ -69,7 +77,7 @@ impl Way {
     }
 }
 
-/// A user who wants the events of a category. Their type has the same name.
+/// A user who wants the events of a category. Their type and their tag have the same name.
 pub struct Reader<'a> {
     node: &'a Node,
     user: &'a str,
@@ -151,6 +159,7 @@ impl<'a> Reader<'a> {
                     Target::Streams => format!("order={order}&stream={name}"),
                     Target::Category => format!("order={order}&category={name}"),
                     Target::Type => format!("order={order}&type={name}"),
+                    Target::Tag => unreachable!("the console has no queries"),
                     Target::All => format!("order={order}&system=shown"),
                 };
                 sockets::console(node, user, &query)
@@ -172,6 +181,10 @@ impl<'a> Reader<'a> {
         let (read, subscribe) = match target {
             Target::Streams => (client.read_stream(name), client.subscribe_stream(name)),
             Target::Category => (client.read_category(name), client.subscribe_category(name)),
+            Target::Tag => {
+                let query = EventQuery::new(&[], &[name]);
+                (client.read_query(query.clone()), client.subscribe_query(query))
+            }
             Target::Type | Target::All => (client.read_all(), client.subscribe_all()),
         };
         let filter = Filter::new().types((target == Target::Type).then_some(name));
@@ -228,6 +241,7 @@ impl<'a> Reader<'a> {
             Target::Streams => Some(name.to_owned()),
             Target::Category => Some(format!("$ce-{name}")),
             Target::Type => Some(format!("$et-{name}")),
+            Target::Tag => unreachable!("this protocol has no queries"),
             Target::All => None,
         };
         let options = Some(wire::read_request::Options {
