@@ -351,8 +351,11 @@ pub struct Listed {
     /// Order of the list.
     #[serde(with = "text")]
     pub order: Order,
-    /// All conflicts.
+    /// All conflicts within streams.
     pub conflicts: Vec<ListedConflict>,
+    /// All breaches: the first event of a conditional append, against a concurrent event that matches.
+    #[serde(default)]
+    pub breaches: Vec<ListedConflict>,
 }
 
 /// Conflict, as a node lists it.

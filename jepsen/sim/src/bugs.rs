@@ -46,6 +46,9 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
 pub fn all(seed: u64) -> Vec<String> {
     use anabranch_core::planted::Bug;
 
+    if seed >= crate::cluster::CONDITIONS_FROM {
+        return Bug::OF_CONDITIONS.iter().map(|bug| bug.name().to_owned()).collect();
+    }
     let shape = crate::cluster::Shape::draw(seed);
     if shape.reference.is_some() {
         return Bug::OF_PURGING.iter().map(|bug| bug.name().to_owned()).collect();
@@ -53,7 +56,7 @@ pub fn all(seed: u64) -> Vec<String> {
     let may_lie = (crate::cluster::LEAN_FROM..crate::cluster::DELETING_FROM).contains(&seed);
     let bugs = Bug::ALL
         .iter()
-        .filter(|bug| !Bug::OF_UPGRADES.contains(bug))
+        .filter(|bug| !Bug::OF_UPGRADES.contains(bug) && !Bug::OF_CONDITIONS.contains(bug))
         .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
         .filter(|bug| !Bug::OF_DISASTERS.contains(bug) && !Bug::OF_PURGING.contains(bug))
         .filter(|bug| may_lie || !Bug::OF_SIGNATURES.contains(bug))

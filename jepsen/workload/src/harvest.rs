@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anabranch_client::wire::StatusResponse;
 use anabranch_client::{
-    Client, Context as Frontier, Filter, From, Order, Origin, Read, ReadError, Run, Stamp,
+    Client, Context as Frontier, Filter, FoundConflict, From, Order, Origin, Read, ReadError, Run,
+    Stamp,
 };
 use anabranch_core::event::category;
 use anabranch_core::{Incarnation, RegionName, ShardId};
@@ -191,10 +192,12 @@ impl Nodes {
             for order in [Order::Regional, Order::Global] {
                 let asking = || format!("ask {name} for its conflicts");
                 let asked = timeout(PRINT_WAIT, conflicts(client, order));
-                let conflicts = asked.await.with_context(asking)?.with_context(asking)?;
+                let all = asked.await.with_context(asking)?.with_context(asking)?;
+                let conflicts = all.iter().filter(|one| !one.is_breach()).map(as_listed).collect();
+                let breaches = all.iter().filter(|one| one.is_breach()).map(as_listed).collect();
                 let node = name.clone();
                 let region = region.clone();
-                listed.push(Listed { node, region, order, conflicts });
+                listed.push(Listed { node, region, order, conflicts, breaches });
             }
         }
         Ok(listed)
@@ -250,23 +253,27 @@ impl Node {
 }
 
 /// Returns all conflicts in one order.
-async fn conflicts(client: &Client, order: Order) -> anyhow::Result<Vec<ListedConflict>> {
-    let run = |run: &Run| ListedRun { first: run.oldest(), last: run.last.0, events: run.events };
+async fn conflicts(client: &Client, order: Order) -> anyhow::Result<Vec<FoundConflict>> {
     let mut asking = client.conflicts().order(order).limit(1000);
     let mut all = Vec::new();
     loop {
         let page = asking.page().await?;
-        all.extend(page.conflicts.into_iter().map(|found| ListedConflict {
-            id: found.id.to_string(),
-            position: found.position,
-            events: run(&found.events),
-            against: found.against.iter().map(run).collect(),
-            stream: found.stream,
-        }));
+        all.extend(page.conflicts);
         if !page.more {
             return Ok(all);
         }
         asking = asking.after(page.cursor);
+    }
+}
+
+fn as_listed(found: &FoundConflict) -> ListedConflict {
+    let run = |run: &Run| ListedRun { first: run.oldest(), last: run.last.0, events: run.events };
+    ListedConflict {
+        id: found.id.to_string(),
+        position: found.position,
+        events: run(&found.events),
+        against: found.against.iter().map(run).collect(),
+        stream: found.stream.clone(),
     }
 }
 

@@ -319,6 +319,7 @@ mod tests {
             node: format!("{region}-1"),
             region: region.into(),
             order,
+            breaches: Vec::new(),
             conflicts: vec![conflict],
         };
         evidence.listed = vec![

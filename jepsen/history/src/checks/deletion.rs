@@ -86,34 +86,20 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored]) -> BTreeSet<&'a Dot> {
         }
     };
     for by in log {
-        let held = || log.iter().filter(|one| by.held.covers_dot(&one.dot));
-        if is_marker(&by.event.kind) {
-            gone.extend(
-                held().filter(|one| one.event.stream == by.event.stream).map(|one| &one.dot),
-            );
-        }
-        match Record::read(&by.event.stream, &by.event.kind, &by.event.payload) {
-            Ok(Record::Deleted { not_before, cuts }) if not_before <= by.stamp => {
-                let is_cut = |one: &&Stored| {
-                    cuts.iter().any(|(scope, cut)| {
-                        cut.covers_dot(&one.dot)
-                            && match scope {
-                                Scope::Category(name) => name == category(&one.event.stream),
-                                Scope::Stream(name) => name == one.event.stream.as_str(),
-                            }
-                    })
-                };
-                for one in held().filter(is_cut).filter(|one| gone.insert(&one.dot)) {
-                    verdict.check(is_beyond(one, by.stamp.unix_ms()), || {
-                        format!(
-                            "{} deletes {} of {}, which the rule keeps",
-                            by.dot, one.dot, one.event.stream
-                        )
-                    });
-                }
+        for one in deleted_by(by, log) {
+            if gone.insert(&one.dot) && !is_marker(&by.event.kind) {
+                verdict.check(is_beyond(one, by.stamp.unix_ms()), || {
+                    format!(
+                        "{} deletes {} of {}, which the rule keeps",
+                        by.dot, one.dot, one.event.stream
+                    )
+                });
             }
-            Ok(Record::Rule(scope, _)) => drop(ruled.insert(scope.category().to_owned())),
-            _ => {}
+        }
+        if let Ok(Record::Rule(scope, _)) =
+            Record::read(&by.event.stream, &by.event.kind, &by.event.payload)
+        {
+            ruled.insert(scope.category().to_owned());
         }
     }
     for one in log
@@ -125,6 +111,28 @@ fn gone<'a>(verdict: &mut Verdict, log: &'a [Stored]) -> BTreeSet<&'a Dot> {
         });
     }
     gone
+}
+
+/// Returns the events that a marker or a cut deletes.
+pub(super) fn deleted_by<'a>(by: &Stored, log: &'a [Stored]) -> Vec<&'a Stored> {
+    let held = log.iter().filter(|one| by.held.covers_dot(&one.dot));
+    if is_marker(&by.event.kind) {
+        return held.filter(|one| one.event.stream == by.event.stream).collect();
+    }
+    let cuts = match Record::read(&by.event.stream, &by.event.kind, &by.event.payload) {
+        Ok(Record::Deleted { not_before, cuts }) if not_before <= by.stamp => cuts,
+        _ => return Vec::new(),
+    };
+    let is_cut = |one: &&Stored| {
+        cuts.iter().any(|(scope, cut)| {
+            cut.covers_dot(&one.dot)
+                && match scope {
+                    Scope::Category(name) => name == category(&one.event.stream),
+                    Scope::Stream(name) => name == one.event.stream.as_str(),
+                }
+        })
+    };
+    held.filter(is_cut).collect()
 }
 
 fn check_node(verdict: &mut Verdict, node: &str, log: &[Stored], gone: &BTreeSet<&Dot>) {

@@ -9,6 +9,7 @@ pub mod answers;
 pub mod atomic;
 pub mod bounded;
 pub mod causes;
+pub mod conditions;
 pub mod conflicts;
 pub mod converge;
 pub mod cursor;

@@ -20,7 +20,7 @@ use anyhow::Context;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
+pub use shape::{CONDITIONS_FROM, DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;

@@ -30,6 +30,8 @@ pub const WIDE_FROM: u64 = 5_000_000;
 pub const PURGING_FROM: u64 = 6_000_000;
 /// Nodes of the regions in these runs.
 const PURGING_NODES: [&[usize]; 5] = [&[3, 1, 1], &[3, 1, 1], &[1, 1, 1], &[3, 1], &[1, 1]];
+/// First seed of the runs with conditions. All are cramped and delete events, and one in four purges.
+pub const CONDITIONS_FROM: u64 = 7_000_000;
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -81,7 +83,8 @@ impl Shape {
         let mut random = seeds::rng(seed, "shape");
         let regions = *[2, 2, 2, 2, 3, 3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
         let is_wide = (WIDE_FROM..PURGING_FROM).contains(&seed);
-        let purges = seed >= PURGING_FROM;
+        let has_conditions = seed >= CONDITIONS_FROM;
+        let purges = if has_conditions { seed % 4 == 3 } else { seed >= PURGING_FROM };
         let regions = if is_wide { 5 } else { regions };
         let mut nodes: Vec<usize> = (0..regions).map(|_| draw_nodes(&mut random)).collect();
         let most = if seed < LEAN_FROM { NODES_MAX } else { LEAN_NODES_MAX.max(regions + 2) };
@@ -102,20 +105,23 @@ impl Shape {
             (far[one][other], far[other][one]) = (way, way);
         }
         let speaks_kafka = (KAFKA_FROM..SHARDED_FROM).contains(&seed) || (purges && seed % 4 == 2);
-        let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed) || (purges && !speaks_kafka);
+        let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed)
+            || (purges && !speaks_kafka)
+            || has_conditions;
         Self {
             nodes,
             guests: BTreeSet::new(),
             reference: purges.then_some(regions - 1),
             archives: deletes && !purges && seed.is_multiple_of(2),
             deletes,
-            forgets: deletes && seed % 2 == 1,
+            forgets: deletes && !has_conditions && seed % 2 == 1,
             encrypts: seed >= LEAN_FROM && seed % 7 == 3,
             is_guarded: (GUARDED_FROM..KAFKA_FROM).contains(&seed),
             speaks_kafka,
             shards: (SHARDED_FROM..WIDE_FROM).contains(&seed).then_some(1 + (seed % 4) as u16),
             is_cramped: is_wide
                 || purges
+                || has_conditions
                 || (seed >= LEAN_FROM && seeds::rng(seed, "cramped").random_bool(0.4)),
             throttle_after: [None, Some(0), Some(300)][(seed % 3) as usize]
                 .filter(|_| is_wide)

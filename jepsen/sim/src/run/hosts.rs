@@ -7,6 +7,7 @@ use std::time::Duration;
 use anabranch_client::Cursor;
 use anabranch_history::Ledger;
 use anabranch_history::checks::access::Met;
+use anabranch_history::checks::conditions::Decisions;
 use anabranch_history::checks::kafka::Told;
 use anabranch_history::checks::purging::Readings;
 use anabranch_history::checks::shards::Lived;
@@ -66,6 +67,8 @@ pub struct Gathered {
     pub told: Told,
     /// Experiences of the clients, in runs with shards.
     pub lived: Lived,
+    /// Experiences of the clients, in runs with conditions.
+    pub decisions: Decisions,
     /// Results of the reads, in runs that purge.
     pub readings: Readings,
     /// Cursors that readers had during such a run.

@@ -1,5 +1,6 @@
 //! Runs one seed: work and faults, healing, agreement, and the checks.
 
+mod conditions;
 mod fork;
 mod guarded;
 mod hosts;
@@ -14,14 +15,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::region::REMEMBERED_BYTES;
+use anabranch_history::checks::conditions::Decisions;
+use anabranch_history::checks::purging::Readings;
 use anabranch_history::checks::{self, Verdict};
 use anabranch_history::evidence::{Death, Evidence, Expectations, Recovery, RightClocks};
 use anabranch_history::{Case, Ledger};
-use anabranch_workload::{Plan as Work, Sites};
+use anabranch_workload::{Mix, Plan as Work, Sites};
 use anyhow::bail;
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, LEAN_FROM, NodeAt, Shape, region_name};
+use crate::cluster::{CONDITIONS_FROM, Cluster, LEAN_FROM, NodeAt, Shape, region_name};
 use crate::journal::Journal;
 use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
 use crate::panics;
@@ -147,13 +150,36 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     if run.cluster.shape().shards.is_some() {
         return run.judge_shards();
     }
-    let served = run.serve(healed)?;
+    let served = if settings.seed >= CONDITIONS_FROM {
+        run.await_deciders()?;
+        BTreeMap::new()
+    } else {
+        run.serve(healed)?
+    };
     let recovery = run.agree(served)?;
     if let Some(origin) = &run.fork.split {
         return Ok(run.judge_fork(origin, &recovery));
     }
     run.read()?;
     Ok(run.judge(recovery))
+}
+
+/// Draws the plan of the ordinary clients.
+fn draw_work(seed: u64, shape: &Shape) -> Work {
+    let mut work = Work::draw(seed, shape.regions());
+    // Older seeds stay as they are, because the corpus names them.
+    work.mix.consumers = (seed >= LEAN_FROM && seed.is_multiple_of(5)).into();
+    if shape.deletes {
+        work = work.deleting(shape.regions());
+        work.mix.forgets = shape.forgets;
+        if shape.reference.is_some() {
+            work = work.purging(shape.regions());
+        }
+    }
+    if seed >= CONDITIONS_FROM {
+        work.mix = Mix { churners: work.mix.churners, ..Mix::default() };
+    }
+    work
 }
 
 struct Run {
@@ -180,17 +206,8 @@ impl Run {
         let (overload, pressed) = watch::channel(false);
         let shared = Shared::default();
         let sites: Arc<dyn Sites> = Arc::new(cluster.sites(&BTreeSet::new()));
-        let mut work = Work::draw(settings.seed, cluster.shape().regions());
-        // Older seeds stay as they are, because the corpus names them.
-        work.mix.consumers = (settings.seed >= LEAN_FROM && settings.seed.is_multiple_of(5)).into();
+        let work = draw_work(settings.seed, cluster.shape());
         let purges = cluster.shape().reference.is_some();
-        if cluster.shape().deletes {
-            work = work.deleting(cluster.shape().regions());
-            work.mix.forgets = cluster.shape().forgets;
-            if purges {
-                work = work.purging(cluster.shape().regions());
-            }
-        }
         for home in 0..cluster.shape().regions() {
             let sites = sites.clone();
             let ledger = ledger.clone();
@@ -215,6 +232,23 @@ impl Run {
                 continue;
             }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };
+            if settings.seed >= CONDITIONS_FROM {
+                let shared = clients.shared.clone();
+                let deciders = conditions::clients(
+                    &cluster,
+                    &plan,
+                    home,
+                    settings.seed,
+                    shared,
+                    stages.clone(),
+                );
+                cluster.client_host(home, async move {
+                    let deciders = tokio::task::spawn_local(deciders);
+                    clients.run(stages, pressed).await?;
+                    deciders.await?
+                });
+                continue;
+            }
             if purges {
                 let shared = clients.shared.clone();
                 let readers = purging::readers::of_region(
@@ -453,20 +487,39 @@ impl Run {
             expectations: self.expectations(),
             ..Evidence::default()
         };
-        let verdicts = if let Some(reference) = self.cluster.shape().reference.map(region_name) {
-            let is_whole =
-                |node: &str| node.starts_with(&reference) && evidence.prints.contains_key(node);
-            let logs = observe::logs(&self.cluster, is_whole);
-            checks::purging::all(&evidence, &logs, &gathered.readings, &reference)
-        } else if self.cluster.shape().deletes {
-            checks::deletion::all(
-                &evidence,
-                &observe::logs(&self.cluster, |node| evidence.prints.contains_key(node)),
-            )
+        let verdicts = if self.cluster.shape().deletes {
+            self.check_by_logs(&evidence, &gathered.readings, &gathered.decisions)
         } else {
             checks::all(&evidence)
         };
         self.findings(evidence, verdicts)
+    }
+
+    /// Checks a run that deletes. Only the logs still have every event.
+    fn check_by_logs(
+        &self,
+        evidence: &Evidence,
+        readings: &Readings,
+        decisions: &Decisions,
+    ) -> Vec<Verdict> {
+        let reference = self.cluster.shape().reference.map(region_name);
+        let logs = observe::logs(&self.cluster, |node| {
+            evidence.prints.contains_key(node)
+                && reference.as_ref().is_none_or(|region| node.starts_with(region))
+        });
+        let mut verdicts = match &reference {
+            Some(reference) => checks::purging::all(evidence, &logs, readings, reference),
+            None => checks::deletion::all(evidence, &logs),
+        };
+        if self.settings.seed >= CONDITIONS_FROM {
+            // The hash makes two runs of a seed comparable.
+            let hash = blake3::hash(format!("{decisions:?}").as_bytes()).to_hex();
+            let writes = decisions.attempts.len();
+            self.cluster.journal().note(format!("{writes} writes; history {hash:.16}"));
+            let log = logs.into_values().next().unwrap_or_default();
+            verdicts.push(checks::conditions::check(evidence, &log, decisions));
+        }
+        verdicts
     }
 
     fn findings(&self, evidence: Evidence, verdicts: Vec<Verdict>) -> Findings {

@@ -1,0 +1,107 @@
+//! Runs with conditions. Each region has clients that decide by queries, subscribe to them, delete events and move homes.
+
+mod draw;
+mod readers;
+mod writers;
+
+use std::time::Duration;
+
+use anabranch_client::{Client, Context, Order};
+use anabranch_core::SessionToken;
+use anabranch_history::checks::conditions::Decisions;
+use anabranch_workload::{Sites, Wanted};
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use rand::Rng;
+use rand::rngs::SmallRng;
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::Run;
+use super::hosts::{Shared, Stage};
+use crate::cluster::{Cluster, region_name};
+use crate::nemesis::Plan;
+use crate::world::seeds;
+
+/// Average pause between the operations of a client.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// One client of one region.
+struct Actor {
+    name: String,
+    home: usize,
+    /// Category or pattern that gets a home in this run.
+    homed: &'static str,
+    /// Clients of all regions. They share no session, so only a cursor tells one region what was read in another.
+    clients: Vec<Client>,
+    random: SmallRng,
+    shared: Shared,
+    stages: watch::Receiver<Stage>,
+}
+
+/// Returns the program of the clients of a region. It ends after their last reads.
+pub(super) fn clients(
+    cluster: &Cluster,
+    plan: &Plan,
+    home: usize,
+    seed: u64,
+    shared: Shared,
+    stages: watch::Receiver<Stage>,
+) -> impl Future<Output = turmoil::Result> + use<> {
+    let sites = cluster.sites(&Default::default());
+    let lost = plan.lost();
+    let actor = move |role: &str| {
+        let name = format!("{role} of {}", region_name(home));
+        let mut random = seeds::rng(seed, &name);
+        let client = |home| sites.client(Wanted { home, roams: false, seed: random.random() });
+        let clients = (0..sites.regions().len()).map(client).collect();
+        let homed = if seed.is_multiple_of(3) { "*" } else { draw::SEATS };
+        Actor { name, home, homed, clients, random, shared: shared.clone(), stages: stages.clone() }
+    };
+    async move {
+        // A lost region can take a home with it, so that no append succeeds any more.
+        spawn_local(actor("first decider").decide(lost.is_empty()));
+        spawn_local(actor("second decider").decide(lost.is_empty()));
+        spawn_local(actor("operator").move_homes());
+        if !lost.contains(&home) {
+            let global = spawn_local(actor("global subscriber").subscribe(Order::Global));
+            actor("regional subscriber").subscribe(Order::Regional).await;
+            global.await?;
+        }
+        Ok(())
+    }
+}
+
+fn session(client: &Client) -> Context {
+    SessionToken::decode(client.session().token()).unwrap_or_default().context
+}
+
+impl Actor {
+    fn decisions(&self) -> MappedMutexGuard<'_, Decisions> {
+        MutexGuard::map(self.shared.lock(), |shared| &mut shared.decisions)
+    }
+
+    fn client(&self) -> &Client {
+        &self.clients[self.home]
+    }
+
+    fn stage(&self) -> Stage {
+        *self.stages.borrow()
+    }
+
+    fn any_region(&mut self) -> usize {
+        self.random.random_range(0..self.clients.len())
+    }
+
+    async fn pause(&mut self, average: Duration) {
+        sleep(average.mul_f64(self.random.random_range(0.0..2.0))).await;
+    }
+}
+
+impl Run {
+    /// Waits until the deciders have succeeded after the faults, and write no more.
+    pub(super) fn await_deciders(&mut self) -> anyhow::Result<()> {
+        self.stage.send_replace(Stage::Rest);
+        self.wait_for(self.settings.patience, |run| run.shared.lock().decisions.busy.is_empty())
+    }
+}
