@@ -1,14 +1,15 @@
 //! The service `anabranch.v1.Conflicts`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::conflict::{Declaration, Policy, RESOLVED, Resolution};
+use anabranch_core::conflict::{Breach, Declaration, Policy, RESOLVED, Resolution};
+use anabranch_core::context::Scope;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
-use anabranch_core::{Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
+use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
 use anabranch_engine::gateway::{Pass, Shards, seen_in};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
@@ -49,6 +50,7 @@ impl Service for Api {
             from: None,
             of_any_region: false,
             open_only: request.open_only,
+            with_breaches: request.with_breaches,
             limit: page_size(request.limit)?,
             session: session_token(request.session_token)?.context,
         };
@@ -83,6 +85,7 @@ impl Service for Api {
             from: None,
             of_any_region: true,
             open_only: request.open_only,
+            with_breaches: request.with_breaches,
             limit: PAGE_DEFAULT,
             session: session_token(request.session_token)?.context,
         };
@@ -284,7 +287,7 @@ impl Lists {
         let part = |shard: &Shard| {
             let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
             if let Some(after) = &mut query.after {
-                after.context = seen_in(&after.context, shard)?;
+                *after = after.moved_to(seen_in(&after.context, shard)?);
             }
             Ok((shard.clone(), query))
         };
@@ -311,32 +314,45 @@ impl Lists {
             }
             let page = shard.conflicts().page(query, deadline).await;
             let page = page.map_err(|error| of_conflict(error, within))?;
-            for mut shown in page
-                .shown
-                .into_iter()
-                .filter(|shown| pass.may_on(Verb::Read, &shown.conflict.stream))
-            {
+            for mut shown in page.shown.into_iter().filter(|shown| may_read(pass, shown)) {
                 // The cursor may be in the middle of a bundle.
                 seen.advance(&shown.conflict.events.origin, shown.conflict.events.last);
-                replace_part(cursor, shard, &shown.cursor);
-                shown.cursor = cursor.clone().with_scope(scope.clone());
+                if let Some(Breach { by, .. }) = &shown.breach {
+                    seen.advance(&by.dot.origin, by.dot.seq);
+                }
+                replace_part(cursor, shard, &shown.cursor, &scope);
+                shown.cursor = cursor.clone();
                 response.conflicts.push(conflict_wire(&shown));
             }
-            replace_part(cursor, shard, &page.cursor);
+            replace_part(cursor, shard, &page.cursor, &scope);
             seen.merge(&page.cursor.context);
             response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
         }
-        response.cursor = cursor.clone().with_scope(scope).encode();
+        response.cursor = cursor.encode();
         response.session_token = SessionToken { context: seen.clone() }.encode();
         Ok(response)
     }
 }
 
-fn replace_part(cursor: &mut Cursor, shard: &Shard, part: &Cursor) {
+fn may_read(pass: &Pass, shown: &Shown) -> bool {
+    pass.may_on(Verb::Read, &shown.conflict.stream)
+        && shown.breach.as_ref().is_none_or(|breach| pass.may_on(Verb::Read, &breach.by.stream))
+}
+
+/// Moves a cursor within one shard. Its scope becomes `target`, with the last listed breach of each shard.
+fn replace_part(cursor: &mut Cursor, shard: &Shard, part: &Cursor, target: &Scope) {
     let others = cursor.context.iter().filter(|(origin, _)| origin.shard != shard.id());
-    cursor.context =
+    let context: Context =
         others.chain(part.context.iter()).map(|(origin, seq)| (origin.clone(), seq)).collect();
+    let mut scope = target.clone();
+    for id in BTreeSet::from_iter(context.iter().map(|(origin, _)| origin.shard)) {
+        let source = if id == shard.id() { part } else { &*cursor };
+        if let Some(breach) = source.scope().listed(id) {
+            scope = scope.with_listed(id, breach);
+        }
+    }
+    *cursor = Cursor { order: cursor.order, context }.with_scope(scope);
 }
 
 /// A subscription under way.
@@ -459,14 +475,16 @@ fn cursor(after: Bytes, order: i32) -> Result<Option<Cursor>, Status> {
 
 fn conflict_wire(shown: &Shown) -> v1::Conflict {
     let conflict = &shown.conflict;
+    let breach = shown.breach.as_ref();
     v1::Conflict {
-        id: Bytes::copy_from_slice(&conflict.id().0),
+        id: Bytes::copy_from_slice(&breach.map_or_else(|| conflict.id(), Breach::id).0),
         stream: conflict.stream.to_string(),
         events: Some((&conflict.events).into()),
         against: conflict.against.iter().map(Into::into).collect(),
         pairs: conflict.pairs(),
         position: shown.position,
-        policy: shown.policy.name().to_owned(),
+        policy: breach.map_or(shown.policy.name(), |_| Breach::POLICY).to_owned(),
+        breaching_stream: breach.map(|breach| breach.by.stream.clone()).unwrap_or_default(),
         standing: v1::ConflictStanding::from(shown.standing) as i32,
         winner: shown.winner.as_ref().map(Into::into),
         resolved_by: shown.resolved_by.as_ref().map(Into::into),

@@ -14,7 +14,11 @@
 //!
 //! [`Recent`] finds conflicts, [`Policy`] decides them. Which events have lost depends only on the
 //! *set* of events, never on the order in which they arrived.
+//!
+//! [`Boundaries`] finds the conflicts across streams: each is a [`Breach`] of the condition of an append.
 
+mod boundaries;
+mod breach;
 mod policy;
 mod recent;
 mod resolution;
@@ -24,6 +28,8 @@ mod tests;
 
 use std::fmt;
 
+pub use boundaries::{Boundaries, Note, Walk};
+pub use breach::{Breach, Party};
 pub use policy::{BadDeclaration, Declaration, Policy, REGIONS_MAX, Standing};
 pub use recent::Recent;
 pub use resolution::{BadResolution, RESOLVED, Resolution, Resolved, first_of};
@@ -51,10 +57,12 @@ pub struct Conflict {
 pub struct ConflictId(pub [u8; 16]);
 
 impl ConflictId {
-    fn of(dot: &Dot) -> Self {
+    fn of(dots: &[&Dot]) -> Self {
         let mut bytes = b"anabranch conflict of event ".to_vec();
-        dot.origin.encode(&mut bytes);
-        bytes.put_u64(dot.seq.0);
+        for dot in dots {
+            dot.origin.encode(&mut bytes);
+            bytes.put_u64(dot.seq.0);
+        }
         let hash = blake3::hash(&bytes);
         Self(hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes"))
     }
@@ -75,7 +83,7 @@ impl Conflict {
     /// Returns the identity, which is derived from the dot of the first event. An event belongs to
     /// one stream, so no other conflict has the same identity.
     pub fn id(&self) -> ConflictId {
-        ConflictId::of(&self.events.oldest())
+        ConflictId::of(&[&self.events.oldest()])
     }
     /// Returns the number of concurrent pairs in the conflict. The sum over a set of events is the
     /// same in every order.

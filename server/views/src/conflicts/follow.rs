@@ -1,5 +1,6 @@
 //! The follower of the conflicts: goes through one order of a shard's events and finds concurrent ones.
 
+mod breaches;
 mod kept;
 mod sweep;
 
@@ -8,7 +9,9 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::members;
 use anabranch_core::codec::Reader;
-use anabranch_core::conflict::{Conflict, Declaration, RESOLVED, Resolution, Resolved, Run};
+use anabranch_core::conflict::{
+    Boundaries, Conflict, Declaration, RESOLVED, Resolution, Resolved, Run,
+};
 use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
@@ -20,6 +23,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::found::Found;
+use super::notes::Notes;
 use super::recents::Recents;
 use super::rewind::Rewind;
 use super::rows::{Keys, Row};
@@ -35,8 +39,6 @@ use kept::Kept;
 const FLUSH_ROWS: usize = if cfg!(test) { 50 } else { 2000 };
 /// Rows in one write.
 const WRITE_ROWS: usize = 2000;
-/// Largest number of categories with counts of their own. The others share one count, under the empty name.
-const CATEGORIES_MAX: usize = 4096;
 
 /// Follows one order of one shard.
 pub(super) struct Follower<V> {
@@ -60,6 +62,8 @@ pub(super) struct Follower<V> {
     /// True while useless states are on disk, because they could not be removed yet.
     spoiled: bool,
     recents: Recents,
+    boundaries: Boundaries,
+    notes: Notes,
     rewind: Rewind,
     stability: Stability,
     /// Events that every region holds, as of some time ago.
@@ -83,6 +87,8 @@ impl<V: View> Follower<V> {
             keys: Keys::new(shard, order),
             removals: states.removals(),
             recents: Recents::new(&states.budget()),
+            boundaries: Boundaries::default(),
+            notes: Notes::new(states.budget()),
             states,
             board,
             way: Way::after(order, &Context::new()),
@@ -117,6 +123,9 @@ impl<V: View> Follower<V> {
             }
         };
         self.states.remove_all(&self.keys.recents())?;
+        if !self.states.scan(&self.keys.notes(), None, 1)?.is_empty() {
+            self.states.remove_all(&self.keys.notes())?;
+        }
         self.begin(kept);
         Ok(())
     }
@@ -128,6 +137,8 @@ impl<V: View> Follower<V> {
         self.way = Way::after(self.order, &rewind);
         (self.walked, self.done, self.last) = (rewind, walked, last);
         self.recents = Recents::new(&self.states.budget());
+        self.boundaries = Boundaries::default();
+        self.notes = Notes::new(self.states.budget());
         (self.verified, self.rewind) = (false, Rewind::new());
         (self.stability, self.stable, self.sweep) = Default::default();
     }
@@ -267,6 +278,7 @@ impl<V: View> Follower<V> {
             }
         }
         let before = self.walked.clone();
+        self.find_breaches(bundle, &requests, &before)?;
         self.walked.advance(bundle.origin(), bundle.last());
         let last = Dot { origin: bundle.origin().clone(), seq: bundle.last() };
         self.last = Some((last, bundle.chain()));
@@ -351,12 +363,7 @@ impl<V: View> Follower<V> {
         rows.retain(|row| !self.is_gone(row, &horizon));
         self.board.change(|found| {
             for row in rows {
-                let name = category(&row.conflict.stream);
-                let full = found.counts.len() >= CATEGORIES_MAX && !found.counts.contains_key(name);
-                let name = if full { "" } else { name };
-                let count = found.counts.entry(name.to_owned()).or_default();
-                count.conflicts += 1;
-                count.pairs = count.pairs.saturating_add(row.conflict.pairs());
+                found.count(&row.conflict);
                 let row = Arc::new(row);
                 let key = (row.conflict.stream.to_string(), row.position);
                 found.rows.insert(row.position, Arc::clone(&row));
@@ -432,7 +439,10 @@ impl<V: View> Handler for Follower<V> {
                 done += work(slice);
             }
             self.put_up(rows);
-            if self.recents.is_full() || self.board.look(|found| found.rows.len() >= FLUSH_ROWS) {
+            if self.recents.is_full()
+                || self.notes.is_crowded()
+                || self.board.look(|found| found.rows.len() >= FLUSH_ROWS)
+            {
                 self.flush()?;
             }
         }
@@ -448,9 +458,11 @@ impl<V: View> Handler for Follower<V> {
         let next = self.walked.events();
         let oldest = from.events();
         self.recents.tidy(&*self.states, &self.keys, &self.stable, next, oldest)?;
+        self.notes.tidy(&*self.states, &self.keys, oldest)?;
         if next < self.done.events() {
             return Ok(());
         }
+        self.write_breaches()?;
         let found = self.board.look(Found::clone);
         let rows = found.rows.values().flat_map(|row| {
             let bytes = row.encode();

@@ -8,13 +8,18 @@ use anabranch_core::declared::Declarations;
 use anabranch_core::event::category;
 use anabranch_core::{Context, Stamp};
 
+use super::Place;
+use super::breaches::BreachRow;
 use super::rows::Row;
 use crate::board::Board;
+
+/// Largest number of categories with counts of their own. The others share one count, under the empty name.
+const CATEGORIES_MAX: usize = 4096;
 
 /// Number of conflicts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
-    /// Number of conflicts as they are listed: one for each bundle and stream.
+    /// Number of conflicts as they are listed: one for each bundle and stream, and one for each breach.
     pub conflicts: u64,
     /// Number of pairs of concurrent events in them. Both orders have the same number over the same events.
     pub pairs: u64,
@@ -32,6 +37,7 @@ pub(super) struct Found {
     pub(super) purged: Count,
     pub(super) rows: BTreeMap<u64, Arc<Row>>,
     pub(super) of_stream: BTreeMap<(String, u64), Arc<Row>>,
+    pub(super) breaches: BTreeMap<Place, BreachRow>,
     pub(super) resolved: BTreeMap<(String, Stamp, u64), Arc<Resolved>>,
     /// Number that rises whenever all conflicts are given up.
     pub(super) life: u64,
@@ -41,6 +47,16 @@ pub(super) struct Found {
 }
 
 impl Found {
+    /// Adds a conflict to the counts.
+    pub(super) fn count(&mut self, conflict: &Conflict) {
+        let name = category(&conflict.stream);
+        let full = self.counts.len() >= CATEGORIES_MAX && !self.counts.contains_key(name);
+        let name = if full { "" } else { name };
+        let count = self.counts.entry(name.to_owned()).or_default();
+        count.conflicts += 1;
+        count.pairs = count.pairs.saturating_add(conflict.pairs());
+    }
+
     /// Takes a conflict out of the counts.
     pub(super) fn uncount(&mut self, conflict: &Conflict) {
         let name = category(&conflict.stream);

@@ -9,11 +9,16 @@
 //!
 //! Policies and resolutions are events, so every region has the same ones. A row does not say which event
 //! won: that is decided when a reader asks ([`standing`]).
+//!
+//! The same walk finds the [`breaches`] of conditions, with the help of [`notes`]. A [`page`] has both kinds.
 
+mod breaches;
 mod error;
 mod follow;
 mod found;
 mod needed;
+mod notes;
+mod page;
 mod recents;
 mod rewind;
 mod rows;
@@ -25,13 +30,14 @@ mod way;
 pub use error::ConflictError;
 pub use found::Count;
 pub use needed::{COMMIT_BEGAN, Needed};
+pub use page::Place;
 pub use standing::{Asked, Concurrency};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
-use anabranch_core::conflict::{Conflict, Declaration, Policy, Standing};
+use anabranch_core::conflict::{Breach, Conflict, Declaration, Policy, Standing};
 use anabranch_core::declared::Declared;
 use anabranch_core::event::category;
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, ShardId};
@@ -61,14 +67,16 @@ pub struct Query {
     pub order: ReadOrder,
     /// Cursor that they follow. None begins with the first conflict.
     pub after: Option<Cursor>,
-    /// Position to continue from, as the page before returned it; otherwise the cursor is looked up. While
-    /// the list passes events that another region's cursor covers, the position moves on and the cursor does
+    /// Place to continue from, as the page before returned it; otherwise the cursor is looked up. While
+    /// the list passes events that another region's cursor covers, the place moves on and the cursor does
     /// not.
-    pub from: Option<u64>,
+    pub from: Option<Place>,
     /// True if the cursor may be one of another region's regional order.
     pub of_any_region: bool,
     /// True if only undecided conflicts are wanted.
     pub open_only: bool,
+    /// True if breaches of conditions are wanted too.
+    pub with_breaches: bool,
     /// Largest number of conflicts on a page.
     pub limit: usize,
     /// Events that this node must hold before it answers. In regional order, the answer includes their
@@ -81,7 +89,9 @@ pub struct Query {
 pub struct Shown {
     /// The conflict.
     pub conflict: Conflict,
-    /// Position of its first event in the order.
+    /// Breach that it stands for, if any.
+    pub breach: Option<Breach>,
+    /// Position of its first event in the order. For a breach, that of the later event.
     pub position: u64,
     /// Policy that decides it.
     pub policy: Policy,
@@ -104,8 +114,8 @@ pub struct Page {
     pub cursor: Cursor,
     /// True if there may be more conflicts now.
     pub more: bool,
-    /// Position to continue from, in this region.
-    pub next: u64,
+    /// Place to continue from, in this region.
+    pub next: Place,
 }
 
 /// The policies and counts of one order, up to the position that was searched.
@@ -239,11 +249,13 @@ impl<V: View> Conflicts<V> {
         let view = Arc::clone(&self.view);
         let query = query.clone();
         let page = move |side: &Side| {
-            let from = match (query.from, order) {
-                (Some(from), _) => from,
-                (None, ReadOrder::Global) => after.events(),
-                (None, ReadOrder::Regional) if after.is_empty() => 0,
-                (None, ReadOrder::Regional) => {
+            if let Some(from) = query.from.or(side.place_of(query.after.as_ref())?) {
+                return Ok(side.page(&query, &after, from)?);
+            }
+            let position = match order {
+                ReadOrder::Global => after.events(),
+                ReadOrder::Regional if after.is_empty() => 0,
+                ReadOrder::Regional => {
                     let from = first_uncovered(view.store(), &Snapshot::of(&*view), &after)?;
                     if from != after.events()
                         && !query.of_any_region
@@ -254,7 +266,7 @@ impl<V: View> Conflicts<V> {
                     from
                 }
             };
-            Ok(side.page(&query, &after, from)?)
+            Ok(side.page(&query, &after, Place::before(position))?)
         };
         self.read(order, end, deadline, page).await
     }
@@ -399,51 +411,6 @@ impl Side {
         Ok((rows, walked))
     }
 
-    /// Returns the rows from position `from` on, except those whose events are all in `after`.
-    fn page(&self, query: &Query, after: &Context, from: u64) -> Result<Page, StateError> {
-        let stream = match &query.target {
-            Target::Stream(stream) => Some(stream.as_str()),
-            Target::Category(_) | Target::All => None,
-        };
-        let (rows, walked) = self.rows(stream, from, LOOKED_AT_MAX)?;
-        let mut more = rows.len() == LOOKED_AT_MAX;
-        let mut shown = Vec::new();
-        let mut looked_at = None;
-        for row in rows {
-            if shown.len() == query.limit {
-                more = true;
-                break;
-            }
-            if self.is_wanted(query, after, &row) {
-                let row = self.show(&row, row.cursor(query.order))?;
-                if !query.open_only || row.standing == Standing::Open {
-                    shown.push(row);
-                }
-            }
-            looked_at = Some(row);
-        }
-        let (cut, next) = match looked_at {
-            Some(row) if more => (row.cursor(query.order).context, row.position + 1),
-            _ => {
-                let next = walked.events();
-                (walked, next)
-            }
-        };
-        // Another region's cursor stays the same until everything that it covers was passed here. Only then
-        // is it certain that the caller was told every pair among these events.
-        let context = if cut.covers(after) { cut } else { after.clone() };
-        Ok(Page { shown, cursor: Cursor { order: query.order, context }, more, next })
-    }
-
-    fn is_wanted(&self, query: &Query, after: &Context, row: &Row) -> bool {
-        let told = |run: &anabranch_core::conflict::Run| after.covers_dot(&run.newest());
-        let of = match &query.target {
-            Target::Category(name) => category(&row.conflict.stream) == name,
-            Target::Stream(_) | Target::All => true,
-        };
-        of && !(told(&row.conflict.events) && row.conflict.against.iter().all(told))
-    }
-
     fn policy(&self, stream: &str) -> Policy {
         self.board.look(|found| {
             let declared = found.policies.of(category(stream));
@@ -471,6 +438,7 @@ impl Side {
             winner: policy.winner(conflict, named),
             resolved_by: resolved.as_ref().map(|resolved| resolved.by.clone()),
             conflict: conflict.clone(),
+            breach: None,
             position: row.position,
             policy,
             cursor,

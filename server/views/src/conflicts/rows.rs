@@ -8,6 +8,8 @@ use anabranch_core::{Context, Cursor, ReadOrder, ShardId, Stamp};
 use anabranch_log::derived::states::{StateError, States};
 use bytes::Bytes;
 
+use super::Place;
+
 const PROGRESS: u8 = 0;
 /// Rows by position.
 const ROW: u8 = 1;
@@ -19,6 +21,12 @@ const RESOLVED: u8 = 3;
 const RECENT: u8 = 4;
 /// Generation of the store whose spent conflicts are removed.
 const SWEPT: u8 = 5;
+/// Breaches by position and rank.
+const BREACH: u8 = 6;
+/// Breaches by stream, position and rank.
+const BREACH_OF_STREAM: u8 = 7;
+/// Notes about conditions that were moved out of memory.
+const NOTE: u8 = 8;
 
 /// A conflict with its place in the order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +69,7 @@ impl Row {
 /// The keys of one order of one shard.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
+    pub(super) shard: ShardId,
     prefix: Vec<u8>,
 }
 
@@ -72,7 +81,7 @@ impl Keys {
             ReadOrder::Regional => b'r',
             ReadOrder::Global => b'g',
         });
-        Self { prefix }
+        Self { shard, prefix }
     }
     /// Returns the prefix of all keys.
     pub(super) fn all(&self) -> &[u8] {
@@ -104,6 +113,18 @@ impl Keys {
     }
     pub(super) fn resolved(&self, stream: &str, stamp: Stamp, position: u64) -> Vec<u8> {
         at(at(self.stream(RESOLVED, stream), stamp.0), position)
+    }
+    pub(super) fn breaches(&self, stream: Option<&str>) -> Vec<u8> {
+        stream.map_or_else(|| self.kind(BREACH), |stream| self.stream(BREACH_OF_STREAM, stream))
+    }
+    pub(super) fn breach(&self, stream: Option<&str>, place: Place) -> Vec<u8> {
+        at(at(self.breaches(stream), place.position), place.rank)
+    }
+    pub(super) fn notes(&self) -> Vec<u8> {
+        self.kind(NOTE)
+    }
+    pub(super) fn note(&self, key: u128) -> Vec<u8> {
+        [&self.notes()[..], &key.to_be_bytes()].concat()
     }
     pub(super) fn recents(&self) -> Vec<u8> {
         self.kind(RECENT)

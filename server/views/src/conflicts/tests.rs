@@ -1,5 +1,6 @@
 //! Conflicts over real logs and stores, in several regions, compared with the definition.
 
+mod breached;
 mod purged;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +116,7 @@ fn query(order: ReadOrder) -> Query {
         from: None,
         of_any_region: false,
         open_only: false,
+        with_breaches: true,
         limit: 3,
         session: Context::new(),
     }

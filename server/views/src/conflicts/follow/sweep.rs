@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::super::needed::is_spent;
 use super::super::rows::{self, Row};
+use super::super::{Place, breaches};
 use super::Follower;
 use crate::follow::{Handler, Pass, PassError};
 use crate::read::View;
@@ -20,6 +21,8 @@ pub(super) struct Sweep {
     generation: u64,
     /// Position of the next row.
     next: u64,
+    /// Place before the next breach.
+    place: Place,
 }
 
 impl<V: View> Follower<V> {
@@ -42,13 +45,20 @@ impl<V: View> Follower<V> {
         {
             return Ok(Pass::Done);
         }
-        let Sweep { generation, next } = self.sweep.take().unwrap_or(Sweep { generation, next: 0 });
+        let first = Sweep { generation, next: 0, place: Place::before(0) };
+        let Sweep { generation, next, place } = self.sweep.take().unwrap_or(first);
         self.flush()?;
         let horizon = self.view.horizon();
         let kept_end = self.view.store().kept_end();
         let mut rows = rows::read(&*self.states, &self.keys, None, next, STEP_ROWS)?;
         rows.retain(|row| row.position < kept_end.min(self.walked.events()));
-        self.sweep = rows.last().map(|last| Sweep { generation, next: last.position + 1 });
+        let mut breaches = breaches::read(&*self.states, &self.keys, None, place, STEP_ROWS)?;
+        breaches.retain(|row| row.before.events() < self.walked.events());
+        self.sweep = (rows.len() + breaches.len() > 0).then(|| Sweep {
+            generation,
+            next: rows.last().map_or(next, |last| last.position + 1),
+            place: breaches.last().map_or(place, |last| last.place()),
+        });
         let mut changes = Vec::new();
         if self.sweep.is_none() {
             changes.push((self.keys.swept(), encode(generation)));
@@ -57,6 +67,10 @@ impl<V: View> Follower<V> {
             changes.push((self.keys.row(row.position), None));
             changes.push((self.keys.of_stream(&row.conflict.stream, row.position), None));
             self.board.change(|found| found.uncount(&row.conflict));
+        }
+        for row in breaches.iter().filter(|row| self.is_breach_gone(&row.breach)) {
+            changes.extend(row.keys(&self.keys).map(|key| (key, None)));
+            self.board.change(|found| found.uncount(&row.breach.conflict()));
         }
         // The progress has the counts, so it is in the same write.
         changes.push(self.progress());
