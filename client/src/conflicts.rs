@@ -8,7 +8,7 @@
 mod policy;
 mod watch;
 
-use anabranch_core::conflict::{ConflictId, RESOLVED, Resolution, Run, Standing};
+use anabranch_core::conflict::{Breach, ConflictId, RESOLVED, Resolution, Run, Standing};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, SessionToken};
 use anabranch_proto::conflicts::standing;
 use anabranch_proto::convert::{ConvertError, Problem, required};
@@ -26,7 +26,7 @@ use crate::event::event;
 use crate::login::Channel;
 
 /// Conflict: events of one stream that were appended together, and earlier events that they are
-/// concurrent with. "Earlier" refers to the order of the list.
+/// concurrent with. "Earlier" refers to the order of the list. It may also be a [breach](Self::is_breach).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundConflict {
     /// Id of the conflict. In global order, it is the same in every region.
@@ -41,7 +41,7 @@ pub struct FoundConflict {
     pub pairs: u64,
     /// Position of the first of `events` in the order of the list.
     pub position: u64,
-    /// Present policy of the category.
+    /// Present policy of the category, or `condition` for a breach.
     pub policy: String,
     /// Result for `events` in this conflict.
     pub standing: Standing,
@@ -94,6 +94,14 @@ impl TryFrom<v1::Concurrency> for Concurrency {
 }
 
 impl FoundConflict {
+    /// Returns true if another region has breached the condition of an append.
+    ///
+    /// `stream` and `events` then name the first event of that append. `against` names the other region's first
+    /// concurrent event that matches, which may be in any stream. `position` is that of the later of the two.
+    pub fn is_breach(&self) -> bool {
+        self.policy == Breach::POLICY
+    }
+
     fn from_wire(wire: v1::Conflict) -> Result<Self, ReadError> {
         let expected = 16;
         let actual = wire.id.len();
@@ -245,6 +253,7 @@ impl Conflicts {
             after: self.after.as_ref().map(Cursor::encode).unwrap_or_default(),
             limit: self.limit,
             open_only: self.open_only,
+            with_breaches: true,
             session_token: client.session().to_send(),
             deadline_ms: client.session_wait_ms(),
         };

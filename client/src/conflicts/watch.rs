@@ -172,6 +172,7 @@ fn request(of: &Conflicts) -> v1::SubscribeConflictsRequest {
         after: of.after.as_ref().map(Cursor::encode).unwrap_or_default(),
         from_now: of.from_now,
         open_only: of.open_only,
+        with_breaches: true,
         session_token: of.client.session().to_send(),
         deadline_ms: of.client.session_wait_ms(),
         heartbeat_ms: HEARTBEAT.as_millis() as u32,

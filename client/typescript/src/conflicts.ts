@@ -42,6 +42,8 @@ export interface FoundConflict {
   cursor: Uint8Array;
   /** Events that were known, for `observed` of `Conflicts.resolve`. */
   token: Uint8Array;
+  /** Set for a breach of a condition. `events` then begins the append, and `against` matches it in this stream. */
+  breachingStream?: string;
 }
 
 /** Calls about conflicts. */
@@ -99,7 +101,8 @@ export function toDot({ region, incarnation, shard }: Origin__Output, seq: numbe
 }
 
 function toRequest({ stream, category, order, openOnly }: ConflictOptions): ListConflictsRequest {
-  return { stream, category, openOnly, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
+  const selection = { stream, category, openOnly, withBreaches: true };
+  return { ...selection, order: order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL" };
 }
 
 function toRun({ origin, first, last, events }: EventRun__Output): EventRun {
@@ -107,7 +110,7 @@ function toRun({ origin, first, last, events }: EventRun__Output): EventRun {
 }
 
 function toConflicts(page: ListConflictsResponse__Output): FoundConflict[] {
-  return page.conflicts.map(({ stream, events, against, policy, standing, winner, cursor }) => ({
+  return page.conflicts.map(({ stream, events, against, policy, standing, winner, cursor, breachingStream }) => ({
     stream,
     events: toRun(events!),
     against: against.map(toRun),
@@ -116,5 +119,6 @@ function toConflicts(page: ListConflictsResponse__Output): FoundConflict[] {
     winner: winner ? toDot(winner.origin!, winner.seq) : undefined,
     cursor,
     token: page.sessionToken,
+    breachingStream: breachingStream || undefined,
   }));
 }

@@ -39,6 +39,8 @@ class FoundConflict:
     winner: Dot | None
     cursor: bytes = field(repr=False)  # place after this conflict, for `Conflicts.feed`
     token: bytes = field(repr=False, compare=False)  # events that were known, for `observed` of `Conflicts.resolve`
+    # Set for a breach of a condition. `events` then begins the append, and `against` matches it in this stream.
+    breaching_stream: str | None = None
 
 
 class Conflicts:
@@ -102,7 +104,7 @@ def dot_of(origin: types_pb2.Origin, seq: int) -> Dot:
 def _selection(stream: str, category: str, order: Order) -> dict[str, Any]:
     if stream is None or category is None:
         raise TypeError("the stream or the category is None; leave it out to select all streams")
-    return {"stream": stream, "category": category, "order": f"ORDER_{order.upper()}"}
+    return {"stream": stream, "category": category, "order": f"ORDER_{order.upper()}", "with_breaches": True}
 
 
 def _run(wire: types_pb2.EventRun) -> EventRun:
@@ -113,4 +115,7 @@ def _conflict(wire: conflicts_pb2.Conflict, token: bytes) -> FoundConflict:
     winner = dot_of(wire.winner.origin, wire.winner.seq) if wire.HasField("winner") else None
     against = [_run(each) for each in wire.against]
     standing = STANDINGS.get(wire.standing)
-    return FoundConflict(wire.stream, _run(wire.events), against, wire.policy, standing, winner, wire.cursor, token)
+    return FoundConflict(
+        wire.stream, _run(wire.events), against, wire.policy, standing, winner, wire.cursor, token,
+        wire.breaching_stream or None,
+    )

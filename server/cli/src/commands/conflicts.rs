@@ -70,7 +70,7 @@ impl Which {
 /// Show the conflicts found so far, oldest first
 ///
 /// Each line shows events that were appended together, and the earlier events that they are concurrent
-/// with.
+/// with. Or it shows an append, and an event of another region that breaches its condition.
 #[derive(Debug, clap::Args)]
 pub struct List {
     #[command(flatten)]

@@ -128,11 +128,23 @@ fn the_page_about_conflicts_shows_what_happens() {
     let exports = format!("export EU={} US={}", eu.endpoint, us.endpoint);
     let run = |block: &String| run_block(block, &exports);
     let blocks = blocks("docs/conflicts.md");
-    let [before, apart, together] = &blocks[..] else { panic!("other blocks: {blocks:?}") };
+    let [before, apart, together, sold, breached] = &blocks[..] else {
+        panic!("other blocks: {blocks:?}")
+    };
     let mut commands = run(before);
-    link.cut();
-    commands += run(apart);
-    link.heal();
-    commands += run(together);
-    assert_eq!(commands, 7);
+    for (apart, together) in [(apart, together), (sold, breached)] {
+        link.cut();
+        commands += run(apart);
+        link.heal();
+        commands += run(together);
+    }
+    assert_eq!(commands, 11);
+
+    // Both breaches are found at one event, and a cursor continues between them in the other region.
+    let list = ["conflicts", "list", "--category", "ticket", "--order", "global"];
+    eventually("both are final", || [&eu, &us].iter().all(|at| lines(&list, at).len() == 2));
+    let both = lines(&list, &eu);
+    assert_eq!((&both[0]["breach"], &both[0]["position"]), (&true.into(), &both[1]["position"]));
+    let after = ["--after", both[0]["cursor"].as_str().unwrap()];
+    assert_eq!(lines(&[&list[..], &after].concat(), &us), both[1..]);
 }

@@ -28,6 +28,7 @@ pub(super) async fn list(data: Data, asked: Asked) -> Answer {
         stream: asked.text("stream"),
         after: asked.bytes("after")?,
         open_only: asked.is("show", "open"),
+        with_breaches: true,
         limit: PAGE,
         ..Default::default()
     };
@@ -40,11 +41,11 @@ pub(super) async fn list(data: Data, asked: Asked) -> Answer {
     })))
 }
 
-async fn shown(data: &Data, conflict: &Conflict) -> Value {
-    let runs: Vec<_> = conflict.against.iter().chain(&conflict.events).collect();
+/// Returns runs of one stream with their first events.
+async fn sides(data: &Data, stream: &str, runs: Vec<&EventRun>) -> Vec<Value> {
     let first = runs.iter().map(|run| run.first_stamp).min().unwrap_or_default();
     let request = ReadRequest {
-        target: Some(Target::Stream(conflict.stream.clone())),
+        target: Some(Target::Stream(stream.to_owned())),
         from: Some(From::UnixMs(Stamp(first).unix_ms())),
         direction: Direction::Forwards as i32,
         max_events: EVENTS_READ,
@@ -56,10 +57,22 @@ async fn shown(data: &Data, conflict: &Conflict) -> Value {
         let events = read.iter().filter(|event| belongs(event, side)).take(EVENTS_SHOWN);
         json!({ "run": run(side), "events": events.map(event).collect::<Vec<_>>() })
     });
+    sides.collect()
+}
+
+async fn shown(data: &Data, conflict: &Conflict) -> Value {
+    let Conflict { stream, breaching_stream, events, against, .. } = conflict;
+    let sides = if breaching_stream.is_empty() {
+        sides(data, stream, against.iter().chain(events).collect()).await
+    } else {
+        let append = sides(data, stream, events.iter().collect()).await;
+        [append, sides(data, breaching_stream, against.iter().collect()).await].concat()
+    };
     json!({
         "id": to_hex(&conflict.id),
-        "stream": conflict.stream,
-        "sides": sides.collect::<Vec<_>>(),
+        "stream": stream,
+        "breaching_stream": breaching_stream,
+        "sides": sides,
         "policy": conflict.policy,
         "standing": standing(conflict.standing()),
         "winner": conflict.winner.as_ref().map(dot),

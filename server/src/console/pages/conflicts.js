@@ -23,7 +23,7 @@ export function page({ draw, asked }) {
     draw(
       h("header", { class: "headline" },
         h("h1", {}, "Conflicts"),
-        h("p", {}, "Events of one stream that were written at the same time, when neither region had seen the other's event.")),
+        h("p", {}, "Events of one stream or consistency boundary that were written at the same time, when neither region had seen the other's event.")),
       choice("Conflicts to show", [
         ["All", here({ show: "" }), show !== "open"],
         ["To decide", here({ show: "open" }), show === "open"],
@@ -84,11 +84,12 @@ export function page({ draw, asked }) {
 const isOf = (dot, { run }) => dot.region === run.region && dot.seq >= run.first && dot.seq <= run.last;
 
 function card(conflict, state, { choose, decide }) {
-  const { stream, sides, standing, winner, policy, resolved_by: resolved } = conflict;
+  const { stream, sides, standing, winner, policy, resolved_by: resolved, breaching_stream: breaching } = conflict;
   const isOpen = standing === "open";
   const why = resolved ? ["Someone in ", region(resolved.region), " has decided it."]
     : isOpen ? "Not decided yet. Choose the event that counts."
-      : REASONS[policy] ?? (winner ? "One event counts." : "All of them count.");
+      : breaching ? `The second event, in ${breaching}, breaches the condition of the first. Both count.`
+        : REASONS[policy] ?? (winner ? "One event counts." : "All of them count.");
   const side = (side) => {
     const wins = winner && isOf(winner, side);
     const outcome = isOpen ? null : !winner ? "counts" : wins ? "counts" : "does not count";

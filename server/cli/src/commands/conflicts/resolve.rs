@@ -37,13 +37,13 @@ pub async fn run(args: Args) -> Result<Exit> {
     append::tell(&args.stream, resolving.await, args.json)
 }
 
-/// Returns all conflicts of the stream, and the session token of the read.
+/// Returns all conflicts within the stream, and the session token of the read.
 async fn look(client: &Client, stream: &str) -> Result<(Vec<FoundConflict>, Bytes)> {
     let mut asking = client.conflicts().stream(stream).limit(1000);
     let mut all = Vec::new();
     loop {
         let page = asking.page().await.map_err(explain)?;
-        all.extend(page.conflicts);
+        all.extend(page.conflicts.into_iter().filter(|conflict| !conflict.is_breach()));
         if !page.more {
             return Ok((all, page.session_token));
         }

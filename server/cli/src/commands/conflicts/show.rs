@@ -19,18 +19,19 @@ pub fn standing(standing: ConflictStanding) -> &'static str {
 /// Describes a conflict in one line: stream, events, what they conflict with, and which event counts.
 pub fn as_text(conflict: &FoundConflict) -> String {
     let FoundConflict { position, stream, events, policy, .. } = conflict;
-    let against: Vec<_> = conflict.against.iter().map(run).collect();
+    let against = Vec::from_iter(conflict.against.iter().map(run)).join(" and ");
     let outcome = match (&conflict.winner, conflict.standing) {
         (Some(winner), _) => format!("{winner} counts"),
         (None, ConflictStanding::Kept) => "all count".to_owned(),
         (None, standing_of) => standing(standing_of).to_owned(),
     };
-    clean(&format!(
-        "{position:>8}  {}  {stream}  {} against {}  {policy}: {outcome}",
-        utc(events.first_stamp.unix_ms()),
-        run(events),
-        against.join(" and "),
-    ))
+    let relation = if conflict.is_breach() {
+        format!("has a condition that {against} breaches")
+    } else {
+        format!("against {against}  {policy}: {outcome}")
+    };
+    let time = utc(events.first_stamp.unix_ms());
+    clean(&format!("{position:>8}  {time}  {stream}  {} {relation}", run(events)))
 }
 
 /// Returns the name of a single event, or the first and last event of several.
@@ -50,6 +51,7 @@ pub fn as_json(conflict: &FoundConflict) -> String {
         "against": conflict.against.iter().map(run_json).collect::<Vec<_>>(),
         "pairs": conflict.pairs,
         "position": conflict.position,
+        "breach": conflict.is_breach(),
         "policy": conflict.policy,
         "standing": standing(conflict.standing),
         "winner": conflict.winner.as_ref().map(ToString::to_string),
