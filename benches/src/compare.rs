@@ -1,7 +1,7 @@
 //! Measures other stores and Anabranch in one run, in turn. A shared machine is never equally fast twice, so
 //! only results that were measured right after each other can be compared.
 //!
-//! Every store runs alone, is started anew for each turn of an append case, and syncs to disk before it
+//! Every store works alone, is started anew for each turn of an append case, and syncs to disk before it
 //! acknowledges. The head of each store's file says what a batch is there.
 //!
 //! ```text
@@ -26,6 +26,7 @@ mod redis;
 mod report;
 mod servers;
 mod svg;
+mod tags;
 mod umadb;
 
 use std::path::{Path, PathBuf};
@@ -49,7 +50,7 @@ pub struct CompareArgs {
     /// Stores beside Anabranch, by parts of their names: kurrentdb, umadb, nats, redis, postgresql, etcd [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Append cases as BATCHxCLIENTSxPAYLOAD, and `history`, `lag`, `loss`, `catch-up` [default: those of
+    /// Append cases as BATCHxCLIENTSxPAYLOAD, and `history`, `lag`, `loss`, `catch-up`, `tags` [default: those of
     /// compare.md]
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
@@ -59,7 +60,8 @@ pub struct CompareArgs {
     /// Seconds that one store appends in one turn
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Number of events that are replayed. A site misses the same number, but at most 200,000
+    /// Number of events that are replayed. A site misses the same number, but at most 200,000. `tags` uses this
+    /// number, and ten times as many
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..))]
     events: u64,
     /// Markdown file whose section is replaced; plots go to `plots` beside it [default: print the tables]
@@ -79,7 +81,7 @@ struct Run<'a> {
     rounds: u16,
     within: Duration,
     events: u64,
-    /// Folder on the disk that is measured. The data folders of the servers are below it, one at a time.
+    /// Folder on the disk that is measured. The data folders of the servers are below it.
     folder: &'a Path,
 }
 
@@ -179,6 +181,7 @@ impl Run<'_> {
             Case::Lag => report.lags = self.lags().await?,
             Case::Loss => report.losses = self.losses().await?,
             Case::CatchUp => report.catch_ups = self.catch_ups().await?,
+            Case::Tags => report.tags = self.tags().await?,
         }
         Ok(())
     }

@@ -3,12 +3,16 @@
 
 use std::path::Path;
 
-use anabranch_client::{Client, From, Message, Order, Outcome, Subscription};
+use anabranch_client::{
+    AppendError, Client, Condition, EventQuery, From, Message, NewEvent, Order, Outcome,
+    Subscription, event,
+};
+use anabranch_core::Cursor;
 use anyhow::{Context as _, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::peer::{JOBS, LAG_STREAM, Member, Pair, Peer, Running, Subscriber};
+use super::peer::{Decider, JOBS, LAG_STREAM, Member, Pair, Peer, Running, Subscriber, Tagged};
 use crate::catch_up::{Regions, Sites};
 use crate::replay;
 use crate::target::Target;
@@ -16,6 +20,8 @@ use crate::writers::Writer;
 
 /// First port. The ports for the API, Raft and gossip are 100 apart.
 const FIRST_PORT: u16 = 19_100;
+/// Stream of the events with tags.
+const TAGGED: &str = "school-1";
 
 /// Region of Anabranch.
 pub struct Anabranch {
@@ -36,6 +42,12 @@ impl Peer for Anabranch {
     }
     async fn start(&self, folder: &Path) -> anyhow::Result<Box<dyn Running>> {
         Ok(Box::new(Region(Target::start_at(1, self.nodes, folder, FIRST_PORT)?)))
+    }
+    fn start_with_tags(&self, folder: &Path, nth: u16) -> anyhow::Result<Option<Box<dyn Running>>> {
+        if self.nodes > 1 {
+            return Ok(None);
+        }
+        Ok(Some(Box::new(Region(Target::start_at(1, 1, folder, FIRST_PORT + nth)?))))
     }
     fn pairs(&self) -> Vec<Box<dyn Pair>> {
         if self.nodes == 1 { vec![Box::new(TwoRegions)] } else { Vec::new() }
@@ -91,6 +103,37 @@ impl Running for Region {
         let leader = usize::try_from(status.leader)?;
         leader.checked_sub(1).context("no node is the leader")
     }
+    async fn decider(&self) -> anyhow::Result<Box<dyn Decider>> {
+        Ok(Box::new(self.0.client(0)?))
+    }
+}
+
+#[async_trait]
+impl Decider for Client {
+    async fn append_all(&mut self, events: Vec<Tagged>) -> anyhow::Result<()> {
+        Self::append(self, TAGGED, events.into_iter().map(new_event).collect::<Vec<_>>()).await?;
+        Ok(())
+    }
+    async fn read(&mut self, tag: &str) -> anyhow::Result<(u64, Bytes)> {
+        let read = self.read_query(EventQuery::new(&[], &[tag]));
+        let (events, cursor) = read.collect_with_cursor().await?;
+        Ok((events.len() as u64, cursor.encode()))
+    }
+    async fn append_if(&mut self, event: Tagged, after: Option<Bytes>) -> anyhow::Result<bool> {
+        let mut condition = Condition::new(EventQuery::new(&[], &[&event.tag]));
+        if let Some(cursor) = after {
+            condition = condition.after(Cursor::decode(cursor)?);
+        }
+        match Self::append(self, TAGGED, new_event(event)).condition(condition).await {
+            Ok(_) => Ok(true),
+            Err(AppendError::Refused(refusal)) if refusal.condition_failed().is_some() => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn new_event(Tagged { tag, payload }: Tagged) -> NewEvent {
+    event("Measured").tag(tag).payload(payload)
 }
 
 #[async_trait]

@@ -18,6 +18,8 @@ pub enum Case {
     Loss,
     /// Speed at which a second site takes in the events that it missed.
     CatchUp,
+    /// Cost of reads by tag and of conditional appends.
+    Tags,
 }
 
 /// Way in which an append case writes.
@@ -56,6 +58,7 @@ impl fmt::Display for Case {
             Self::Lag => f.write_str("lag"),
             Self::Loss => f.write_str("loss"),
             Self::CatchUp => f.write_str("catch-up"),
+            Self::Tags => f.write_str("tags"),
         }
     }
 }
@@ -69,11 +72,14 @@ impl FromStr for Case {
             "lag" => return Ok(Self::Lag),
             "loss" => return Ok(Self::Loss),
             "catch-up" => return Ok(Self::CatchUp),
+            "tags" => return Ok(Self::Tags),
             _ => {}
         }
         let parts: Vec<&str> = text.split('x').collect();
         let [batch, clients, payload] = parts[..] else {
-            bail!("{text} is neither BATCHxCLIENTSxPAYLOAD nor history, lag, loss or catch-up");
+            bail!(
+                "{text} is neither BATCHxCLIENTSxPAYLOAD nor history, lag, loss, catch-up or tags"
+            );
         };
         let number = |text: &str| text.parse::<usize>().with_context(|| format!("read {text}"));
         let batch = number(batch)?;
@@ -99,7 +105,7 @@ mod tests {
 
     #[test]
     fn every_case_can_be_parsed_from_its_text() {
-        for case in usual() {
+        for case in usual().into_iter().chain([Case::Tags]) {
             assert_eq!(case.to_string().parse::<Case>().unwrap(), case);
         }
         for bad in ["", "1x1", "0x1x1", "1x91x1", "1x1x65537", "10000x1x65536", "ax1x1", "replay"] {

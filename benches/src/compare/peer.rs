@@ -33,6 +33,17 @@ pub trait Peer: Send + Sync {
     /// # Errors
     /// A process cannot be started.
     async fn start(&self, folder: &Path) -> anyhow::Result<Box<dyn Running>>;
+    /// Starts one server, if the store has tags and conditions. Servers with different `nth` can run at once.
+    ///
+    /// # Errors
+    /// A process cannot be started.
+    fn start_with_tags(
+        &self,
+        _folder: &Path,
+        _nth: u16,
+    ) -> anyhow::Result<Option<Box<dyn Running>>> {
+        Ok(None)
+    }
     /// Returns the pairs of sites that are measured. In each pair, the second site receives the writes of the
     /// first, and the first continues without the second. Most stores have no pairs.
     fn pairs(&self) -> Vec<Box<dyn Pair>> {
@@ -103,6 +114,32 @@ pub trait Running: Send + Sync {
     async fn member(&self, group: &str) -> anyhow::Result<Box<dyn Member>> {
         bail!("cannot join {group}: the store has no consumer groups")
     }
+    /// Returns a client for tags and conditions, with its own connection.
+    ///
+    /// # Errors
+    /// No node answers, or the store has no tags.
+    async fn decider(&self) -> anyhow::Result<Box<dyn Decider>> {
+        bail!("the store has no tags")
+    }
+}
+
+/// Event with one tag.
+pub struct Tagged {
+    /// Tag of the event.
+    pub tag: String,
+    /// Payload of the event.
+    pub payload: Bytes,
+}
+
+/// Client that reads by tag, and appends under conditions. Each method fails if the store does.
+#[async_trait]
+pub trait Decider: Send {
+    /// Appends a batch without a condition.
+    async fn append_all(&mut self, events: Vec<Tagged>) -> anyhow::Result<()>;
+    /// Reads the events that have a tag. Returns their number, and the cursor of the read.
+    async fn read(&mut self, tag: &str) -> anyhow::Result<(u64, Bytes)>;
+    /// Appends an event, unless one with its tag exists after the cursor. Returns true if it was appended.
+    async fn append_if(&mut self, event: Tagged, after: Option<Bytes>) -> anyhow::Result<bool>;
 }
 
 /// Category whose events [`Member`]s receive.

@@ -2,6 +2,7 @@
 
 mod floors;
 mod plots;
+mod tags;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,6 +16,7 @@ use super::catch_up::CatchUps;
 use super::history::{History, PAYLOAD};
 use super::lag::Lags;
 use super::loss::Losses;
+use super::tags::Costs;
 use crate::catch_up::CaughtUp;
 use crate::spread::{Spread, short};
 
@@ -38,6 +40,8 @@ pub struct Report {
     pub losses: Vec<Losses>,
     /// Results of sites that were away.
     pub catch_ups: Vec<CatchUps>,
+    /// Costs of reads by tag and of conditional appends.
+    pub tags: Vec<Costs>,
 }
 
 /// Returns true if a store is Anabranch.
@@ -80,6 +84,7 @@ impl Report {
         text += &lag_table(&self.lags);
         text += &loss_table(&self.losses);
         text += &catch_up_table(&self.catch_ups);
+        text += &tags::tables(&self.tags);
         text
     }
 }
