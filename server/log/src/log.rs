@@ -379,6 +379,12 @@ impl Log {
         self.shared.read(range, max_bytes)
     }
 
+    /// Reads a part of a record's payload, if that is cheaper than all of it. **The bytes may be wrong**: the caller
+    /// needs a checksum of its own. Only [`read`](Self::read) reports errors.
+    pub(crate) fn read_unchecked(&self, index: u64, part: Range<usize>) -> Option<Bytes> {
+        self.shared.read_unchecked(index, part)
+    }
+
     /// Returns the identity of a record that is in the archive, without asking the archive.
     pub fn archived_id(&self, index: u64) -> Option<RecordId> {
         Some(self.pointer(index)?.id_of(index))

@@ -4,6 +4,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::archive::pointer::Pointer;
 use crate::compressed::Blocks;
 use crate::disk::{DiskFile, OpenMode, is_out_of_files};
@@ -96,20 +98,23 @@ impl Part {
         Ok(fitting.cloned().collect())
     }
 
-    /// Returns the bytes that hold the records, according to the offsets. Marks may be among them.
-    fn span(&self, table: Option<&Table>) -> Option<Range<u64>> {
+    fn offset_of(&self, index: u64, table: Option<&Table>) -> Option<u64> {
         let first = self.view.id.first;
-        let offset_of = |index: u64| match &self.view.offsets {
+        match &self.view.offsets {
             Offsets::Memory(offsets) => {
                 offsets.get((index - first) as usize).copied().map(u64::from)
             }
             Offsets::Archived(_) | Offsets::Compressed(_) => None,
             Offsets::Table => table?.offset(index - first).ok(),
-        };
-        let start = offset_of(self.records.start)?;
+        }
+    }
+
+    /// Returns the bytes that hold the records, according to the offsets. Marks may be among them.
+    fn span(&self, table: Option<&Table>) -> Option<Range<u64>> {
+        let start = self.offset_of(self.records.start, table)?;
         let end = match self.records.end {
             end if end == self.view.end => self.view.bytes,
-            end => offset_of(end)?,
+            end => self.offset_of(end, table)?,
         };
         (segment::HEADER_BYTES <= start && start < end && end <= self.view.bytes)
             .then_some(start..end)
@@ -229,6 +234,37 @@ impl Shared {
                     return if records.is_empty() { Err(error) } else { Ok(records) };
                 }
             }
+        }
+    }
+
+    /// See [`Log::read_unchecked`](crate::log::Log::read_unchecked).
+    pub(crate) fn read_unchecked(&self, index: u64, wanted: Range<usize>) -> Option<Bytes> {
+        let _files = self.files.read();
+        let part = {
+            let state = self.state.lock();
+            if let Some(nth) = index.checked_sub(state.tail_start) {
+                return state
+                    .tail
+                    .get(nth as usize)?
+                    .payload
+                    .get(wanted)
+                    .map(Bytes::copy_from_slice);
+            }
+            Part::find(&state, &(index..index + 1)).filter(|part| part.view.pointer().is_none())?
+        };
+        let wanted = RECORD_OVERHEAD + wanted.start..RECORD_OVERHEAD + wanted.end;
+        let read = |file: &dyn DiskFile, table: Option<&Table>| {
+            let mut bytes = vec![0; wanted.len()];
+            file.read_exact_at(part.offset_of(index, table)? + wanted.start as u64, &mut bytes)
+                .ok()?;
+            Some(Bytes::from(bytes))
+        };
+        if let Some(file) = &part.view.file {
+            return read(&**file, None);
+        }
+        match &*self.open_segment(&part.view).ok()? {
+            OpenSegment::Plain(file, table) => read(&**file, table.as_ref()),
+            OpenSegment::Compressed(blocks) => blocks.read_pages(index, wanted),
         }
     }
 

@@ -65,6 +65,12 @@ pub(crate) struct History {
     last: Stamp,
     /// Source of names, in place of the few usual ones.
     pub(crate) names: Option<Names>,
+    /// Source of the tags of the event at a position.
+    pub(crate) tags: fn(u64) -> Vec<String>,
+    /// Most events in a bundle.
+    pub(crate) events_max: u64,
+    /// Division of a bundle's events into requests.
+    pub(crate) requests: fn(Vec<Event>) -> Vec<Request>,
 }
 
 /// Returns the stream and the type of the event at a position.
@@ -85,6 +91,9 @@ impl History {
             revisions: BTreeMap::new(),
             last: Stamp::from_unix_ms(EPOCH_UNIX_MS + 1_000_000),
             names: None,
+            tags: |_| Vec::new(),
+            events_max: 5,
+            requests: |events| vec![Request { producer: None, events }],
         }
     }
 
@@ -215,15 +224,17 @@ impl History {
     }
 
     fn bundle(&mut self, region: usize) -> PlacedBundle {
-        let events = 1 + self.rng.below(5) as u32;
+        let events = 1 + self.rng.below(self.events_max) as u32;
         let header = self.header(region, events);
         let mut request = self.request(events);
         if let Some(names) = self.names {
             for (position, event) in (self.known.len() as u64..).zip(&mut request.events) {
                 (event.stream, event.kind) = names(position);
+                let tags = (self.tags)(position).into_iter();
+                event.metadata.extend(tags.map(|tag| (format!("$tag:{tag}"), String::new())));
             }
         }
-        let bundle = Bundle::build(header, &[request]);
+        let bundle = Bundle::build(header, &(self.requests)(request.events));
         let entry = self.entries.len() as u64 + 1;
         let mut revisions = Vec::new();
         for event in bundle.events() {

@@ -10,7 +10,7 @@ use zstd::bulk::Decompressor;
 
 use super::{
     BLOCK_BYTES, BLOCKS_AT, CRC_BYTES, HEAD_BYTES, TRAILER_BYTES, Trailer, checked, encode,
-    numbers, read,
+    numbers, pages, read,
 };
 use crate::cache::ClockCache;
 use crate::disk::DiskFile;
@@ -96,6 +96,11 @@ impl Blocks {
             }
         }
         Ok(records)
+    }
+
+    /// Returns some bytes of a record's frame, if its block has pages.
+    pub(crate) fn read_pages(&self, index: u64, wanted: Range<usize>) -> Option<Bytes> {
+        ZSTD.with_borrow_mut(|zstd| pages::unpack(&*self.file, self.offset_of(index), wanted, zstd))
     }
 
     fn offset_of(&self, index: u64) -> u64 {

@@ -12,6 +12,7 @@
 mod blocks;
 mod compressor;
 mod packer;
+mod pages;
 #[cfg(test)]
 mod tests;
 

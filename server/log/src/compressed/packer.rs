@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::{BLOCK_BYTES, BLOCKS_AT, MAGIC, Trailer, encode};
+use super::{BLOCK_BYTES, BLOCKS_AT, MAGIC, Trailer, encode, pages};
 use crate::record::{Record, put_record};
 use crate::segment::HEADER_BYTES;
 
@@ -67,14 +67,18 @@ impl Packer {
             return Ok(());
         }
         let plain = self.frames.len() as u64;
-        let mut encoder = zstd::Encoder::with_context(Vec::new(), self.zstd.context_mut());
-        encoder.set_pledged_src_size(Some(plain))?;
-        for piece in self.frames.chunks(PIECE_BYTES) {
-            encoder.write_all(piece)?;
-            encoder.flush()?;
-            give_way();
-        }
-        let stored = encoder.finish()?;
+        let stored = if pages::are_useful(&self.frames) {
+            pages::pack(&self.frames, &mut self.zstd, give_way)?
+        } else {
+            let mut encoder = zstd::Encoder::with_context(Vec::new(), self.zstd.context_mut());
+            encoder.set_pledged_src_size(Some(plain))?;
+            for piece in self.frames.chunks(PIECE_BYTES) {
+                encoder.write_all(piece)?;
+                encoder.flush()?;
+                give_way();
+            }
+            encoder.finish()?
+        };
         let head = encode(&[self.waiting, plain, stored.len() as u64])?;
         self.rows.extend([self.trailer.records, self.trailer.rows_at]);
         self.trailer.rows_at += self.put_checked(&[&head, &stored]);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::IndexError;
 use super::block::{BlockAt, CHECK_BYTES, FileTag};
 use super::directory::Directory;
+use super::layouts::Layouts;
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
 use crate::recent::Recent;
@@ -22,9 +23,16 @@ pub(crate) struct Files {
     pub(crate) directories: ClockCache<u64, Arc<Directory>>,
     /// Number of blocks and directories that were asked for, cached or not.
     pub(crate) asked: AtomicU64,
-    blocks: ClockCache<(u64, u32), Bytes>,
+    pub(crate) blocks: ClockCache<(u64, u32), Cached>,
     pub(crate) recent: Recent<u64, Arc<dyn DiskFile>>,
     ids: AtomicU64,
+}
+
+/// A value in the cache of blocks.
+#[derive(Clone)]
+pub(crate) enum Cached {
+    Block(Bytes),
+    Layouts(Layouts),
 }
 
 /// Source of a file's bytes.
@@ -111,7 +119,8 @@ impl BlockFile {
         let block = self.tag.open_block(at, self.read(at.range(), what)?);
         let block = block.ok_or(self.damaged(what))?;
         if caching == Caching::Keep {
-            self.files.blocks.keep((self.id, at.offset), block.clone(), at.len as usize + 128);
+            let cached = Cached::Block(block.clone());
+            self.files.blocks.keep((self.id, at.offset), cached, at.len as usize + 128);
         }
         Ok(block)
     }
@@ -140,7 +149,10 @@ impl BlockFile {
     }
 
     pub(crate) fn cached(&self, at: BlockAt) -> Option<Bytes> {
-        self.files.blocks.find(&(self.id, at.offset))
+        match self.files.blocks.find(&(self.id, at.offset))? {
+            Cached::Block(block) => Some(block),
+            Cached::Layouts(_) => None,
+        }
     }
 
     /// Removes the file's blocks from the cache.

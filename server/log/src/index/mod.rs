@@ -1,4 +1,4 @@
-//! Finds events in the log: by regional position, by stream, by category or type, by origin, or by time.
+//! Finds events in the log: by regional position, by stream, by category, type or tag, by origin, or by time.
 //!
 //! The log is the only copy of the events; the index only holds their places. Entries that are not sealed yet
 //! are indexed in memory ([`tail`]). When a segment is sealed and all its entries are applied, an immutable
@@ -9,11 +9,13 @@
 //! All of this is derived from the log and may be deleted at any time. The index can find out which entries
 //! were *accepted* without applying them again, see [`Frontier::accepts`].
 
+mod absent;
 mod block;
 mod directory;
 mod file;
 pub(crate) mod filter;
 mod frontier;
+mod layouts;
 mod look_up;
 mod merge;
 mod part;
@@ -26,6 +28,7 @@ mod search;
 mod start;
 mod summary;
 mod tables;
+mod tags;
 mod tail;
 mod terms;
 #[cfg(test)]
@@ -35,7 +38,7 @@ mod tree;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anabranch_core::{Command, Context};
 use parking_lot::{Mutex, RwLock};
@@ -103,6 +106,8 @@ struct Shared {
     /// Held while a file is written, so that there is one write at a time. Readers do not wait for it.
     writing: Mutex<()>,
     merge: Mutex<Option<Merge>>,
+    /// True once a search by tag has met a file without terms.
+    has_missed_tags: AtomicBool,
 }
 
 struct State {
@@ -175,6 +180,7 @@ impl EventIndex {
             state: RwLock::new(State { sealed: Vec::new(), summaries: Vec::new(), tail }),
             writing: Mutex::new(()),
             merge: Mutex::new(None),
+            has_missed_tags: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -190,7 +196,17 @@ impl EventIndex {
         let mut state = self.shared.state.write();
         if entry >= state.tail.end_entry {
             state.tail.push(entry, command);
+            if command.position().is_some_and(|first| first < state.tail.rows.tags.end) {
+                drop(state);
+                self.lay_out(entry, command);
+            }
         }
+    }
+
+    /// Returns true if an event that is not in an index file yet has a tag.
+    pub(crate) fn has_new_tags(&self) -> bool {
+        let rows = &self.shared.state.read().tail.rows;
+        rows.start.next_position < rows.tags.end
     }
 
     /// Notes that every entry before `end` was processed, even if the last ones had nothing to index.
@@ -310,6 +326,11 @@ impl EventIndex {
         let state = self.shared.state.read();
         let part = state.sealed[state.nth_of(entry)..].iter().find(|part| !part.has_terms())?;
         Some(part.span.entries.clone())
+    }
+
+    /// Returns true if a search by tag had to take a whole segment, because its index file has no terms.
+    pub(crate) fn has_missed_tags(&self) -> bool {
+        self.shared.has_missed_tags.load(Ordering::Relaxed)
     }
 
     /// Reads the directory of an index file. Returns true if the file has terms.

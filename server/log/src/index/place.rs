@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use anabranch_core::query::Item;
 use anabranch_core::{Chain, Seq, Stamp};
 
 /// Direction of a read.
@@ -107,6 +108,8 @@ pub enum Wanted<'a> {
     Categories(&'a (dyn Fn(&str) -> bool + Sync)),
     /// Events of the types that the function accepts.
     Kinds(&'a (dyn Fn(&str) -> bool + Sync)),
+    /// Events that match this item of a query.
+    Item(&'a Item),
 }
 
 /// Result of a search by names.

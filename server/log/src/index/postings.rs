@@ -10,6 +10,7 @@ use hashbrown::HashTable;
 use super::block::Output;
 use super::rows::NameHash;
 use super::runs::Union;
+use super::tags::Tags;
 use super::terms::{ACCEPTED_MAX, ByField, Field, NAMES_MAX, Terms, key_of};
 use super::tree::{Row, TreeWriter};
 
@@ -120,13 +121,13 @@ pub(crate) struct SegmentTerms {
 }
 
 impl SegmentTerms {
-    /// Copies the first positions of `fields`.
-    pub(crate) fn new(fields: &ByField<Postings>, positions: Range<u64>) -> Self {
+    /// Copies the first positions of `fields` and `tags`.
+    pub(crate) fn new(fields: &ByField<Postings>, tags: &Tags, positions: Range<u64>) -> Self {
         let mut terms = Self::default();
         let is_in = |run: &Range<u64>| run.start < positions.end;
         let mut add = |key, run: &Range<u64>| {
             let at = run.start - positions.start;
-            let mut row = Row { key, at, low: 0, high: run.end - run.start - 1 };
+            let mut row = Row { key, at, low: 0, high: run.end.min(positions.end) - run.start - 1 };
             if !terms.rows.last_mut().is_some_and(|last| join(&mut row, last)) {
                 terms.rows.push(row);
             }
@@ -144,6 +145,10 @@ impl SegmentTerms {
                 terms.hashes.push(*hash);
                 add(key_of(*hash), run);
             }
+        }
+        for (hash, runs) in tags.all().filter(|(_, runs)| is_in(&runs[0])) {
+            terms.hashes.push(hash);
+            runs.iter().take_while(|run| is_in(run)).for_each(|run| add(key_of(hash), run));
         }
         terms
     }

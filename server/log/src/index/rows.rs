@@ -9,6 +9,7 @@ use super::frontier::{Frontier, Head, raised_to};
 use super::place::{BundlePlace, EntryPlace};
 use super::postings::{Postings, SegmentTerms};
 use super::tables::StreamRow;
+use super::tags::{Tags, tag_hash};
 use super::terms::{ByField, Field};
 
 /// Hash function for names. A parameter, so that tests can make names collide.
@@ -52,6 +53,7 @@ pub(crate) struct Rows {
     /// For each gap, the index in `events` and the position of what follows it.
     gaps: Vec<(usize, u64)>,
     pub(crate) postings: ByField<Postings>,
+    pub(crate) tags: Tags,
     pub(crate) bundles: BTreeMap<Origin, Vec<BundlePlace>>,
     /// Stamps to which commands without events raised the log's last stamp, by entry.
     promises: Vec<(u64, Stamp)>,
@@ -66,6 +68,7 @@ impl Rows {
             events: Vec::new(),
             gaps: Vec::new(),
             postings: Field::ALL.map(Postings::new),
+            tags: Tags::default(),
             bundles: BTreeMap::new(),
             promises: Vec::new(),
         }
@@ -115,6 +118,9 @@ impl Rows {
                     self.postings.iter_mut().zip([event::category(stream), kind])
                 {
                     postings.push(name, run.clone(), position, hash);
+                }
+                for (event, at) in events.iter().zip(run) {
+                    event.tags().for_each(|tag| self.tags.push(tag_hash(tag, hash), at..at + 1));
                 }
                 let stream = hash(stream);
                 let row = |revision| EventRow { stream, revision };
@@ -167,7 +173,7 @@ impl Rows {
             entry_range: self.first_entry..end,
             entries,
             streams,
-            terms: SegmentTerms::new(&self.postings, start..next_position),
+            terms: SegmentTerms::new(&self.postings, &self.tags, start..next_position),
             bundles,
         }
     }
@@ -180,6 +186,7 @@ impl Rows {
         self.gaps.drain(..gaps);
         self.gaps.iter_mut().for_each(|(next, _)| *next -= events);
         self.postings.iter_mut().for_each(|postings| postings.drop_before(start.next_position));
+        self.tags.drop_before(start.next_position);
         self.promises.drain(..self.promises_before(end));
         for places in self.bundles.values_mut() {
             let count = places.partition_point(|place| place.entry < end);

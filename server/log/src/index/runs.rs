@@ -49,6 +49,12 @@ impl Union {
         self.add(self.within(&positions, run).iter().map(run));
     }
 
+    /// Adds the mirrored result of a search of the window. The window then ends where that search did.
+    pub(crate) fn add_found(&mut self, found: Candidates) {
+        self.window.end = self.window.end.min(found.rest.start);
+        self.runs.extend(found.runs);
+    }
+
     /// Adds the whole window.
     pub(crate) fn add_all(&mut self) {
         self.runs.push(self.window.clone());

@@ -220,6 +220,8 @@ impl SealedPart<'_> {
     ) -> Result<(), IndexError> {
         match (probe, &self.directory.terms) {
             (Probe::Stream(hash) | Probe::Name(_, hash), _) if !self.may_contain(hash)? => {}
+            // A file without terms has no tags in its filter, though its events may have some.
+            (Probe::Tag(hash), Some(_)) if !self.may_contain(hash)? => {}
             (Probe::Stream(hash), _) => self.find_stream(hash, union)?,
             (_, None) => union.add_all(),
             (_, Some(terms)) => match terms.keys(self.file, probe, hash)? {

@@ -1,6 +1,7 @@
-//! Searches by stream, category and type, in regional order and in the order of an origin.
+//! Searches by stream, category, type and tag, in regional order and in the order of an origin.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use anabranch_core::{Origin, Seq};
 
@@ -35,10 +36,10 @@ impl EventIndex {
             if !found.runs.is_empty() || found.rest.is_empty() {
                 break;
             }
-            found = Candidates { rest: found.rest.end..found.rest.end, runs: vec![found.rest] };
-            for any_of in all_of.iter().filter(|any_of| !any_of.is_empty()) {
-                found = found.and(&self.next_part(any_of, found.open(), direction, limit)?);
-            }
+            let lists = all_of.iter().filter(|any_of| !any_of.is_empty());
+            found = intersect(lists, found.rest, |any_of, open| {
+                self.next_of_any(any_of, open, direction, limit)
+            })?;
         }
         let rest = found.runs.get(limit).unwrap_or(&found.rest).start..found.rest.end;
         let runs = found.runs.into_iter().take(limit).map(|run| direction.mirror(run));
@@ -91,8 +92,8 @@ impl EventIndex {
         Ok(seqs)
     }
 
-    /// Searches the first part in `mirrored` that no summary rules out. The result is mirrored too.
-    fn next_part(
+    /// Searches a first stretch of `mirrored`. The result is mirrored too.
+    fn next_of_any(
         &self,
         any_of: &[Wanted<'_>],
         mirrored: Range<u64>,
@@ -100,11 +101,36 @@ impl EventIndex {
         limit: usize,
     ) -> Result<Candidates, IndexError> {
         let hash = self.shared.hash;
-        let probes: Vec<_> = any_of.iter().map(|wanted| Probe::new(*wanted, hash)).collect();
+        let search = |probes: Vec<Probe<'_>>, open| self.next_part(&probes, open, direction, limit);
+        let names: Vec<_> = any_of.iter().filter_map(|wanted| Probe::new(*wanted, hash)).collect();
+        if names.len() == any_of.len() {
+            return search(names, mirrored);
+        }
+        let mut union = Union::new(mirrored.clone(), Direction::Forward, limit);
+        if !names.is_empty() {
+            union.add_found(search(names, union.window())?);
+        }
+        for wanted in any_of {
+            if let Wanted::Item(item) = wanted {
+                union.add_found(intersect(Probe::of_item(item, hash), union.window(), search)?);
+            }
+        }
+        Ok(union.finish(mirrored.end))
+    }
+
+    /// Searches the first part in `mirrored` that no summary rules out. The result is mirrored too.
+    fn next_part(
+        &self,
+        probes: &[Probe<'_>],
+        mirrored: Range<u64>,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Candidates, IndexError> {
+        let hash = self.shared.hash;
         let end = mirrored.end;
         let window = direction.mirror(mirrored);
         let next = self.skip(&window, direction, &|summary, from| {
-            summary.next_with_any(&probes, from, direction, hash)
+            summary.next_with_any(probes, from, direction, hash)
         });
         let Some(at) = next else { return Ok(Candidates { runs: Vec::new(), rest: end..end }) };
         let union_in = |part| Union::new(common(&window, &part), direction, limit);
@@ -130,6 +156,9 @@ impl EventIndex {
             Step::Sealed(part) => {
                 let mut union = union_in(part.span.positions());
                 let part = part.open()?;
+                if part.directory.terms.is_none() && matches!(probes, [Probe::Tag(_)]) {
+                    self.shared.has_missed_tags.store(true, Ordering::Relaxed);
+                }
                 probes.iter().try_for_each(|probe| part.find(*probe, hash, &mut union))?;
                 union
             }
@@ -167,4 +196,21 @@ impl EventIndex {
             Step::Sealed(part) => part.open()?.seq_at(origin, entry),
         }
     }
+}
+
+/// Returns the first positions of `window` that `search` finds for each of `lists`. All positions are mirrored.
+fn intersect<T>(
+    lists: impl Iterator<Item = T>,
+    window: Range<u64>,
+    search: impl Fn(T, Range<u64>) -> Result<Candidates, IndexError>,
+) -> Result<Candidates, IndexError> {
+    let mut found = Candidates { rest: window.end..window.end, runs: vec![window] };
+    for list in lists {
+        let next = search(list, found.open())?;
+        if next.runs.is_empty() {
+            return Ok(next);
+        }
+        found = found.and(&next);
+    }
+    Ok(found)
 }

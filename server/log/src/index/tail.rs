@@ -192,6 +192,7 @@ impl Tail {
                 union.add_unsorted(self.events_of(hash).iter().map(position).collect())
             }
             Probe::Name(field, hash) => postings[field as usize].find(hash, union),
+            Probe::Tag(hash) => self.rows.tags.find(hash, union),
             Probe::Accepted(field, _) => postings[field as usize].find_accepted(accepted, union),
         }
     }

@@ -2,18 +2,20 @@
 //!
 //! A name is found by its hash, so there may be any number of names. Only predicates need the dictionary,
 //! which is bounded. Events whose name is not in it also have the key [`Field::unnamed`], and every predicate
-//! finds them.
+//! finds them. Tags have no predicates, and no dictionary.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use anabranch_core::codec::{DecodeError, Put, Reader};
+use anabranch_core::query::Item;
 
 use super::IndexError;
 use super::block::{BlockAt, Output};
 use super::file::{BlockFile, Caching};
 use super::place::{Direction, Wanted};
 use super::rows::NameHash;
+use super::tags::tag_hash;
 use super::tree::{Row, Tree, Walk};
 
 /// Version of terms, and of summaries.
@@ -64,19 +66,30 @@ impl Field {
 pub(crate) enum Probe<'a> {
     Stream(u64),
     Name(Field, u64),
+    Tag(u64),
     Accepted(Field, &'a dyn Fn(&str) -> bool),
 }
 
 impl<'a> Probe<'a> {
-    pub(crate) fn new(wanted: Wanted<'a>, hash: NameHash) -> Self {
+    /// Returns `None` for an item, which needs [several probes](Self::of_item).
+    pub(crate) fn new(wanted: Wanted<'a>, hash: NameHash) -> Option<Self> {
         let named = |field: Field, name| Self::Name(field, field.hash(name, hash));
-        match wanted {
+        Some(match wanted {
             Wanted::Stream(name) => Self::Stream(hash(name)),
             Wanted::Category(name) => named(Field::Category, name),
             Wanted::Kind(name) => named(Field::Kind, name),
             Wanted::Categories(accepts) => Self::Accepted(Field::Category, accepts),
             Wanted::Kinds(accepts) => Self::Accepted(Field::Kind, accepts),
-        }
+            Wanted::Item(_) => return None,
+        })
+    }
+
+    /// Yields lists of probes. An event of the item matches one of each list. Tags come first, because they are rarer.
+    pub(crate) fn of_item(item: &Item, hash: NameHash) -> impl Iterator<Item = Vec<Self>> {
+        let tags = item.tags.iter().map(move |tag| vec![Self::Tag(tag_hash(tag, hash))]);
+        let kind = move |name: &String| Self::Name(Field::Kind, Field::Kind.hash(name, hash));
+        let types = std::iter::once_with(move || Vec::from_iter(item.types.iter().map(kind)));
+        tags.chain(types.filter(|types| !types.is_empty()))
     }
 }
 
@@ -142,7 +155,9 @@ impl Terms {
         hash: NameHash,
     ) -> Result<Option<Vec<u64>>, IndexError> {
         let (field, accepts) = match probe {
-            Probe::Stream(hash) | Probe::Name(_, hash) => return Ok(Some(vec![key_of(hash)])),
+            Probe::Stream(hash) | Probe::Name(_, hash) | Probe::Tag(hash) => {
+                return Ok(Some(vec![key_of(hash)]));
+            }
             Probe::Accepted(field, accepts) => (field, accepts),
         };
         let mut keys = vec![field.unnamed()];

@@ -12,6 +12,7 @@
 mod archived;
 mod commands;
 mod compact;
+mod excerpt;
 mod fetch;
 mod generation;
 mod kept;
@@ -32,7 +33,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anabranch_core::{Command, DecodeError, Origin, Seq};
+use anabranch_core::{Command, Context, DecodeError, Origin, Seq};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::cache::ClockCache;
@@ -438,6 +439,12 @@ impl Store {
         let parts = self.try_parts()?;
         let place = parts.with_seq(origin, seq).index.bundle_at_hand(origin, seq)?;
         slice::placed_at(&self.shared.commands.find(&place.entry)?, &place).ok()
+    }
+
+    /// Returns true if no event beyond `covered` matches `all_of`, see [`EventIndex::candidates`]. Never waits for
+    /// the disk, so false proves nothing.
+    pub fn is_absent(&self, all_of: &[&[Wanted<'_>]], covered: &Context) -> bool {
+        self.try_parts().is_some_and(|parts| parts.live().index.is_absent(all_of, covered))
     }
 
     /// Does the same as [`EventIndex::position_at_time`].

@@ -25,6 +25,8 @@ pub struct Recovery {
 
 /// Largest number of damaged files that one look-up repairs before it gives up.
 const REPAIRS: usize = 8;
+/// Steps of summaries after a segment with tags. A condition without a cursor asks every file that has no summary.
+const STEPS_AFTER_TAGS: usize = 64;
 
 /// One part of a store. The index may begin later than the log, also in the middle of a segment.
 pub(super) struct IndexedLog {
@@ -42,12 +44,13 @@ impl IndexedLog {
     pub(super) fn seal_applied(&self) -> Result<usize, StoreError> {
         let mut sealed = 0;
         while let Some((first_entry, end_entry)) = self.next_sealed() {
+            let steps = if self.index.has_new_tags() { STEPS_AFTER_TAGS } else { 1 };
             if !self.index.seal(first_entry, end_entry)? {
                 break;
             }
             sealed += 1;
             // Small segments come faster than rounds of `tend_index`. That also repairs or reports a failure.
-            let _ = self.index.summarize();
+            let _ = (0..steps).all(|_| matches!(self.index.summarize(), Ok(true)));
         }
         Ok(sealed)
     }

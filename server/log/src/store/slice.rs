@@ -19,6 +19,9 @@ pub struct BundleRef {
     pub ordinal: usize,
     /// Regional position of the bundle's first event.
     pub position: u64,
+    /// Number of events before these in the stored bundle. It is 0 unless the command is an *excerpt* of the entry's,
+    /// from [`Store::read_few`](super::Store::read_few).
+    pub skipped: u64,
 }
 
 /// Some consecutive events of one bundle. The slice of a gap has positions and sequence numbers, but no events.
@@ -179,6 +182,7 @@ pub(super) fn bundles_of(
         entry,
         ordinal,
         position,
+        skipped: 0,
     })
 }
 

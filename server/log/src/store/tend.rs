@@ -5,14 +5,16 @@ use std::ops::Range;
 use super::{Store, StoreError};
 use crate::index::{EventIndex, Scan};
 
-/// Progress of writing old index files again. Those of archived segments stay as they are, because they would
-/// need a download of the whole archive.
+/// Progress of writing old index files again. Those of archived segments need a download of the whole archive.
+/// So they stay as they are until a search by tag meets one: each such search would download them too.
 #[derive(Default)]
 pub(super) struct Upgrade {
     /// First entry that was not looked at yet.
     next: u64,
     /// The segment that is being read, and its rows so far.
     running: Option<(Range<u64>, Scan)>,
+    /// True if archived segments are included.
+    with_archive: bool,
 }
 
 impl Store {
@@ -34,22 +36,27 @@ impl Store {
 
     fn upgrade(&self, upgrade: &mut Upgrade) -> Result<bool, StoreError> {
         let index = &self.shared.live.index;
+        if !upgrade.with_archive && index.has_missed_tags() {
+            *upgrade = Upgrade { with_archive: true, ..Upgrade::default() };
+        }
+        let with_archive = upgrade.with_archive;
+        let is_left_out = |entry| !with_archive && self.shared.live.log.is_archived(entry);
         let Some((entries, mut scan)) = upgrade.running.take() else {
             while let Some(entries) = index.next_without_terms(upgrade.next) {
                 let first = entries.start;
                 upgrade.next = entries.end;
-                if self.shared.live.log.is_archived(first) {
+                if is_left_out(first) {
                     continue;
                 }
                 if !self.shared.live.look_up(|index| index.has_terms(first))? {
-                    *upgrade =
-                        Upgrade { next: first, running: Some(entries).zip(index.scan(first)) };
+                    upgrade.next = first;
+                    upgrade.running = Some(entries).zip(index.scan(first));
                 }
                 return Ok(true);
             }
             return Ok(false);
         };
-        let stepped = if self.shared.live.log.is_archived(entries.start) {
+        let stepped = if is_left_out(entries.start) {
             Ok(entries.end)
         } else if upgrade.next < entries.end {
             let next = self.shared.live.scan_some(upgrade.next..entries.end, &mut scan);

@@ -1,3 +1,4 @@
+mod excerpts;
 mod gaps;
 mod search;
 

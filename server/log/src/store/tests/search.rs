@@ -1,5 +1,7 @@
 //! Terms and summaries, compared with a plain scan.
 
+mod tags;
+
 use anabranch_core::event::category;
 
 use super::*;
@@ -118,6 +120,7 @@ fn check_searches(index: &EventIndex, history: &History, seeds: Range<u64>) {
                 Wanted::Kind(name) => kind == name,
                 Wanted::Categories(accepts) => accepts(category(stream)),
                 Wanted::Kinds(accepts) => accepts(kind),
+                Wanted::Item(_) => unreachable!("not among the choices"),
             };
             all_of.iter().all(|any_of| any_of.is_empty() || any_of.iter().any(is))
         };
@@ -310,19 +313,16 @@ fn old_files_are_read_and_upgraded_despite_crashes_and_full_disks() {
     }
 }
 
-#[test]
-fn old_files_of_archived_segments_need_no_archive() {
-    let history = history(6, 300, mixed);
-    let archive = Arc::default();
-    let mut node = super::super::archived::Node::new(&archive, &history, 4_000);
+/// Returns a store whose segments are archived, and whose index files have no terms.
+fn with_old_files(archive: &Arc<crate::archive::MemoryArchive>, history: &History) -> Store {
+    let mut node = super::super::archived::Node::new(archive, history, 4_000);
     node.move_all();
-    archive.objects().unwrap().clear();
     let disk = &node.disk;
     files(disk, ".sum").iter().for_each(|path| disk.remove(path).unwrap());
     for path in files(disk, ".idx") {
         disk.set_content(&path, &without_terms(&disk.content(&path).unwrap()));
     }
-    let archive = Some(crate::archive::ArchiveOptions { store: archive, cache_bytes: 0 });
+    let archive = Some(crate::archive::ArchiveOptions { store: archive.clone(), cache_bytes: 0 });
     let disk = Arc::new(disk.fork(1));
     let (log, ..) = Log::open(
         disk.clone(),
@@ -330,7 +330,16 @@ fn old_files_of_archived_segments_need_no_archive() {
         LogOptions { archive, ..LogOptions::new(LOG_ID) },
     )
     .unwrap();
-    let (store, _) = Store::open(disk, Path::new("index"), log, &options(0), Some(300)).unwrap();
+    let applied = Some(history.entries.len() as u64);
+    Store::open(disk, Path::new("index"), log, &options(0), applied).unwrap().0
+}
+
+#[test]
+fn old_files_of_archived_segments_need_no_archive() {
+    let history = history(6, 300, mixed);
+    let archive = Arc::default();
+    let store = with_old_files(&archive, &history);
+    archive.objects().unwrap().clear();
     tend(&store);
     assert!(store.index().summaries() > 0);
     check_searches(&store.shared.live.index, &history, 0..30);
