@@ -7,13 +7,22 @@ use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Permissions, Verb};
 use anabranch_core::event::category;
+use anabranch_core::query::{Item, Query};
 use anabranch_core::retention::{SETTINGS_PREFIX, settings_of};
-use anabranch_core::{Context, Origin, Seq};
+use anabranch_core::{Context, EventRef, Origin, Seq};
 use anabranch_log::index::{Candidates, Direction, Wanted};
 use anabranch_log::store::{BundleSlice, PlacedEvent, Store, StoreError};
 
 use super::spec::Target;
 use super::view::View;
+use super::walk::work_of;
+
+/// Fewest events of a slice for which a look-up of tags is cheaper than decoding them all.
+const NARROWED_MIN: usize = if cfg!(test) { 3 } else { 48 };
+/// Most runs that are looked up within a slice. All events after them are decoded.
+const NARROWED_RUNS: usize = if cfg!(test) { 2 } else { 256 };
+/// Number of events that are skipped by their lengths at the cost of decoding one.
+const SKIPPED_PER_DECODED: usize = 32;
 
 /// A filter of events. An event must match one entry of each list; an empty list matches every event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,6 +31,8 @@ pub struct Filter {
     pub types: Vec<String>,
     /// Test that the type must pass too.
     pub type_test: Option<NameTest>,
+    /// Query that the type and the tags must match too.
+    pub query: Query,
     /// Beginnings of stream names.
     pub stream_prefixes: Vec<String>,
     /// Times of events, in milliseconds since 1970. An event's own time counts, or else that of its stamp.
@@ -69,6 +80,7 @@ pub(super) enum Name {
     Kind(String),
     Categories(NameTest),
     Kinds(NameTest),
+    Item(Item),
 }
 
 impl Name {
@@ -89,6 +101,7 @@ impl Name {
             Self::Kind(name) => Wanted::Kind(name),
             Self::Categories(test) => Wanted::Categories(&*test.0),
             Self::Kinds(test) => Wanted::Kinds(&*test.0),
+            Self::Item(item) => Wanted::Item(item),
         }
     }
 }
@@ -113,7 +126,9 @@ impl Selection {
         };
         let types = filter.types.iter().cloned().map(Name::Kind).collect();
         let tested = filter.type_test.iter().cloned().map(Name::Kinds).collect();
-        let mut conditions = vec![streams, types, tested];
+        let items = if filter.query.is_all() { &[] } else { &filter.query.items[..] };
+        let items = items.iter().cloned().map(Name::Item).collect();
+        let mut conditions = vec![items, streams, types, tested];
         conditions.retain(|names| !names.is_empty());
         Self { target, filter, conditions }
     }
@@ -126,8 +141,9 @@ impl Selection {
     pub(super) fn matches(&self, placed: &PlacedEvent) -> bool {
         let event = &placed.event;
         let time = || event.happened().unix_ms.unwrap_or(placed.stamp().unix_ms());
-        let Filter { times, reader, .. } = &self.filter;
+        let Filter { times, reader, query, .. } = &self.filter;
         (self.conditions.is_empty() || self.has_names(&event.stream, &event.kind))
+            && query.matches_view(event)
             && times.as_ref().is_none_or(|times| times.contains(&time()))
             && reader.as_ref().is_none_or(|rules| rules.allow(Verb::Read, &event.stream))
     }
@@ -162,14 +178,59 @@ impl Selection {
         })
     }
 
-    /// Returns the events of a slice whose stream and type match, oldest first.
-    pub(super) fn pick(&self, slice: &BundleSlice) -> impl DoubleEndedIterator<Item = PlacedEvent> {
+    /// Returns the events of a slice whose stream, type and tags match, oldest first.
+    pub(super) fn pick(
+        &self,
+        store: &Store,
+        slice: &BundleSlice,
+    ) -> impl DoubleEndedIterator<Item = PlacedEvent> {
+        let keep = |event: &EventRef<'_>| self.may_match(event).then(|| slice.source.keep(event));
+        let runs = self.narrow(store, slice);
+        let few = runs.and_then(|runs| Some((runs, slice.bundle().outline().ok()?)));
+        let requests = if few.is_some() { Vec::new() } else { slice.bundle().look() };
+        let few = few.into_iter().flat_map(move |(runs, outline)| {
+            runs.into_iter().flatten().filter_map(move |position| {
+                let event = outline.event((position - slice.source.position) as usize, None);
+                keep(&event.expect("the log's checksum protects the bundle"))
+            })
+        });
         let seqs = slice.seqs();
-        let events = slice.bundle().look().into_iter().flat_map(|request| request.events);
-        events
-            .filter(move |event| seqs.contains(&event.seq))
-            .filter(|event| self.conditions.is_empty() || self.has_names(event.stream, event.kind))
-            .map(|event| slice.source.keep(&event))
+        let all = requests.into_iter().flat_map(|request| request.events);
+        let all = all.filter(move |event| seqs.contains(&event.seq));
+        all.filter_map(move |event| keep(&event)).chain(few)
+    }
+
+    fn may_match(&self, event: &EventRef<'_>) -> bool {
+        let query = &self.filter.query;
+        self.conditions.is_empty()
+            || (self.has_names(event.stream, event.kind) && query.matches_ref(event))
+    }
+
+    /// Returns true if a query leaves some events out.
+    pub(super) fn is_by_query(&self) -> bool {
+        !self.filter.query.is_all()
+    }
+
+    fn narrows(&self, slice: &BundleSlice) -> bool {
+        self.is_by_query() && slice.len() >= NARROWED_MIN && !slice.is_gap()
+    }
+
+    /// Returns the positions of a large slice that may match the query. This only saves work, so it may fail.
+    fn narrow(&self, store: &Store, slice: &BundleSlice) -> Option<Vec<Range<u64>>> {
+        if !self.narrows(slice) {
+            return None;
+        }
+        let items: Vec<_> = self.filter.query.items.iter().map(Wanted::Item).collect();
+        let found =
+            store.candidates(&[&items], slice.positions(), Direction::Forward, NARROWED_RUNS);
+        let Candidates { mut runs, rest } = found.ok()?;
+        runs.push(rest.start..slice.positions().end);
+        Some(runs)
+    }
+
+    /// Returns the work of [`pick`](Self::pick), as a number of events.
+    pub(super) fn work_of(&self, slice: &BundleSlice) -> usize {
+        if self.narrows(slice) { slice.len().div_ceil(SKIPPED_PER_DECODED) } else { work_of(slice) }
     }
 
     /// Does the same as [`Store::candidates`].

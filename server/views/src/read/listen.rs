@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use anabranch_core::event::category;
 use anabranch_core::order::Finality;
+use anabranch_core::query::Item;
 use anabranch_core::{Command, EventRef, Stamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -25,6 +26,8 @@ use crate::moved::Moved;
 const MET_MAX: usize = 1024;
 /// Largest number of watches for one condition. A wider condition counts as always met.
 const WATCHES_MAX: usize = 64;
+/// Largest number of conditions that stand for a query.
+const PARTS_MAX: usize = 4;
 
 /// The sleeping subscribers of a shard.
 #[derive(Default)]
@@ -33,6 +36,7 @@ pub struct Listeners(Mutex<Board>);
 #[derive(Default)]
 struct Board {
     streams: Bells,
+    tags: Bells,
     categories: Names,
     kinds: Names,
     /// Watches that close when the final part may have reached a place.
@@ -77,7 +81,8 @@ impl Listeners {
     /// Wakes those who wait for a batch of commands. Call it for each batch, once the [`View`] shows it.
     pub fn wake<'a>(&self, commands: impl Iterator<Item = &'a Command>, finality: Arc<Finality>) {
         let mut board = self.0.lock();
-        if !(board.streams.is_empty() && board.categories.is_idle() && board.kinds.is_idle()) {
+        let Board { streams, tags, categories, kinds, .. } = &*board;
+        if !(streams.is_empty() && tags.is_empty() && categories.is_idle() && kinds.is_idle()) {
             board.ring(&mut { commands });
         }
         while let Some(first) = board.places.first_entry()
@@ -92,6 +97,7 @@ impl Listeners {
     pub fn wake_all(&self, finality: Arc<Finality>) {
         let mut board = self.0.lock();
         board.streams.ring_all();
+        board.tags.ring_all();
         for names in [&board.categories, &board.kinds] {
             names.bells.ring_all();
             names.new.send_replace(());
@@ -123,6 +129,10 @@ impl Listeners {
             Name::Kind(name) => vec![self.0.lock().kinds.bells.listen(name)],
             Name::Categories(test) => self.of_test(test, |board| &mut board.categories),
             Name::Kinds(test) => self.of_test(test, |board| &mut board.kinds),
+            Name::Item(Item { types, tags }) => match tags.first() {
+                Some(tag) => vec![self.0.lock().tags.listen(tag)],
+                None => types.iter().map(|kind| self.0.lock().kinds.bells.listen(kind)).collect(),
+            },
         }
     }
 
@@ -148,7 +158,7 @@ impl Listeners {
         match name {
             Name::Categories(_) => self.0.lock().categories.met.len(),
             Name::Kinds(_) => self.0.lock().kinds.met.len(),
-            Name::Stream(_) | Name::Category(_) | Name::Kind(_) => 0,
+            Name::Stream(_) | Name::Category(_) | Name::Kind(_) | Name::Item(_) => 0,
         }
     }
 }
@@ -156,6 +166,7 @@ impl Listeners {
 impl Board {
     fn ring(&mut self, commands: &mut dyn Iterator<Item = &Command>) {
         self.streams.begin_round();
+        self.tags.begin_round();
         self.categories.bells.begin_round();
         self.kinds.bells.begin_round();
         let alike = |a: &EventRef<'_>, b: &EventRef<'_>| (a.stream, a.kind) == (b.stream, b.kind);
@@ -165,6 +176,9 @@ impl Board {
                 self.streams.ring(events[0].stream);
                 self.categories.ring(category(events[0].stream));
                 self.kinds.ring(events[0].kind);
+                if !self.tags.is_empty() {
+                    events.iter().flat_map(EventRef::tags).for_each(|tag| self.tags.ring(tag));
+                }
             }
         }
         self.categories.end_round();
@@ -184,15 +198,29 @@ struct Condition {
     has_rung: bool,
 }
 
+/// Splits a list with items into lists that each have one tag, or the types, of every item. An event that matches an
+/// item rings in all of them. So a frequent tag beside a rare one wakes no one.
+fn parts(names: &[Name]) -> impl Iterator<Item = Vec<Name>> {
+    let count = |name: &Name| match name {
+        Name::Item(item) => item.tags.len() + usize::from(!item.types.is_empty()),
+        _ => 1,
+    };
+    let part = move |name: &Name, nth: usize| {
+        let Name::Item(item) = name else { return name.clone() };
+        Name::Item(match item.tags.get(nth % count(name)) {
+            Some(tag) => Item { types: Vec::new(), tags: vec![tag.clone()] },
+            None => Item { types: item.types.clone(), tags: Vec::new() },
+        })
+    };
+    let parts = names.iter().map(count).max().unwrap_or(0).min(PARTS_MAX);
+    (0..parts).map(move |nth| names.iter().map(|name| part(name, nth)).collect())
+}
+
 impl Listening {
     pub(super) fn to(selection: &Selection) -> Self {
-        let condition = |names: &Vec<Name>| Condition {
-            names: names.clone(),
-            watches: Moved::from_iter([]),
-            met: None,
-            has_rung: false,
-        };
-        Self(selection.conditions().iter().map(condition).collect())
+        let condition =
+            |names| Condition { names, watches: Moved::from_iter([]), met: None, has_rung: false };
+        Self(selection.conditions().iter().flat_map(|names| parts(names)).map(condition).collect())
     }
 
     /// Returns true if every event is of interest.

@@ -9,7 +9,7 @@
 //! order. The walk begins at or before the first event that is not covered ([`place`]), and passes over
 //! events that it meets a second time.
 //!
-//! A read of some streams, categories or types skips other events by the index ([`sieve`], [`stretch`]), and sleeps
+//! A read of some streams, categories, types or tags skips other events by the index ([`sieve`], [`stretch`]), and sleeps
 //! while only those are written ([`listen`]).
 //!
 //! Purged events leave gaps, which a walk covers without delivering anything. Gaps between the same two events may
@@ -28,6 +28,7 @@ pub mod groups;
 mod interleave;
 mod life;
 mod listen;
+mod matching;
 pub mod names;
 mod place;
 mod reader;
@@ -60,6 +61,8 @@ pub use deleted::{is_cut, is_deleted, is_deleted_in};
 pub use error::ReadError;
 pub use filter::{Filter, NameTest};
 pub use listen::Listeners;
+pub(crate) use matching::first_stored;
+pub use matching::{first_match, is_surely_unmatched};
 pub use reader::{Content, Frame, Reader};
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};

@@ -1,6 +1,7 @@
 //! The reader: opens a walk and turns its steps into frames.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use anabranch_base::admission::{Account, Held};
@@ -148,8 +149,16 @@ impl<V: View> Reader<V> {
             }
         }
         let mut life = Life::of(&span);
-        let opened = (Arc::clone(&span), spec.clone());
-        let walk = blocking(move || open(&opened.0, &opened.1)).await;
+        // The usual read by query finds its beginning without the disk.
+        let way = (spec.order, spec.direction, &spec.from);
+        let walk = if !spec.filter.query.is_all()
+            && way == (ReadOrder::Regional, Direction::Forwards, &From::Start)
+        {
+            open(&span, &spec)
+        } else {
+            let opened = (Arc::clone(&span), spec.clone());
+            blocking(move || open(&opened.0, &opened.1)).await
+        };
         life.check(&span)?;
         let token = spec.session.clone();
         let told = Context::new();
@@ -213,6 +222,9 @@ impl<V: View> Reader<V> {
         self.held = None;
         if self.phase == Phase::Done || self.left == Some(0) {
             return Ok(None);
+        }
+        if self.has_ended && !self.spec.follow && self.spec.has_query() {
+            return Ok(self.finish());
         }
         let is_asleep = self.has_ended && (self.passed.is_some() || self.listening.is_quiet());
         if self.phase == Phase::CaughtUp && !is_asleep && self.behind() > self.tuning.behind_events
@@ -326,8 +338,11 @@ impl<V: View> Reader<V> {
 
     fn finish(&mut self) -> Option<Frame> {
         self.phase = Phase::Done;
-        let moved = self.covered().is_some_and(|covered| *covered != self.told);
-        moved.then(|| self.frame(Content::Batch(Vec::new())))
+        // A condition needs the cursor of its read, even if the store is empty.
+        let is_due = self.covered().is_some_and(|covered| {
+            *covered != self.told || (covered.is_empty() && self.spec.has_query())
+        });
+        is_due.then(|| self.frame(Content::Batch(Vec::new())))
     }
 
     fn heartbeat(&mut self) -> Frame {
@@ -404,14 +419,25 @@ fn selection(spec: &Spec) -> Selection {
 
 fn open_regional<V: View>(view: &V, spec: &Spec) -> Opened<V> {
     let selection = selection(spec);
+    // Only a walk by position skips by the index.
+    let by_revision = !selection.is_by_query();
     match (spec.direction, &spec.target) {
-        (Direction::Forwards, Target::Stream(stream)) => open_stream(view, spec, stream, selection),
+        (Direction::Forwards, Target::Stream(stream)) if by_revision => {
+            open_stream(view, spec, stream, selection)
+        }
         (Direction::Forwards, _) => open_scan(view, spec, selection),
-        (Direction::Backwards, Target::Stream(stream)) => {
+        (Direction::Backwards, Target::Stream(stream)) if by_revision => {
             open_stream_back(view, spec, stream, selection)
         }
         (Direction::Backwards, _) => {
-            Ok(Box::new(ScanBack::new(view, position_end(view, &spec.from)?, selection)))
+            let end = match (&spec.from, &spec.target) {
+                (From::Revision(newest), Target::Stream(stream)) => {
+                    let (snapshot, end) = stream_end(view, stream);
+                    position_of(view, &snapshot, stream, newest.saturating_add(1)..end.revision)?
+                }
+                (from, _) => position_end(view, from)?,
+            };
+            Ok(Box::new(ScanBack::new(view, end, selection)))
         }
     }
 }
@@ -445,10 +471,42 @@ fn beginning(view: &impl View, snapshot: &Snapshot, from: &From) -> Result<Begin
 }
 
 fn open_scan<V: View>(view: &V, spec: &Spec, selection: Selection) -> Opened<V> {
-    let snapshot = Snapshot::of(view);
-    let Beginning { position, covered, first_wanted } = beginning(view, &snapshot, &spec.from)?;
+    let (snapshot, from, revision) = match (&spec.from, &spec.target) {
+        (From::Revision(revision), Target::Stream(stream)) => {
+            let (snapshot, end) = stream_end(view, stream);
+            let position = position_of(view, &snapshot, stream, *revision..end.revision)?;
+            (snapshot, From::Position(position), *revision)
+        }
+        (from, _) => (Snapshot::of(view), from.clone(), 0),
+    };
+    let Beginning { position, covered, first_wanted } = beginning(view, &snapshot, &from)?;
+    let first = First { revision, position: first_wanted };
     let end = (!spec.follow).then_some(snapshot.position);
-    Ok(Box::new(Scan::new(position, first_wanted, end, covered, selection)))
+    Ok(Box::new(Scan::new(position, first, end, covered, selection)))
+}
+
+/// Returns the log and the end of a stream at one moment.
+fn stream_end(view: &impl View, stream: &str) -> (Snapshot, StreamEnd) {
+    view.region(|region| {
+        let frontier = region.frontier().clone();
+        let end = StreamEnd { revision: revisions(region, stream), frontier: frontier.clone() };
+        (Snapshot { position: region.position(), frontier }, end)
+    })
+}
+
+/// Returns the position of the first of a stream's last `revisions`, or the end of the log if there is none.
+fn position_of(
+    view: &impl View,
+    snapshot: &Snapshot,
+    stream: &str,
+    revisions: Range<u64>,
+) -> Result<u64, StoreError> {
+    if revisions.is_empty() {
+        return Ok(snapshot.position);
+    }
+    let found =
+        view.store().read_applied(stream, revisions.start, index::Direction::Forward, 1, 1)?;
+    Ok(found.first().map_or(snapshot.position, |one| one.position))
 }
 
 fn open_runs<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
@@ -469,20 +527,12 @@ fn open_runs<V: View>(span: &Span<V>, spec: &Spec) -> Opened<Span<V>> {
 
 fn open_stream<V: View>(view: &V, spec: &Spec, stream: &str, selection: Selection) -> Opened<V> {
     let store = view.store();
-    let (snapshot, end) = view.region(|region| {
-        let frontier = region.frontier().clone();
-        let end = StreamEnd { revision: revisions(region, stream), frontier: frontier.clone() };
-        (Snapshot { position: region.position(), frontier }, end)
-    });
+    let (snapshot, end) = stream_end(view, stream);
     let (next, first, covered) = match spec.from {
         From::Start => (0, First::default(), Context::new()),
         From::Revision(revision) => {
             let next = revision.min(end.revision);
-            let mut position = snapshot.position;
-            if next < end.revision {
-                let found = store.read_applied(stream, next, index::Direction::Forward, 1, 1)?;
-                position = found.first().map_or(position, |one| one.position);
-            }
+            let position = position_of(view, &snapshot, stream, next..end.revision)?;
             let first = First { revision, position: 0 };
             (next, first, cut_at(store, &snapshot, position)?)
         }

@@ -1,4 +1,4 @@
-//! Reads in regional order by position: of a category, or of all events.
+//! Reads in regional order by position: of a query, of a category, or of all events.
 
 use std::sync::Arc;
 
@@ -11,9 +11,10 @@ use super::filter::Selection;
 use super::place::{Snapshot, cut_at};
 use super::sieve::Sieve;
 use super::spec::Target;
+use super::stream::First;
 use super::stretch::LOOK_UP_EVENTS;
 use super::view::View;
-use super::walk::{Batch, Coverage, Step, Walk, pass_back, work_of};
+use super::walk::{Batch, Coverage, Step, Walk, pass_back};
 
 /// Events that are looked at in one step.
 const SCAN_EVENTS: usize = 2048;
@@ -24,8 +25,7 @@ pub(super) type End = Option<u64>;
 /// A walk forwards by position.
 pub(super) struct Scan {
     sieve: Sieve,
-    /// Position before which events are passed over.
-    first_wanted: u64,
+    first: First,
     /// Position before which all events of the category are deleted, once it is looked up.
     kept: Option<u64>,
     end: End,
@@ -36,13 +36,13 @@ impl Scan {
     /// Begins at `next`. Every event before it must be in `covered`, or not wanted.
     pub(super) fn new(
         next: u64,
-        first_wanted: u64,
+        first: First,
         end: End,
         covered: Context,
         selection: Selection,
     ) -> Self {
         let sieve = Sieve::new(next..next, Direction::Forward);
-        Self { sieve, first_wanted, kept: None, end, coverage: Coverage::new(covered, selection) }
+        Self { sieve, first, kept: None, end, coverage: Coverage::new(covered, selection) }
     }
 
     /// Walks on. Returns the number of events that it has covered one by one.
@@ -55,8 +55,8 @@ impl Scan {
             let slices = self.sieve.read(view.store(), &selection, events, batch.bytes_max())?;
             looked_at += if slices.is_empty() { LOOK_UP_EVENTS } else { 0 };
             for slice in &slices {
-                for event in selection.pick(slice) {
-                    let wanted = event.position >= self.first_wanted;
+                for event in selection.pick(view.store(), slice) {
+                    let wanted = self.first.admits(&event);
                     if let Some(next) = self.coverage.pass(view, event, None, wanted, batch) {
                         self.sieve.open.start = next.position;
                         return Ok(passed);
@@ -64,7 +64,7 @@ impl Scan {
                     passed += 1;
                 }
                 self.sieve.open.start = slice.positions().end;
-                looked_at += work_of(slice);
+                looked_at += selection.work_of(slice);
             }
         }
         Ok(passed)
@@ -127,14 +127,14 @@ impl<V: View> Walk<V> for ScanBack {
                 self.sieve.read(view.store(), &self.selection, events, batch.bytes_max())?;
             looked_at += if slices.is_empty() { LOOK_UP_EVENTS } else { 0 };
             for slice in &slices {
-                for event in self.selection.pick(slice).rev() {
+                for event in self.selection.pick(view.store(), slice).rev() {
                     if let Some(next) = pass_back(view, &self.selection, event, None, batch) {
                         self.sieve.open.end = next.position + 1;
                         return Ok(Step::More);
                     }
                 }
                 self.sieve.open.end = slice.positions().start;
-                looked_at += work_of(slice);
+                looked_at += self.selection.work_of(slice);
             }
         }
         Ok(if self.sieve.open.is_empty() { Step::End } else { Step::More })

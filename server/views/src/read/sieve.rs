@@ -10,6 +10,11 @@ use super::filter::Selection;
 
 /// Largest number of ranges that one look-up returns.
 const RUNS_MAX: usize = 64;
+/// Most events of a run that are read without their neighbours.
+const FEW_EVENTS: u64 = 32;
+/// Number of further runs within [`NEAR_EVENTS`] from which whole bundles are cheaper.
+const NEAR_RUNS: usize = 8;
+const NEAR_EVENTS: u64 = 256;
 
 /// The positions that a walk still has to pass.
 pub(super) struct Sieve {
@@ -49,7 +54,14 @@ impl Sieve {
         self.skip_to(&run);
         let from = if self.direction == Direction::Forward { run.start } else { run.end - 1 };
         let events = (run.end - run.start).min(events as u64) as usize;
-        let mut slices = store.read_positions(from, self.direction, events, bytes)?;
+        let is_far = |later: &Range<u64>| later.start.abs_diff(from) > NEAR_EVENTS;
+        let is_sparse =
+            run.end - run.start <= FEW_EVENTS && self.runs.get(NEAR_RUNS).is_none_or(is_far);
+        let mut slices = if is_sparse && selection.is_by_query() {
+            Vec::from_iter(store.read_few(run, self.direction)?)
+        } else {
+            store.read_positions(from, self.direction, events, bytes)?
+        };
         // A bundle is parsed whole, so it should not be read again for its next range.
         if let Some(BundleSlice { source, range }) = slices.last_mut() {
             let open = self.within(&(source.position..source.end_position()));

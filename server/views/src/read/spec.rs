@@ -109,6 +109,10 @@ impl Spec {
         self.runs && everything && self.direction == Direction::Forwards
     }
 
+    pub(super) fn has_query(&self) -> bool {
+        !self.filter.query.items.is_empty()
+    }
+
     /// Checks the fields against each other.
     ///
     /// # Errors

@@ -57,7 +57,7 @@ pub(super) struct First {
 }
 
 impl First {
-    fn admits(self, event: &PlacedEvent) -> bool {
+    pub(super) fn admits(self, event: &PlacedEvent) -> bool {
         self.revision <= event.revision && self.position <= event.position
     }
 }

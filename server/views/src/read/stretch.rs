@@ -20,7 +20,6 @@ use super::groups::purged;
 use super::place::{BundleAt, held_bundle, last_near, unindexed};
 use super::span::Span;
 use super::view::View;
-use super::walk::work_of;
 
 /// Bytes of bundles that are read ahead for each origin, at most.
 const READ_BYTES: usize = 256 * 1024;
@@ -107,7 +106,7 @@ impl Stretch {
         let Range { start, end } = slice.seqs();
         lane.low = before(if self.direction == Direction::Forward { end } else { start });
         lane.high = lane.low;
-        let mut events = selection.pick(&slice).peekable();
+        let mut events = selection.pick(store, &slice).peekable();
         if events.peek().is_some() {
             let others = self.others_before(span, key)?;
             self.found.extend(events.map(|event| {
@@ -120,7 +119,7 @@ impl Stretch {
                 self.found.retain(|(event, _)| !purged.contains(&event.dot()));
             }
         }
-        Ok(Some(work_of(&slice)))
+        Ok(Some(selection.work_of(&slice)))
     }
 
     /// Adds all events before the first one that is found. Only for a forward walk.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anabranch_core::atlas::members::Change;
 use anabranch_core::event::Event;
 use anabranch_core::order::{Finality, Mark};
+use anabranch_core::query::tag_key;
 use anabranch_core::region::{Outcome, Region};
 use anabranch_core::sequencer::{Sequencer, Submission, Ticketed};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
@@ -53,6 +54,7 @@ pub struct Known {
     pub dot: Dot,
     pub stream: String,
     pub kind: String,
+    pub tags: Vec<String>,
     pub stamp: Stamp,
     pub position: u64,
     pub revision: u64,
@@ -118,6 +120,11 @@ pub fn event(stream: &str, kind: &str, bytes: usize) -> Event {
     Event { stream, id: None, kind, metadata: Default::default(), payload }
 }
 
+pub fn tagged(mut event: Event, tags: &[&str]) -> Event {
+    event.metadata.extend(tags.iter().map(|tag| (tag_key(tag), String::new())));
+    event
+}
+
 impl Site {
     /// Creates one of the regions `members`, whose log holds the genesis. Segments, caches and marks are
     /// small.
@@ -177,6 +184,7 @@ impl Site {
                     dot: Dot { origin: placed.bundle.origin().clone(), seq: event.seq },
                     stream: event.stream.to_string(),
                     kind: event.kind.to_string(),
+                    tags: event.tags().map(str::to_owned).collect(),
                     stamp: placed.bundle.stamp(),
                     position,
                     revision: *revision,
@@ -403,7 +411,11 @@ fn events(rng: &mut Rng) -> Vec<Event> {
     let count = 1 + rng.below(4);
     (0..count)
         .map(|_| {
-            event(rng.pick::<&str>(&STREAMS), rng.pick::<&str>(&KINDS), rng.below(40) as usize)
+            let (stream, kind) = (rng.pick(&STREAMS), rng.pick(&KINDS));
+            let bytes = rng.below(40) as usize;
+            let tags: &[&str] = [&[][..], &["a"], &["b"], &["a", "b"], &["c"]][bytes / 8];
+            // A tag takes the room of eight bytes.
+            tagged(event(stream, kind, bytes - 8 * tags.len()), tags)
         })
         .collect()
 }

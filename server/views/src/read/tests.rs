@@ -1,5 +1,6 @@
 mod indexed;
 mod purged;
+mod queries;
 mod quiet;
 
 use std::collections::BTreeMap;
@@ -7,10 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::event::category;
+use anabranch_core::query::{Item, Query};
 use anabranch_core::{Context, Cursor, Dot, Origin, ReadOrder, Seq};
 use tokio::time::timeout;
 
-use super::testing::{Known, REGIONS, Rng, Site, event, global, origin, world};
+use super::testing::{Known, REGIONS, Rng, Site, event, global, origin, tagged, world};
 use super::{
     Content, Delivered, Direction, Filter, Frame, From, ReadError, Reader, Run, Spec, Target,
     Tuning,
@@ -65,6 +67,7 @@ fn got(frames: &[Frame]) -> Vec<Got> {
                 dot: event.dot(),
                 stream: event.event.stream.to_string(),
                 kind: event.event.kind.to_string(),
+                tags: event.event.tags().map(str::to_owned).collect(),
                 stamp: event.stamp(),
                 position: event.position,
                 revision: event.revision,
@@ -97,11 +100,22 @@ fn matches(spec: &Spec, known: &Known) -> bool {
         Target::Category(name) => category(&known.stream) == name,
         Target::All => true,
     };
-    let Filter { types, stream_prefixes, .. } = &spec.filter;
+    let Filter { types, stream_prefixes, query, .. } = &spec.filter;
     let typed = types.is_empty() || types.contains(&known.kind);
     let named = stream_prefixes.is_empty()
         || stream_prefixes.iter().any(|prefix| known.stream.starts_with(prefix.as_str()));
-    targeted && typed && named
+    let queried = query.matches(&known.kind, |tag| known.tags.iter().any(|own| own == tag));
+    targeted && typed && named && queried
+}
+
+/// Reads items such as `Added a | b c`. Types begin with a capital.
+fn by_query(text: &str) -> Filter {
+    let item = |text: &str| {
+        let words = text.split_whitespace().map(str::to_owned);
+        let (types, tags) = words.partition(|word| word.starts_with(char::is_uppercase));
+        Item { types, tags }
+    };
+    Filter { query: Query { items: text.split('|').map(item).collect() }, ..Filter::default() }
 }
 
 /// Returns reads of many targets and filters in both orders, forwards from the start.
@@ -120,6 +134,8 @@ fn specs() -> Vec<Spec> {
         specs.push(of(Target::Stream("cart-1".into())));
         specs.push(of(Target::Stream("absent-1".into())));
         specs.push(Spec { filter: removed.clone(), ..of(Target::All) });
+        specs.push(Spec { filter: by_query("a b | Removed c"), ..of(Target::All) });
+        specs.push(Spec { filter: by_query("a | Removed"), ..of(Target::Stream("cart-1".into())) });
         specs.push(Spec { filter: rare, ..of(Target::All) });
         specs.push(Spec { filter: prefixed, ..of(Target::All) });
         specs.push(Spec { filter: removed, ..of(Target::Stream("cart-2".into())) });

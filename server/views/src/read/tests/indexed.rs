@@ -30,7 +30,8 @@ impl History {
             let events = (0..=rng.below(8)).map(|_| {
                 let stream = ["cart-1", "cart-2", "order-1", "plain"].get(rng.below(50) as usize);
                 let kind = if rng.below(25) == 0 { "Removed" } else { "Added" };
-                event(stream.unwrap_or(&"other-1"), kind, 20)
+                let tags = [&["a", "b"][..], &["a"], &["b", "c"]].get(rng.0 as usize % 11).copied();
+                tagged(event(stream.unwrap_or(&"other-1"), kind, 20), tags.unwrap_or_default())
             });
             site.append(*ms, vec![events.collect()]);
         }
@@ -162,7 +163,7 @@ async fn rare_events_are_found_without_reading_the_log_between_them() {
     for ms in 0..150 {
         let mut events = vec![event("other-1", "Common", 20); 20];
         if ms % 45 == 20 {
-            events[7] = event("rare-1", "Rare", 20);
+            events[7] = quiet::rare();
         }
         sites[ms as usize % 2].append(ms, vec![events]);
         sites[0].import(&sites[1], usize::MAX);

@@ -10,6 +10,10 @@ use super::super::testing::settle;
 use super::super::{NameTest, View};
 use super::*;
 
+pub(super) fn rare() -> anabranch_core::event::Event {
+    tagged(event("rare-1", "Rare", 1), &["common", "rare"])
+}
+
 /// Returns each kind of read that selects the events of type `Rare` in `rare-1`.
 pub(super) fn of_rare(order: ReadOrder) -> Vec<Spec> {
     let all = Filter::default;
@@ -18,6 +22,9 @@ pub(super) fn of_rare(order: ReadOrder) -> Vec<Spec> {
         (Target::Stream("rare-1".into()), all()),
         (Target::Category("rare".into()), all()),
         (Target::All, Filter { types: vec!["Rare".into(), "Absent".into()], ..all() }),
+        (Target::All, by_query("rare")),
+        (Target::All, by_query("common rare | Absent")),
+        (Target::All, by_query("Rare common | absent")),
         (Target::All, prefix("ra")),
         (Target::All, prefix("rare-")),
         (Target::All, Filter { type_test: Some(NameTest::new(|kind| kind == "Rare")), ..all() }),
@@ -32,7 +39,7 @@ async fn beside_others(site: &Site, reader: &mut Reader<Site>, ms: u64) -> (Fram
     let mut frame = pin!(next(reader));
     let before = site.store_uses.load(Ordering::Relaxed);
     for _ in 0..10 {
-        site.append(ms, vec![vec![event("other-1", "Common", 1)]]);
+        site.append(ms, vec![vec![tagged(event("other-1", "Common", 1), &["common"])]]);
         assert_eq!(frame.as_mut().now_or_never(), None);
         tokio::task::yield_now().await;
     }
@@ -67,7 +74,7 @@ async fn a_subscriber_reads_nothing_until_its_event_comes_and_its_cursor_moves_o
             let (beat, uses) = beside_others(&site, &mut reader, ms).await;
             assert_eq!(beat.content, Content::Heartbeat { blocked_by: Vec::new() });
             assert_eq!((beat.cursor.unwrap().context, uses), (site.frontier(), 0), "{spec:?}");
-            site.append(ms, vec![vec![event("rare-1", "Rare", 1)]]);
+            site.append(ms, vec![vec![rare()]]);
             let written = Instant::now();
             assert_eq!(got(&[next(&mut reader).await]), [model(&site, spec.order).pop().unwrap()]);
             assert_eq!(written.elapsed(), Duration::ZERO, "{spec:?} is woken");
@@ -83,7 +90,7 @@ async fn a_subscriber_sleeps_until_its_event_is_final() {
         let spec = Spec { follow: true, ..spec };
         let mut reader = Reader::open(site.clone(), spec.clone(), Tuning::DEFAULT).await.unwrap();
         assert_eq!(next(&mut reader).await.content, Content::CaughtUp);
-        site.append(1, vec![vec![event("rare-1", "Rare", 1)]]);
+        site.append(1, vec![vec![rare()]]);
         beside_others(site, &mut reader, 2).await;
         let (beat, uses) = beside_others(site, &mut reader, 3).await;
         assert_eq!(beat.content, Content::Heartbeat { blocked_by: vec!["us".into()] });
