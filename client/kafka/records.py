@@ -81,7 +81,7 @@ def compressed_batches_are_read(world):
 
 def events_are_records_of_their_category(world):
     began_ms = time.time() * 1000
-    world.asia.anabranch("append", "parcels-7", "Sent", "--data", '{"kg":  2}', "--meta", "by=ada")
+    world.asia.anabranch("append", "parcels-7", "Sent", "--data", '{"kg":  2}', "--meta", "by=ada", "--tag", "van:1")
     world.asia.anabranch("append", "parcels-7", "Lost")
     ended_ms = time.time() * 1000
     sent, lost = world.us.messages("parcels", 2)
@@ -90,7 +90,7 @@ def events_are_records_of_their_category(world):
     headers = {name: value.decode() for name, value in sent.headers()}
     event = json.loads(world.asia.anabranch("read", "--stream", "parcels-7", "--limit", "1", "--json"))
     assert UUID(headers.pop("id")) == UUID(event["id"]), event
-    assert headers == {"type": "Sent", "by": "ada", "content-type": "application/json"}, headers
+    assert headers == {"type": "Sent", "by": "ada", "$tag:van:1": "", "content-type": "application/json"}, headers
     assert began_ms - 1 <= sent.timestamp()[1] <= lost.timestamp()[1] <= ended_ms + 1, fields(sent)
     return "key, value, headers and timestamp"
 
@@ -139,7 +139,27 @@ def a_subject_is_never_stored_in_plain(world: World) -> str:
     return "refused without a master key, and in a transaction"
 
 
+def headers_are_tags(world: World) -> str:
+    us = world.us
+    topic = world.log_topic("tagged", us)
+    plain = {"key": None, "value": b"v", "timestamp": 5}
+    records = [plain, plain | {"headers": [("$tag:van:7", None), ("$tag:by", b"ada"), ("$tag:depot", b"")]}]
+    send(us.producer(), topic, records)
+    producer = us.transactional(topic)
+    producer.begin_transaction()
+    send(producer, topic, records)
+    producer.commit_transaction(SOON)
+    assert [fields(found) for found in us.messages(topic, 4)] == 2 * records
+    read = lambda: [json.loads(line) for line in us.anabranch("read", "--tag", "van:7", "--json").splitlines()]
+    eventually("a query finds both", lambda: [event["tags"] for event in read()] == 2 * [["depot", "van:7"]])
+    producer.begin_transaction()
+    for each in [us.producer(), producer]:
+        refused(lambda: send(each, topic, [plain | {"headers": [("$tag:", b"")]}]), "INVALID_RECORD")
+    return "in a transaction too; an empty name is refused"
+
+
 CHECKS = [
+    headers_are_tags,
     a_subject_is_never_stored_in_plain,
     records_come_back_byte_for_byte,
     keys_and_headers_can_fill_a_batch,

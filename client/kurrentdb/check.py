@@ -1,4 +1,5 @@
 """Runs KurrentDB's clients against three regions, one of which dies. `scripts/kurrentdb.sh` installs them."""
+import json
 import os
 import subprocess
 import sys
@@ -119,6 +120,28 @@ def what_cannot_be_honest_is_refused(client):
     return "three calls"
 
 
+def tags_are_metadata(cluster, client):
+    def write(metadata):
+        event = NewEvent(type="Loaded", data=b"{}", metadata=metadata)
+        client.append_to_stream("van-1", current_version=StreamState.ANY, events=[event], timeout=SOON)
+
+    sent = b'{"$tag:van:1": "",  "$tag:by": 1, "\\u0024tag:depot": ""}'
+    write(sent)
+    for wrong in [b'{"$tag:": ""}', b'{"$tag:van:1": "", "by": NaN}']:
+        try:
+            write(wrong)
+        except KurrentDBClientError as error:
+            assert "tag" in str(error), error
+        else:
+            raise AssertionError(f"not refused: {wrong}")
+    found = eventually("a query finds it", lambda: cluster.must("us", "read", "--tag", "van:1", "--json"))
+    assert json.loads(found)["tags"] == ["depot", "van:1"], found
+    cluster.must("us", "append", "van-1", "Left", "--tag", "road")
+    eventually("both are there", lambda: len(shown(client, "van-1")) == 2)
+    assert [event.metadata for event in client.get_stream("van-1")] == [sent, b'{"$tag:road":""}']
+    return "in both directions"
+
+
 def expected_revisions_hold(us, asia):
     with ThreadPoolExecutor(4) as threads:
         won = list(threads.map(lambda _: winners([us, asia], str(uuid4())), range(RACES)))
@@ -165,6 +188,7 @@ def main(rust_suite=None):
         step(the_global_order_has_equal_positions, cluster, 180)
         step(settings_are_the_same_for_all, us, asia)
         step(what_cannot_be_honest_is_refused, us)
+        step(tags_are_metadata, cluster, us)
 
         cluster.must("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
         step(expected_revisions_hold, us, asia)

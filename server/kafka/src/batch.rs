@@ -288,17 +288,20 @@ pub(super) fn check_headers(mut bytes: Bytes) -> Read<()> {
     }
 }
 
-/// Returns the value of the last header with a name. A null value is returned as an empty one.
-pub(super) fn header(mut bytes: Bytes, name: &str) -> Read<Option<Bytes>> {
-    let mut found = None;
+/// Calls `each` with the name and the value of every header that begins with `$`. A null value is passed as an empty one.
+pub(super) fn store_headers(bytes: &Bytes, mut each: impl FnMut(Bytes, Bytes)) -> Read<()> {
+    if !bytes.contains(&b'$') {
+        return Ok(());
+    }
+    let mut bytes = bytes.clone();
     for _ in 0..signed(&mut bytes)? {
-        let is_wanted = field(&mut bytes)?.is_some_and(|other| other == name);
-        let value = field(&mut bytes)?;
-        if is_wanted {
-            found = Some(value.unwrap_or_default());
+        let name = field(&mut bytes)?.unwrap_or_default();
+        let value = field(&mut bytes)?.unwrap_or_default();
+        if name.starts_with(b"$") {
+            each(name, value);
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Returns headers as they are sent.

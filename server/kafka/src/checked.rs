@@ -91,6 +91,8 @@ impl Session {
         let account = &self.pass.account;
         let now_ms = self.gateway().clock().unix_ms();
         let is_for_old = is_transactional && !self.places_batches();
+        let takes_tags =
+            self.kafka.state().region(|region| region.format().allows(Feature::CONDITIONS));
         let events_of = move |stream: &str, part: &Batch| {
             let records = part.records()?;
             for record in &records {
@@ -105,7 +107,13 @@ impl Session {
                     )?;
                 }
             }
-            events_with_subjects(stream, records)
+            let events = events_with_subjects(stream, records)?;
+            // Release 0.2.0 would not give such a record back as it was sent.
+            if !takes_tags && events.iter().any(|event| event.tags().next().is_some()) {
+                let why = "a record may not have a header $tag: until the upgrade is finalized";
+                return Err(Fault::new(Code::InvalidRecord, why));
+            }
+            Ok(events)
         };
         let takes_long = batch.is_compressed() || !batch.may_be_one_append();
         // The appends of the parts need room too.

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY, parse_time};
 use anabranch_core::kafka::{BINARY_KEY, KEY, NO_VALUE, RECORD};
+use anabranch_core::limits::EVENT_TAGS;
+use anabranch_core::query::{TAG_PREFIX, is_condition};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Bundle, Dot, Event, EventId, EventRef};
 use anabranch_engine::gateway::read::Plain;
@@ -49,7 +51,12 @@ pub(super) fn events_with_subjects(
     records: Vec<Record>,
 ) -> Result<Vec<Event>, Fault> {
     let with_subject = |record: Record| {
-        let subject = batch::header(record.headers.clone(), SUBJECT)?;
+        let mut subject = None;
+        batch::store_headers(&record.headers, |name, value| {
+            if name == SUBJECT {
+                subject = Some(value);
+            }
+        })?;
         let mut event = event_of(stream, record);
         if let Some(subject) = subject {
             event
@@ -59,6 +66,18 @@ pub(super) fn events_with_subjects(
         Ok(event)
     };
     records.into_iter().map(with_subject).collect()
+}
+
+/// Returns the metadata for the headers that are tags. The gateway checks it, and one tag too many is enough for that.
+fn tags_in(headers: &Bytes) -> BTreeMap<String, String> {
+    let mut tags = BTreeMap::new();
+    // The headers were checked when their record was read.
+    let _ = batch::store_headers(headers, |name, value| {
+        if name.starts_with(TAG_PREFIX.as_bytes()) && value.is_empty() && tags.len() <= EVENT_TAGS {
+            tags.insert(String::from_utf8_lossy(&name).into_owned(), String::new());
+        }
+    });
+    tags
 }
 
 fn event_of(stream: &str, Record { timestamp, key, value, headers }: Record) -> Event {
@@ -72,7 +91,7 @@ fn event_of(stream: &str, Record { timestamp, key, value, headers }: Record) -> 
         (headers != NO_HEADERS).then(|| (HEADERS, STANDARD.encode(&headers))),
         value.is_none().then(|| (NO_VALUE, String::new())),
     ];
-    let mut metadata = BTreeMap::new();
+    let mut metadata = tags_in(&headers);
     metadata.extend(pairs.into_iter().flatten().map(|(name, text)| (name.to_owned(), text)));
     Event {
         stream: stream.to_owned(),
@@ -151,7 +170,10 @@ fn as_produced<'a>(
             APPEND_TIME => record.is_append_time = true,
             // An import adds these.
             ORIGIN_KEY | REGION_KEY | "traceparent" => {}
-            SUBJECT if event.metadata().any(|(name, _)| name == HEADERS) => {}
+            _ if is_condition(name, text) => {}
+            // These are copies of headers.
+            _ if (name == SUBJECT || (name.starts_with(TAG_PREFIX) && text.is_empty()))
+                && event.metadata().any(|(name, _)| name == HEADERS) => {}
             _ => return None,
         }
     }

@@ -21,7 +21,7 @@ use tonic::Status;
 use super::error::missing;
 use super::link::PIN;
 use super::marker::DELETES;
-use super::subject;
+use super::{subject, tags};
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 const TYPE: &str = "type";
@@ -143,6 +143,7 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
         .metadata
         .extend(ticks.map(|ticks| (TIME_KEY.to_owned(), (ticks / TICKS_PER_MS).to_string())));
     subject::lift(&event.kind, &mut event.metadata).map_err(Status::invalid_argument)?;
+    tags::lift(&mut event).map_err(Status::invalid_argument)?;
     Ok(event)
 }
 

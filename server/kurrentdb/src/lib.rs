@@ -23,6 +23,7 @@ mod show;
 mod streams;
 pub mod subject;
 mod subscriptions;
+mod tags;
 mod write;
 
 use std::sync::Arc;

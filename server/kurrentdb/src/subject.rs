@@ -9,11 +9,26 @@ use serde_json::value::RawValue;
 
 use super::event::{LINK, METADATA, METADATA_BASE64};
 
-fn fields(metadata: &BTreeMap<String, String>) -> Option<BTreeMap<String, &RawValue>> {
-    // Most metadata has no subject, and need not be parsed. JSON may escape any letter of the key.
+/// Returns the fields of the client's metadata, if it is a JSON object that may have `key`.
+pub(super) fn fields<'a>(
+    metadata: &'a BTreeMap<String, String>,
+    key: &str,
+) -> Option<BTreeMap<String, &'a RawValue>> {
+    // Most metadata lacks the key, and need not be parsed. JSON may escape any letter of the key.
     let text =
-        metadata.get(METADATA).filter(|text| text.contains(SUBJECT) || text.contains("\\u00"))?;
+        metadata.get(METADATA).filter(|text| text.contains(key) || text.contains("\\u00"))?;
     serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()
+}
+
+/// Returns true if the client's metadata has `key` anywhere in its bytes. The key begins with `$`.
+pub(super) fn names(metadata: &BTreeMap<String, String>, key: &str) -> bool {
+    // Without its zeroes, the key is also found in UTF-16.
+    let has_key = |text: &str| {
+        text.contains(['$', '\\']) && text.replace('\0', "").replace("\\u0024", "$").contains(key)
+    };
+    let binary = metadata.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
+    metadata.get(METADATA).is_some_and(|text| has_key(text))
+        || binary.is_some_and(|bytes| has_key(&String::from_utf8_lossy(&bytes)))
 }
 
 /// Refuses metadata that names `$subject`, but cannot be read. Its payload would stay without encryption.
@@ -38,21 +53,13 @@ fn subject_in(
     if kind == LINK {
         return Ok(None);
     }
-    if let Some(all) = fields(metadata) {
+    if let Some(all) = fields(metadata, SUBJECT) {
         let Some(value) = all.get(SUBJECT) else { return Ok(None) };
         return Ok(
             serde_json::from_str(value.get()).unwrap_or_else(|_| Some(value.get().to_owned()))
         );
     }
-    // Without its zeroes, the key is also found in UTF-16.
-    let names_subject = |text: &str| {
-        text.contains(['$', '\\'])
-            && text.replace('\0', "").replace("\\u0024", "$").contains(SUBJECT)
-    };
-    let binary = metadata.get(METADATA_BASE64).and_then(|text| STANDARD.decode(text).ok());
-    let is_named = metadata.get(METADATA).is_some_and(|text| names_subject(text))
-        || binary.is_some_and(|bytes| names_subject(&String::from_utf8_lossy(&bytes)));
-    if is_named {
+    if names(metadata, SUBJECT) {
         return Err("the metadata names $subject, but is not a JSON object in UTF-8");
     }
     Ok(None)
@@ -60,7 +67,7 @@ fn subject_in(
 
 /// Replaces `$subject` by `$forgotten` in the client's metadata.
 pub(super) fn mark_forgotten(metadata: &mut BTreeMap<String, String>) {
-    let Some(mut all) = fields(metadata) else { return };
+    let Some(mut all) = fields(metadata, SUBJECT) else { return };
     let Some(subject) = all.remove(SUBJECT) else { return };
     all.insert(FORGOTTEN.to_owned(), subject);
     let text = serde_json::to_string(&all).expect("it was JSON");
