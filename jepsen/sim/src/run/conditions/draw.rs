@@ -13,7 +13,7 @@ pub const SEATS: &str = "seat";
 const STREAMS: u32 = 4;
 /// Number of events in a large append.
 pub const MANY: usize = 10;
-const TYPES: [&str; 3] = ["Taken", "Freed", "Noted"];
+const TYPES: [&str; 3] = ["Taken", "Freed", "Booked"];
 
 pub fn category(random: &mut SmallRng) -> &'static str {
     if random.random() { SEATS } else { TRUNCATED }
@@ -39,7 +39,7 @@ fn tag(random: &mut SmallRng) -> String {
 
 /// Draws a boundary that mostly includes streams of `written`. It never matches the events of other kinds of clients.
 pub fn boundary(random: &mut SmallRng, written: &str) -> (Query, Within) {
-    let of = if random.random_bool(0.9) { written } else { category(random) };
+    let of = if random.random_bool(0.5) { written } else { category(random) };
     let within = match random.random_range(0..10) {
         0..3 => Within::All,
         3..8 => Within::Category(of.to_owned()),

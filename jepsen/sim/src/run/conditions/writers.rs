@@ -54,10 +54,17 @@ impl Actor {
         };
         let mut racers = Vec::new();
         for _ in 0..self.random.random_range(1..=3) {
-            let region = if self.random.random_bool(0.8) { self.home } else { self.any_region() };
+            let region = if self.random.random_bool(0.6) { self.home } else { self.any_region() };
             let events = draw::events(&mut self.random, category, &condition.query);
             let condition = self.random.random_bool(0.85).then(|| condition.clone());
-            racers.push((PAUSE / 60 * self.random.random_range(0..3), region, events, condition));
+            // A racer in another region should arrive while that region imports its rival.
+            let steps = if region == self.home { 3 } else { 16 };
+            racers.push((
+                PAUSE / 60 * self.random.random_range(0..steps),
+                region,
+                events,
+                condition,
+            ));
         }
         let actor = &*self;
         let appends = racers.into_iter().map(|(delay, region, events, condition)| async move {
@@ -196,9 +203,11 @@ fn outcome(error: &AppendError, depends_on_homes: bool) -> Outcome {
         _ if !error.is_refused() => Outcome::Unknown,
         _ if error.retryable() => Outcome::Refused,
         Some(Refusal::WriteLost(_)) => Outcome::Refused,
-        Some(Refusal::HomesDiffer { .. } | Refusal::NotNow(_)) if depends_on_homes => {
+        // The streams of the events have two homes.
+        Some(Refusal::Invalid(it)) if depends_on_homes && it.field == "events.stream" => {
             Outcome::Refused
         }
+        Some(Refusal::NotNow(_)) if depends_on_homes => Outcome::Refused,
         _ => Outcome::Rejected(error.to_string()),
     }
 }
