@@ -5,7 +5,9 @@ use serde_json::value::RawValue;
 use super::fields::{as_text, without_zero_fraction};
 
 /// Words that tools write for a missing value.
-const MISSING: [&str; 7] = ["null", "NULL", "None", "NA", "N/A", "NaN", "nan"];
+const MISSING: [&str; 12] = [
+    "null", "NULL", "None", "NA", "N/A", "NaN", "nan", "n/a", "#N/A", "#REF!", "#VALUE!", "#DIV/0!",
+];
 
 /// Reads a JSON list, or a text that holds a list.
 pub fn read(raw: &RawValue) -> Result<Vec<String>, String> {
