@@ -3,6 +3,7 @@
 mod addresses;
 mod full;
 mod health;
+mod last_seat;
 mod members;
 mod metrics;
 mod race;
