@@ -2,7 +2,7 @@
 # Installs the Python and TypeScript packages into a temporary folder, and tests them against real nodes
 # (client/cases/README.md). The nodes use the ports 21100 to 21191, and free ones from 10000 to 15999.
 #
-# Needs Python 3 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
+# Needs Python 3.11 with pip, Node.js with npm, and target/release/anabranch or the path of another binary in $ANABRANCH,
 # with the examples beside it (`cargo build --release --workspace --bins --examples`). If PostgreSQL is not in
 # $POSTGRES or in its usual place, Debian's packages are unpacked into the temporary folder.
 set -euo pipefail
@@ -62,7 +62,8 @@ check_python() {
     cd python
     python3 -m venv --without-pip venv
     # Unlike a flag, the variable also reaches the environment of the build.
-    PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check ../client/python
+    PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
+        '../client/python[eventsourcing]' eventsourcing==9.5.6
     code python ../client/python/README.md >readme.py
     # Compiled modules make the many starts of the projection cheap.
     unset PYTHONDONTWRITEBYTECODE

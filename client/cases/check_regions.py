@@ -7,7 +7,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from subprocess import Popen
+from subprocess import Popen, check_call
 from typing import Any
 
 from cluster import SOON, Regions, running
@@ -19,6 +19,7 @@ PROGRAMS = {
     "typescript": ["node", "region_steps.mjs"],
     "rust": [Path(os.environ["ANABRANCH"]).parent / "examples/region_steps"],
 }
+DCB_SCRIPTS = {"python": ["dcb.py", "dcb_recorder.py"], "typescript": ["dcb.mjs"], "rust": []}
 
 
 def fits(wanted: Any, found: Any) -> bool:
@@ -63,8 +64,23 @@ def check_case(case: list[dict[str, Any]], cluster: Regions, client: Popen[str])
             check(step, client)
 
 
+def check_scripts(program: str, scripts: list[str], port: int) -> None:
+    """Runs scripts against regions of their own, because the table lists all homes."""
+    with Regions("pair", port, sizes={"eu": 1, "us": 1}) as cluster:
+        cluster.start(*cluster.ports)
+        # A home can be declared only when the regions have found each other.
+        cluster.must("eu", "append", "settle-1", "Settled", "--regions=2", f"--within={min(SOON, 60)}")
+        eu, us = cluster.ports["eu"][0], cluster.ports["us"][0]
+        endpoints = [f"http://127.0.0.1:{each}" for each in (eu, us, eu + 3)]
+        for script in scripts:
+            check_call([program, HERE / script, *endpoints], timeout=3 * SOON)
+            print("ok ", script)
+
+
 def main(language: str, port: str, part: str = "") -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    if scripts := [script for script in DCB_SCRIPTS[language] if part in script]:
+        check_scripts(PROGRAMS[language][0], scripts, int(port))
     settings = 'access.enabled = false\nmaster-key-file = "master.key"'
     with Regions("world", int(port), sizes={"eu": 1, "us": 1, "asia": 1}, settings=settings) as cluster:
         (cluster.folder / "master.key").touch(0o600)

@@ -120,5 +120,5 @@ for await (const line of createInterface({ input: process.stdin })) {
   });
   console.log(JSON.stringify(plain(result)));
 }
-client.close();
+client?.close();
 await store?.close();

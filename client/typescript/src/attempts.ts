@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client as Node, status as Code, type ServiceError } from "@grpc/grpc-js";
 import {
-  Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
+  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
 } from "./errors.js";
 import { type Nodes, refusalOf } from "./nodes.js";
 import type { Regions } from "./regions.js";
@@ -21,8 +21,11 @@ const REFUSING = [
 const NEVER_SENT = /^(No connection established|Name resolution failed)/;
 /** Reasons that a short wait at the same node does not mend. */
 const ASK_ELSEWHERE = ["inactive", "homeUnreachable", "notMember"];
+/** An old node does not see a query or a condition. */
+const TOO_OLD = /^(target|expectations\[\d+\]\.expected): is missing$/;
 const KINDS: Record<string, typeof Refused | undefined> = {
-  wrongRevisions: Conflict, invalid: Invalid, group: GroupRefused, writeLost: WriteLost,
+  wrongRevisions: Conflict, conditionFailed: ConditionFailed, invalid: Invalid, group: GroupRefused,
+  writeLost: WriteLost,
 };
 
 export interface Policy {
@@ -92,7 +95,8 @@ export class Attempts {
       }
     } else if (code !== Code.UNAVAILABLE && code !== Code.RESOURCE_EXHAUSTED) {
       const Kind = KINDS[reason] ?? (code === Code.NOT_FOUND ? NoDefinition : Refused);
-      throw this.outcome(new Kind(details, refusal));
+      const hint = TOO_OLD.test(details) ? "; queries and conditions need nodes of release 0.3.0 or later" : "";
+      throw this.outcome(new Kind(details + hint, refusal));
     }
     // Waiting does not repair damaged data, so each node is asked only once.
     const damaged = code === Code.DATA_LOSS;

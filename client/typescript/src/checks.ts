@@ -1,7 +1,8 @@
 // Checks of arguments. JavaScript has no compiler to catch a slip, and protobuf drops or converts what does not fit.
 import { inspect, types } from "node:util";
 import type {
-  AppendOptions, ClientOptions, ConsumeOptions, Dot, Event, FollowOptions, GroupOptions, ReadOptions, Selection, Tls,
+  AppendOptions, ClientOptions, Condition, ConsumeOptions, CursorReadOptions, Dot, Event, EventQuery, FollowOptions,
+  GroupOptions, QueryItem, ReadOptions, Selection, Tls,
 } from "./types.js";
 
 /** Check that throws a `TypeError` if the value does not fit. `name` says where the value stands. */
@@ -56,8 +57,8 @@ function selecting(check: Check): Check {
   return (name, value) => {
     check(name, value);
     const options = value as Selection;
-    const key = (["stream", "category"] as const).find((key) => key in options);
-    if (key && !options.stream && !options.category) {
+    const key = (["stream", "category", "query"] as const).find((key) => key in options);
+    if (key && !options.stream && !options.category && !options.query) {
       throw new TypeError(`${name}.${key} is ${inspect(options[key])}; leave the key out to select all streams`);
     }
   };
@@ -74,8 +75,19 @@ function scoped(check: Check): Check {
 
 const delivery = is("the delivery that a handler got", (value) => types.isUint8Array(Object(value).receipt));
 const metadata = each(object, text);
+export const texts = each(array, text);
+const item: Check = (name, value) => {
+  shape<QueryItem>({ types: texts, tags: texts })(name, value);
+  // A list that is missing by mistake would match other events too.
+  each(object, texts)(name, value);
+};
+const query = selecting((name, value) => {
+  shape<EventQuery>({ items: each(array, item), stream: text, category: text }, ["items"])(name, value);
+  const { stream, category } = value as EventQuery;
+  if (stream != null && category != null) throw new TypeError(`${name} must name a stream or a category, not both`);
+});
 const selection: Fields<Selection> = {
-  stream: text, category: text, types: each(array, text), order: oneOf("regional", "global"), upcast: flag,
+  stream: text, category: text, query, types: texts, order: oneOf("regional", "global"), upcast: flag,
   withConflicts: flag,
 };
 
@@ -87,10 +99,14 @@ export const clientOptions = shape<ClientOptions>({
 export const appendOptions = shape<AppendOptions>({
   expect: object, done: delivery, regions: count, regionsWithinMs: time, firstSentMsAgo: time, timeoutMs: time,
   expectElsewhere: flag, retryElsewhere: flag, ownRightsOnly: flag,
+  condition: shape<Condition>({ query, after: bytes, strict: flag }, ["query"]),
 });
 export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(
   shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),
+);
+export const cursorReadOptions = selecting(
+  shape<CursorReadOptions>({ ...selection, fromRevision: count, cursor: bytes, limit: count }),
 );
 export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes, withHealth: flag }));
 export const groupOptions = selecting(
@@ -102,7 +118,6 @@ export const aggregateOptions = shape({ final: flag });
 const conflicts = { stream: text, category: text, order: selection.order, openOnly: flag };
 export const conflictOptions = selecting(shape(conflicts));
 export const feedOptions = selecting(shape({ ...conflicts, cursor: bytes }));
-export const texts = each(array, text);
 export const dot = shape<Dot>(
   { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
 );
@@ -112,7 +127,7 @@ export const handOver = scoped(shape({ stream: text, category: text, to: text, e
 
 // An event that was read may be appended again, or lend its id and metadata to a new one.
 const event: Fields<Event> = {
-  stream: text, type: text, payload: bytes, metadata, id: text,
+  stream: text, type: text, payload: bytes, metadata, id: text, tags: texts,
   region: text, unixMs: count, revision: count, position: count, json: callable, dot, standing: text, isForgotten: flag,
 };
 export const eventOptions = shape({ ...event, subject: text });

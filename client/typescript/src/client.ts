@@ -18,9 +18,9 @@ import { Aggregates, Events, Groups, refusalOf, Retention, Transactions, unary }
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
-  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, Decide, Delivery, Erasure, Event,
-  ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions, RetentionRule, RetryKey, Selection,
-  Transaction, UpdateOptions,
+  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide, Delivery,
+  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions,
+  RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
 
@@ -30,6 +30,8 @@ const selections = new WeakMap<Uint8Array, Buffer>();
 const SELECTION_BYTES = 4096;
 /** Longest time that a node waits for other regions to confirm an erasure. */
 const ERASURE_WITHIN_MS = 6000;
+/** A tag is a key of the metadata with this prefix. Its value is empty. */
+const TAG_PREFIX = "$tag:";
 
 /** Client of a region and its fallback regions. Calls may run at the same time. */
 export class Client {
@@ -86,9 +88,11 @@ export class Client {
       firstSentMsAgo,
       ownRightsOnly: options.ownRightsOnly,
     };
+    // The copy keeps retries equal if the caller changes its query.
+    if (options.condition) request.expectations.push({ condition: structuredClone(options.condition) });
     const { own } = this.calls.regions;
     const { expectElsewhere, retryElsewhere } = options;
-    const stays = (request.expectations.length > 0 && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
+    const stays = (isCheckedHere(request) && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
     const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: own.endpoints };
     const timeoutMs = options.timeoutMs ?? this.calls.timeoutMs;
     const attempts = this.attempts(key, { only: stays ? own : undefined, timeoutMs, moveInDoubt: retryElsewhere });
@@ -110,15 +114,16 @@ export class Client {
     if (!only) throw new TypeError("the retry key belongs to other endpoints; another region could write twice");
     const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: true });
     attempts.inDoubt = true;
-    attempts.mayMove = Boolean(options.retryElsewhere) && !key.request.expectations?.length;
+    attempts.mayMove = Boolean(options.retryElsewhere) && !isCheckedHere(key.request);
     return this.send(key, [], timeoutMs, attempts);
   }
 
   /**
    * Reads a stream, and appends the events that `decide` returns for it. Returns null if there are none.
    * If the stream has changed in between, this begins again. After the time-out it throws `Conflict`.
+   * A query in place of the stream is read, and becomes the `condition` of the append, with `strict`.
    */
-  update(stream: string, decide: Decide, options: UpdateOptions = {}): Promise<Appended | null> {
+  update(stream: string | EventQuery, decide: Decide, options: UpdateOptions = {}): Promise<Appended | null> {
     return update(this, this.calls, stream, decide, options);
   }
 
@@ -157,30 +162,23 @@ export class Client {
   /** Yields the existing events. */
   async *read(options: ReadOptions = {}): AsyncGenerator<Event, void> {
     check.readOptions("options", options);
-    const selection = toRequest(options);
-    if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
-    let place: ReadRequest = { revision: options.fromRevision };
-    let maxEvents = options.limit ?? 0;
-    // Revisions and regional positions differ between regions. Cursors and global positions do not.
-    const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
-    for await (const frame of this.calls.stream(Events.Read, () => ({ ...selection, ...place, maxEvents }), attempts)) {
-      const events = frame.batch?.events.map(toEvent) ?? [];
-      yield* events;
-      if (options.limit) {
-        maxEvents -= events.length;
-        if (maxEvents === 0) return;
-      }
-      const last = events.at(-1);
-      if (frame.cursor.length > 0) {
-        place = { cursor: frame.cursor };
-        attempts.mayMove = true;
-      } else if (last) {
-        // A backward read has no cursor.
-        if (last.position === 0) return;
-        place = { position: last.position - 1 };
-        attempts.mayMove = options.order === "global";
-      }
+    for await (const { events } of this.batches(options)) yield* events;
+  }
+
+  /**
+   * Returns the existing events, and the cursor after them, even if there are none.
+   * The cursor is for a `condition`, for `follow`, or for the next call.
+   */
+  async readWithCursor(options: CursorReadOptions): Promise<Pick<Batch, "events" | "cursor">> {
+    check.cursorReadOptions("options", options);
+    if (options.cursor && options.fromRevision != null) throw new TypeError("name a cursor or a revision, not both");
+    const events: Event[] = [];
+    let cursor = options.cursor ?? new Uint8Array();
+    for await (const batch of this.batches(options)) {
+      for (const each of batch.events) events.push(each);
+      if (batch.cursor.length > 0) cursor = batch.cursor;
     }
+    return { events, cursor };
   }
 
   /** Yields existing and new events, from the start or after a cursor. Reconnects without a time limit. */
@@ -198,7 +196,8 @@ export class Client {
       if (!frame) health.lost(attempts.failure?.message || "no node answers");
       else if (options.withHealth) await health.refresh(attempts.node);
       if (frame?.cursor.length) cursor = frame.cursor;
-      selections.set(cursor, described);
+      // A selection cannot describe a query.
+      if (!options.query) selections.set(cursor, described);
       const events = frame?.batch?.events.map(toEvent) ?? [];
       const blockedBy = frame?.heartbeat?.blockedBy ?? [];
       const caughtUp = frame?.frame === "caughtUp";
@@ -360,6 +359,33 @@ export class Client {
     return new Classes(this.calls);
   }
 
+  private async *batches(options: ReadOptions & CursorReadOptions): AsyncGenerator<Pick<Batch, "events" | "cursor">> {
+    const selection = toRequest(options);
+    if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
+    let place: ReadRequest = options.cursor?.length ? { cursor: options.cursor } : { revision: options.fromRevision };
+    let maxEvents = options.limit ?? 0;
+    // Revisions and regional positions differ between regions. Cursors and global positions do not.
+    const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
+    for await (const frame of this.calls.stream(Events.Read, () => ({ ...selection, ...place, maxEvents }), attempts)) {
+      const events = frame.batch?.events.map(toEvent) ?? [];
+      yield { events, cursor: frame.cursor };
+      if (options.limit) {
+        maxEvents -= events.length;
+        if (maxEvents === 0) return;
+      }
+      const last = events.at(-1);
+      if (frame.cursor.length > 0) {
+        place = { cursor: frame.cursor };
+        attempts.mayMove = true;
+      } else if (last) {
+        // A backward read has no cursor.
+        if (last.position === 0) return;
+        place = { position: last.position - 1 };
+        attempts.mayMove = options.order === "global";
+      }
+    }
+  }
+
   private using(calls: Calls): Client {
     return Object.assign(Object.create(Client.prototype), this, { calls });
   }
@@ -399,12 +425,18 @@ function regionOf({ region }: Attempts): { region?: string } {
   return region.name ? { region: region.name } : {};
 }
 
+function isCheckedHere({ expectations = [] }: RetryKey["request"]): boolean {
+  return expectations.some((each) => !each.condition?.strict);
+}
+
 function toJson(value: unknown): Buffer {
   return Buffer.from(check.json("the value", value));
 }
 
 function toWire(event: NewEvent) {
-  return { ...event, id: event.id === undefined ? undefined : uuidBytes(event.id) };
+  const metadata = { ...event.metadata };
+  for (const tag of event.tags ?? []) metadata[TAG_PREFIX + tag] = "";
+  return { ...event, metadata, id: event.id === undefined ? undefined : uuidBytes(event.id) };
 }
 
 function uuidBytes(id: string): Buffer {
@@ -420,12 +452,13 @@ function toExpectation([stream, expected]: [string, Expected]): Expectation {
   throw new TypeError(`expectation ${expected} of ${stream} is not a revision, "no_stream" or "exists"`);
 }
 
-function toRequest({ stream, category, types, order, upcast, withConflicts }: Selection): ReadRequest {
+function toRequest({ stream, category, query, types, order, upcast, withConflicts }: Selection): ReadRequest {
   if (stream !== undefined && category !== undefined) throw new TypeError("name a stream or a category, not both");
-  const all = stream === undefined && category === undefined ? {} : undefined;
+  if (query && (stream ?? category) != null) throw new TypeError("name the stream or the category in the query");
+  const all = stream === undefined && category === undefined && !query ? {} : undefined;
   const filter = { types };
   const named = order === "global" ? "ORDER_GLOBAL" : "ORDER_REGIONAL";
-  return { stream, category, all, filter, upcast, withConflicts, order: named };
+  return { stream, category, query: structuredClone(query), all, filter, upcast, withConflicts, order: named };
 }
 
 function toEvent(wire: RecordedEvent__Output): Event {
@@ -435,6 +468,8 @@ function toEvent(wire: RecordedEvent__Output): Event {
   const json = () => JSON.parse(payload.toString());
   const dot = toDot(wire.dot!.origin!, wire.dot!.seq);
   const read: Event = { stream, type, payload, metadata, id, region: dot.region, unixMs, revision, position, dot, json };
+  const tagKeys = Object.keys(metadata).filter((key) => key.startsWith(TAG_PREFIX) && !metadata[key]);
+  read.tags = tagKeys.map((key) => key.slice(TAG_PREFIX.length)).sort();
   if (wire.concurrency) read.standing = STANDINGS[wire.concurrency.standing];
   if ("$forgotten" in metadata) read.isForgotten = true;
   return read;

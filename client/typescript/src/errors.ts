@@ -25,6 +25,9 @@ export class Conflict extends Refused {
   }
 }
 
+/** An event after the cursor matches the condition's query. `refusal.conditionFailed` names it. */
+export class ConditionFailed extends Conflict {}
+
 /** The request breaks a rule or a limit. */
 export class Invalid extends Refused {}
 

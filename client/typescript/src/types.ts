@@ -43,9 +43,33 @@ export interface ClientOptions {
   regionPatienceMs?: number;
 }
 
+/** Events that have one of `types` and all of `tags`. Without types, any type matches. */
+export interface QueryItem {
+  types?: string[];
+  tags?: string[];
+}
+
+/** Events that match one of `items`, in a stream, a category, or else all streams. Without items, all match. */
+export interface EventQuery {
+  items: QueryItem[];
+  stream?: string;
+  category?: string;
+}
+
+/** Condition of an append: no event matches `query`, except those that the cursor `after` covers. */
+export interface Condition {
+  query: EventQuery;
+  /** Cursor of a read with this query or a wider one, from any region. */
+  after?: Uint8Array;
+  /** True: the append is refused unless a home checks it for all regions. It may then move to a fallback region. */
+  strict?: boolean;
+}
+
 export interface AppendOptions {
   /** Conditions on streams, which must all hold. */
   expect?: Record<string, Expected>;
+  /** If an event after its cursor matches its query, the append throws `ConditionFailed`. */
+  condition?: Condition;
   /** Event of a group to settle in the same write. If its attempt has ended, the append throws `GroupRefused`. */
   done?: Delivery;
   /** Number of regions that must hold the events. Default: 1. */
@@ -63,14 +87,16 @@ export interface AppendOptions {
   ownRightsOnly?: boolean;
 }
 
-/** Function that takes the events of a stream, and returns those to append. It may be called several times. */
+/** Function that takes the events that were read, and returns those to append. It may be called several times. */
 export type Decide = (history: Event[]) => NewEvent[] | Promise<NewEvent[]>;
-export type UpdateOptions = Omit<AppendOptions, "expect"> & Pick<Selection, "upcast">;
+export type UpdateOptions =
+  Omit<AppendOptions, "expect" | "condition"> & Pick<Selection, "upcast"> & Pick<Condition, "strict">;
 
-/** Events of a stream, of a category, or else of all streams. */
+/** Events of a stream, a category, a query, or else of all streams. */
 export interface Selection {
   stream?: string;
   category?: string;
+  query?: EventQuery;
   /** An empty list selects all types. */
   types?: string[];
   order?: "regional" | "global";
@@ -85,6 +111,11 @@ export interface ReadOptions extends Selection {
   backwards?: boolean;
   /** Most events to read. 0 means all. */
   limit?: number;
+}
+
+export interface CursorReadOptions extends Omit<ReadOptions, "backwards"> {
+  /** Cursor of an earlier read. Only newer events are returned. */
+  cursor?: Uint8Array;
 }
 
 export interface FollowOptions extends Selection {
@@ -102,11 +133,14 @@ export interface NewEvent {
   metadata?: Record<string, string>;
   /** UUID. A second append with this id returns the first result. */
   id?: string;
+  /** Names by which queries find the event. They are not encrypted. */
+  tags?: string[];
 }
 
 /** Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload. */
 export function event(
-  stream: string, type: string, data: unknown, more?: Pick<NewEvent, "id" | "metadata"> & { subject?: string },
+  stream: string, type: string, data: unknown,
+  more?: Pick<NewEvent, "id" | "metadata" | "tags"> & { subject?: string },
 ): NewEvent {
   if (more != null) check.eventOptions("more", more);
   const metadata: Record<string, string> = { "content-type": "application/json", ...more?.metadata };
@@ -115,7 +149,8 @@ export function event(
     check.text("more.subject", more.subject);
     metadata.$subject = more.subject!;
   }
-  return { stream, type, payload: Buffer.from(check.json("data", data)), metadata, id: more?.id };
+  const payload = Buffer.from(check.json("data", data));
+  return { stream, type, payload, metadata, id: more?.id, ...(more?.tags && { tags: more.tags }) };
 }
 
 /** Identity of an event: number `seq` among the events that one shard of a region wrote. */
@@ -130,7 +165,9 @@ export interface Dot {
 export type Standing = "kept" | "won" | "lost" | "open";
 
 /** Event that was read. */
-export interface Event extends Required<NewEvent> {
+export interface Event extends Required<Omit<NewEvent, "tags">> {
+  /** Sorted, and set in every event from the store. Each is also a key `$tag:NAME` of the metadata. */
+  tags?: string[];
   /** Region that wrote the event. */
   region: string;
   unixMs: number;

@@ -6,38 +6,58 @@ import * as check from "./checks.js";
 import type { Client } from "./client.js";
 import { Conflict } from "./errors.js";
 import { Retention } from "./nodes.js";
-import type { Appended, Decide, Event, UpdateOptions } from "./types.js";
+import type { Appended, AppendOptions, Decide, Event, EventQuery, UpdateOptions } from "./types.js";
+
+/** Function that returns the history, and the option of `append` that refuses it if the history has changed. */
+type Reader = () => Promise<[Event[], AppendOptions]>;
 
 export async function update(
-  client: Client, calls: Calls, stream: string, decide: Decide, { upcast, ...options }: UpdateOptions,
+  client: Client, calls: Calls, target: string | EventQuery, decide: Decide, all: UpdateOptions,
 ): Promise<Appended | null> {
+  const { upcast: _upcast, strict, ...options } = all;
   check.callable("decide", decide);
   check.appendOptions("options", options);
-  if ("expect" in options) throw new TypeError("update sets expect itself");
+  if ("expect" in options || "condition" in options) throw new TypeError("update sets expect or condition itself");
+  if (strict && typeof target !== "object") throw new TypeError("strict needs a query in place of the stream");
   const deadline = performance.now() + (options.timeoutMs ?? calls.timeoutMs);
-  const { regions } = calls;
-  let refused: number | undefined;
+  const read = typeof target === "object" ? queryReader(client, target, all) : streamReader(client, calls, target, all);
   for (let round = 1; ; round += 1) {
+    const [history, unchanged] = await read();
+    const events = await decide(history);
+    check.events("the result of decide", events);
+    if (events.length === 0) return null;
+    try {
+      return await client.append(events, { ...options, ...unchanged });
+    } catch (error) {
+      if (!(error instanceof Conflict) || performance.now() >= deadline) throw error;
+      await sleep(Math.random() * 5 * 2 ** Math.min(round, 6));
+    }
+  }
+}
+
+function queryReader(client: Client, query: EventQuery, { upcast, strict }: UpdateOptions): Reader {
+  return async () => {
+    const { events, cursor } = await client.readWithCursor({ query, upcast });
+    return [events, { condition: { query, after: cursor, strict } }];
+  };
+}
+
+function streamReader(client: Client, calls: Calls, stream: string, { upcast, expectElsewhere }: UpdateOptions): Reader {
+  const { regions } = calls;
+  let seenBefore: number | undefined;
+  return async () => {
     const began = regions.present;
     const history: Event[] = [];
     for await (const each of client.read({ stream, upcast })) history.push(each);
     const seen = (history.at(-1)?.revision ?? -1) + 1;
     let count = seen;
     // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
-    if (seen === refused && (options.expectElsewhere || (began === regions.own && regions.present === began))) {
-      count += await countDeleted(calls, stream, seen, options.expectElsewhere ? {} : { only: regions.own });
+    if (seen === seenBefore && (expectElsewhere || (began === regions.own && regions.present === began))) {
+      count += await countDeleted(calls, stream, seen, expectElsewhere ? {} : { only: regions.own });
     }
-    const events = await decide(history);
-    check.events("the result of decide", events);
-    if (events.length === 0) return null;
-    try {
-      return await client.append(events, { ...options, expect: { [stream]: count ? count - 1 : "no_stream" } });
-    } catch (error) {
-      if (!(error instanceof Conflict) || performance.now() >= deadline) throw error;
-      refused = seen;
-      await sleep(Math.random() * 5 * 2 ** Math.min(round, 6));
-    }
-  }
+    seenBefore = seen;
+    return [history, { expect: { [stream]: count ? count - 1 : "no_stream" } }];
+  };
 }
 
 async function countDeleted(calls: Calls, stream: string, revision: number, policy: Partial<Policy>): Promise<number> {

@@ -4,9 +4,10 @@ from ._classes import Classes
 from ._client import Client
 from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
 from ._errors import (
-    AnabranchError, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused, RegionsShort, Unavailable,
-    Unknown, WriteLost,
+    AnabranchError, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
+    RegionsShort, Unavailable, Unknown, WriteLost,
 )
+from ._query import Condition, EventQuery, QueryItem
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Dot, Event, Expected, Login, NewEvent, Order, RetryKey, Standing,
     Tls, event,
@@ -18,8 +19,8 @@ from .v1.transactions_pb2 import Transaction
 
 __all__ = [
     "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Classes",
-    "Client", "Comparison", "Conflict", "Conflicts", "Delivery", "Dot", "Erasure", "Event", "EventRun", "Expected",
-    "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory", "Invalid", "Login", "NewEvent", "NoDefinition",
-    "Order", "Park", "Policy", "Refused", "RegionsShort", "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction",
-    "Unavailable", "Unknown", "WriteLost", "event",
+    "Client", "Comparison", "Condition", "ConditionFailed", "Conflict", "Conflicts", "Delivery", "Dot", "Erasure",
+    "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory",
+    "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Policy", "QueryItem", "Refused", "RegionsShort",
+    "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction", "Unavailable", "Unknown", "WriteLost", "event",
 ]

@@ -12,6 +12,7 @@ from ._classes import Classes
 from ._client import Client
 from ._conflicts import Conflicts
 from ._errors import AnabranchError
+from ._query import EventQuery
 from ._threads import awaited, endless_work, iterated, run, start
 from ._types import Appended, Delivery, Event, NewEvent
 from ._update import Update
@@ -58,6 +59,7 @@ class AsyncClient:
     close = awaited(Client.close)
     session_token = awaited(Client.session_token)
     append = awaited(Client.append)
+    read_with_cursor = awaited(Client.read_with_cursor)
     retry = awaited(Client.retry)
     prepare_transaction = awaited(Client.prepare_transaction)
     commit = awaited(Client.commit)
@@ -99,11 +101,12 @@ class AsyncClient:
         return AsyncClasses(self._blocking.classes())
 
     async def update(
-        self, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent] | Awaitable[Iterable[NewEvent]]], *,
-        upcast: bool = False, **options: Any,
+        self, stream: str | EventQuery,
+        decide: Callable[[list[Event]], Iterable[NewEvent] | Awaitable[Iterable[NewEvent]]], *,
+        upcast: bool = False, strict: bool = False, **options: Any,
     ) -> Appended | None:
         """Does as `Client.update`. `decide` runs in this task, and may be a coroutine function."""
-        update = Update(self._blocking, stream, upcast, options)
+        update = Update(self._blocking, stream, upcast, strict, options)
         while not update.is_done:
             await run(update.append, await _result(decide, await run(update.read)))
         return update.appended

@@ -6,6 +6,7 @@ region, because another region may not know the first attempt yet, and would wri
 """
 import math
 import random
+import re
 import time
 from dataclasses import replace
 
@@ -15,7 +16,7 @@ from grpc import StatusCode as Code
 
 from . import _cancel
 from ._errors import (
-    Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
+    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
 )
 from ._nodes import Nodes
 from ._regions import Regions
@@ -29,9 +30,14 @@ REFUSING = {
 }
 # Only the text tells that gRPC had no connection. If gRPC changes it, the outcome is unknown, which is safe.
 NEVER_SENT = ("failed to connect to all addresses", "errors resolving")
+# An old node does not see a query or a condition.
+TOO_OLD = re.compile(r"(target|expectations\[\d+\]\.expected): is missing")
 # Reasons that a short wait at the same node does not mend.
 ASK_ELSEWHERE = {"inactive", "home_unreachable", "not_member"}
-KINDS = {"wrong_revisions": Conflict, "invalid": Invalid, "group": GroupRefused, "write_lost": WriteLost}
+KINDS = {
+    "wrong_revisions": Conflict, "condition_failed": ConditionFailed, "invalid": Invalid, "group": GroupRefused,
+    "write_lost": WriteLost,
+}
 
 
 def refusal_of(error: grpc.RpcError) -> Refusal:
@@ -91,6 +97,8 @@ class Attempts:
                 self.in_doubt = True
                 self.key = self.key and replace(self.key, _endpoints=self.region.endpoints)
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
+            if TOO_OLD.fullmatch(message):
+                message += "; queries and conditions need nodes of release 0.3.0 or later"
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused
             raise self._outcome(KINDS.get(reason, other)(message, refusal)) from None
         # Waiting does not repair damaged data, so each node is asked only once.

@@ -24,12 +24,13 @@ from ._health import Health
 from ._member import HELD_MAX, Member
 from ._nodes import Nodes
 from ._process import PerProcess
+from ._query import TAG_PREFIX, Condition, EventQuery, wire_condition, wire_query
 from ._session import Session
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
 )
 from ._update import Update
-from .v1 import aggregates_pb2, events_pb2, groups_pb2, retention_pb2, transactions_pb2
+from .v1 import aggregates_pb2, events_pb2, groups_pb2, retention_pb2, transactions_pb2, types_pb2
 
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
 _OMITTED: Any = object()
@@ -93,6 +94,7 @@ class Client:
         events: Iterable[NewEvent],
         *,
         expect: Mapping[str, Expected] | None = None,
+        condition: Condition | None = None,
         done: Delivery | None = None,
         regions: int = 1,
         regions_within: float = 5,
@@ -108,10 +110,13 @@ class Client:
         region does. Set `first_sent_ago` if events with these ids may have been sent before, for example before
         a restart; `math.inf` means that the time is unknown.
 
+        `condition` has a query. If an event after its cursor matches, this raises `ConditionFailed`.
+
         `done` settles an event of a group in the same write. If its attempt has ended, this raises `GroupRefused`.
 
         An append with a condition moves to a fallback region only with `expect_elsewhere`. Two regions may then accept
         the same revision. One that may have been written moves only with `retry_elsewhere`, and may be written twice.
+        A strict `condition` needs no `expect_elsewhere`, because its home checks it.
 
         With `own_rights_only`, a bounded counter does not ask other regions for more rights.
         """
@@ -135,8 +140,10 @@ class Client:
             first_sent_ms_ago=_ms(first_sent_ago),
             own_rights_only=own_rights_only,
         )
+        if condition is not None:
+            request.expectations.append(wire_condition(condition))
         own = self._calls.regions.own
-        stays = (_has_condition(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
+        stays = (_is_checked_here(request) and not expect_elsewhere) or (first_sent_ago > 0 and not retry_elsewhere)
         key = RetryKey(request, time.monotonic() - first_sent_ago, own.endpoints)
         timeout = self._calls.timeout if timeout is None else timeout
         attempts = self._attempts(key, own if stays else None, timeout)
@@ -156,18 +163,21 @@ class Client:
             raise ValueError("the retry key belongs to other endpoints; another region could write twice")
         attempts = self._attempts(key, region, self._calls.timeout)
         attempts.in_doubt = True
-        attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _has_condition(key._request)
+        attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _is_checked_here(key._request)
         return self._send(key, [], self._calls.timeout, attempts)
 
     def update(
-        self, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *, upcast: bool = False, **options: Any
+        self, stream: str | EventQuery, decide: Callable[[list[Event]], Iterable[NewEvent]], *, upcast: bool = False,
+        strict: bool = False, **options: Any,
     ) -> Appended | None:
         """Reads a stream, and appends the events that `decide` returns for it. Returns None if there are none.
 
         If the stream has changed in between, this begins again. After the time-out it raises `Conflict`.
         `options` are those of `append`.
+
+        A query in place of the stream is read, and becomes the `Condition` of the append, with `strict`.
         """
-        update = Update(self, stream, upcast, options)
+        update = Update(self, stream, upcast, strict, options)
         while not update.is_done:
             update.append(decide(update.read()))
         return update.appended
@@ -202,7 +212,7 @@ class Client:
 
     def read(
         self,
-        stream: str | None = _OMITTED,
+        stream: str | EventQuery | None = _OMITTED,
         *,
         category: str | None = _OMITTED,
         types: Sequence[str] = (),
@@ -213,7 +223,7 @@ class Client:
         upcast: bool = False,
         with_conflicts: bool = False,
     ) -> Generator[Event, None, None]:
-        """Yields the existing events of a stream, of a category, or else of all streams. Limit 0 means all.
+        """Yields the existing events of a stream, a query, a category, or else of all streams. Limit 0 means all.
 
         With `upcast`, old events come in the newest form of their schema. `types` matches old and new types.
         With `with_conflicts`, each event that has concurrent events has a `standing`.
@@ -226,28 +236,28 @@ class Client:
             request.direction = events_pb2.DIRECTION_BACKWARDS
         if from_revision is not None:
             request.revision = from_revision
-        # Revisions and regional positions differ between regions. Cursors and global positions do not.
-        attempts = self._calls.attempts(only=None if from_revision is None else self._calls.regions.own)
-        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts):
-            events = [_event(each) for each in frame.batch.events]
-            yield from events
-            if limit:
-                request.max_events -= len(events)
-                if request.max_events == 0:
-                    return
-            if frame.cursor:
-                request.cursor = frame.cursor
-                attempts.may_move = True
-            elif events:
-                # A backward read has no cursor.
-                if events[-1].position == 0:
-                    return
-                request.position = events[-1].position - 1
-                attempts.may_move = order == "global"
+        yield from self._read(request)
+
+    def read_with_cursor(
+        self, stream: str | EventQuery, *, cursor: bytes | None = None, from_revision: int | None = None,
+        limit: int = 0, upcast: bool = False,
+    ) -> tuple[list[Event], bytes]:
+        """Returns the events of a stream or a query, and the cursor after them, even if there are none.
+
+        The cursor is for a `Condition`, for `follow`, or for the next call, which then returns only newer events.
+        """
+        if cursor and from_revision is not None:
+            raise ValueError("name a cursor or a revision, not both")
+        request = _selection(stream, _OMITTED, (), "regional")
+        request.MergeFrom(
+            events_pb2.ReadRequest(cursor=cursor or None, revision=from_revision, max_events=limit, upcast=upcast)
+        )
+        events = list(self._read(request))
+        return events, request.cursor
 
     def follow(
         self,
-        stream: str | None = _OMITTED,
+        stream: str | EventQuery | None = _OMITTED,
         *,
         category: str | None = _OMITTED,
         types: Sequence[str] = (),
@@ -282,7 +292,8 @@ class Client:
             if frame.cursor:
                 request.cursor = frame.cursor
             events = [_event(each) for each in frame.batch.events]
-            cursor = _cursors.remember(request.cursor, selection)
+            # A selection cannot describe a query.
+            cursor = request.cursor if request.HasField("query") else _cursors.remember(request.cursor, selection)
             yield Batch(
                 events, cursor, frame.HasField("caught_up"), list(frame.heartbeat.blocked_by), attempts.region.name,
                 list(health.cut_off_from), health.problem,
@@ -445,6 +456,27 @@ class Client:
         """Returns the calls that manage the homes of categories."""
         return Classes(self._calls)
 
+    def _read(self, request: events_pb2.ReadRequest) -> Generator[Event, None, None]:
+        """Yields the events of a request, and keeps the place after them in it."""
+        # Revisions and regional positions differ between regions. Cursors and global positions do not.
+        attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
+        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts):
+            events = [_event(each) for each in frame.batch.events]
+            yield from events
+            if frame.cursor:
+                request.cursor = frame.cursor
+                attempts.may_move = True
+            elif events:
+                # A backward read has no cursor.
+                if events[-1].position == 0:
+                    return
+                request.position = events[-1].position - 1
+                attempts.may_move = request.order == types_pb2.ORDER_GLOBAL
+            if request.max_events:
+                request.max_events -= len(events)
+                if request.max_events == 0:
+                    return
+
     def _attempts(self, key: RetryKey, only: Nodes | None, timeout: float) -> Attempts:
         within = key._request.regions_deadline_ms / 1000
         attempts = self._calls.attempts(only=only, writes=True, timeout=timeout + within)
@@ -473,8 +505,8 @@ class Client:
         return Appended(revisions, answer.position, answer.regions, answer.repeated, attempts.region.name)
 
 
-def _has_condition(request: events_pb2.AppendRequest) -> bool:
-    return any(not each.HasField("any") for each in request.expectations)
+def _is_checked_here(request: events_pb2.AppendRequest) -> bool:
+    return any(not each.HasField("any") and not each.condition.strict for each in request.expectations)
 
 
 def _ms(seconds: float) -> int:
@@ -489,7 +521,15 @@ def _expectation(stream: str, expected: Expected) -> events_pb2.Expectation:
     return events_pb2.Expectation(stream=stream, **condition)
 
 
-def _selection(stream: str | None, category: str | None, types: Sequence[str], order: Order) -> events_pb2.ReadRequest:
+def _selection(
+    stream: str | EventQuery | None, category: str | None, types: Sequence[str], order: Order
+) -> events_pb2.ReadRequest:
+    if isinstance(stream, EventQuery):
+        if category is not _OMITTED:
+            raise ValueError("name the category in the query")
+        request = _selection(_OMITTED, _OMITTED, types, order)
+        request.query.CopyFrom(wire_query(stream))
+        return request
     names = {key: name for key, name in [("stream", stream), ("category", category)] if name is not _OMITTED}
     stream, category = names.get("stream"), names.get("category")
     if names and stream is None and category is None:
@@ -510,7 +550,10 @@ def _new_event(new: NewEvent) -> events_pb2.NewEvent:
     if getattr(new, "payload", None) is None:
         raise TypeError(f"this {type(new).__name__} is not an event with a payload; make one with `event`")
     id = new.id.bytes if new.id else b""
-    return events_pb2.NewEvent(stream=new.stream, type=new.type, payload=new.payload, metadata=new.metadata, id=id)
+    wire = events_pb2.NewEvent(stream=new.stream, type=new.type, payload=new.payload, metadata=new.metadata, id=id)
+    for tag in getattr(new, "tags", ()):
+        wire.metadata[TAG_PREFIX + tag] = ""
+    return wire
 
 
 def _event(wire: events_pb2.RecordedEvent) -> Event:

@@ -26,6 +26,10 @@ class Conflict(Refused):
         return {each.expectation.stream: each.actual if each.HasField("actual") else None for each in found}
 
 
+class ConditionFailed(Conflict):
+    """An event after the cursor matches the condition's query. `refusal.condition_failed` names it."""
+
+
 class Invalid(Refused):
     """The request breaks a rule or a limit."""
 

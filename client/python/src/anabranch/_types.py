@@ -1,13 +1,14 @@
 """Values that calls take and return."""
 import base64
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from types import EllipsisType
 from typing import Any, Literal
 from uuid import UUID
 
+from ._query import TAG_PREFIX, texts
 from .v1 import events_pb2
 
 # Condition on a stream. A number is the revision of its last event.
@@ -54,11 +55,16 @@ class NewEvent:
     payload: bytes = b""
     metadata: Mapping[str, str] = field(default_factory=dict)
     id: UUID | None = None  # a second append with this id returns the first result
+    tags: Sequence[str] = ()  # names by which queries find the event; they are not encrypted
+
+    def __post_init__(self) -> None:
+        if self.tags != ():
+            object.__setattr__(self, "tags", texts("tags", self.tags))
 
 
 def event(
     stream: str, type: str, data: Any, *, metadata: Mapping[str, str] | None = None, id: UUID | None = None,
-    subject: str | EllipsisType = ...,
+    subject: str | EllipsisType = ..., tags: Sequence[str] = (),
 ) -> NewEvent:
     """Returns an event with `data` as its JSON payload. `Client.forget(subject)` erases that payload."""
     if subject is not ...:
@@ -67,7 +73,7 @@ def event(
             raise TypeError(f"subject must be a string, not {subject!r}")
         metadata = {**(metadata or {}), "$subject": subject}
     payload = json.dumps(data, separators=(",", ":"), allow_nan=False).encode()
-    return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id)
+    return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id, tags)
 
 
 @dataclass(frozen=True)
@@ -95,6 +101,12 @@ class Event:
     position: int  # place in the order that was read
     dot: Dot | None = field(default=None, compare=False, repr=False)  # set in every event from the store
     standing: Standing | None = None  # with `with_conflicts`, if the event has concurrent events
+
+    @property
+    def tags(self) -> list[str]:
+        """The tags, sorted. Each is also a key `$tag:NAME` of the metadata."""
+        keys = (key for key, value in self.metadata.items() if not value)
+        return sorted(key.removeprefix(TAG_PREFIX) for key in keys if key.startswith(TAG_PREFIX))
 
     @property
     def is_forgotten(self) -> bool:

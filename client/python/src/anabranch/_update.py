@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any
 
 from ._errors import Conflict
 from ._nodes import Nodes
-from ._types import Appended, Event, Expected, NewEvent
+from ._query import Condition, EventQuery
+from ._types import Appended, Event, NewEvent
 from .v1.retention_pb2 import DeletedIdsRequest
 
 if TYPE_CHECKING:
@@ -14,44 +15,53 @@ if TYPE_CHECKING:
 
 
 class Update:
-    def __init__(self, client: "Client", stream: str, upcast: bool, options: dict[str, Any]) -> None:
-        if "expect" in options:
-            raise TypeError("update sets expect itself")
+    def __init__(
+        self, client: "Client", stream: str | EventQuery, upcast: bool, strict: bool, options: dict[str, Any]
+    ) -> None:
+        if "expect" in options or "condition" in options:
+            raise TypeError("update sets expect or condition itself")
+        if strict and not isinstance(stream, EventQuery):
+            raise TypeError("strict needs a query in place of the stream")
         self.is_done = False
         self.appended: Appended | None = None
         self._client = client
         self._stream = stream
         self._upcast = upcast
+        self._strict = strict
         self._options = options
         timeout = options.get("timeout")
         self._deadline = time.monotonic() + (client._calls.timeout if timeout is None else timeout)
         self._rounds = 0
-        # Revision after the last event that was read, and the deleted events that follow it.
+        # Revision after the last event that was read.
         self._seen: int | None = None
-        self._deleted = 0
+        # Option of `append` that refuses it if the last read is out of date.
+        self._unchanged: dict[str, Any] = {}
 
     def read(self) -> list[Event]:
+        if isinstance(self._stream, EventQuery):
+            history, cursor = self._client.read_with_cursor(self._stream, upcast=self._upcast)
+            self._unchanged = {"condition": Condition(self._stream, cursor, self._strict)}
+            return history
         regions = self._client._calls.regions
         began = regions.present
         history = list(self._client.read(self._stream, upcast=self._upcast))
         seen = history[-1].revision + 1 if history else 0
         may_move = self._options.get("expect_elsewhere")
-        self._deleted = 0
+        count = seen
         # Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.
         if seen == self._seen and (may_move or began is regions.present is regions.own):
-            self._deleted = self._count_deleted(seen, None if may_move else regions.own)
+            count += self._count_deleted(seen, None if may_move else regions.own)
         self._seen = seen
+        self._unchanged = {"expect": {self._stream: count - 1 if count else "no_stream"}}
         return history
 
     def append(self, decided: Iterable[NewEvent]) -> None:
-        """Ends the update, unless the stream has changed since `read`."""
+        """Ends the update, unless the history has changed since `read`."""
         if not isinstance(decided, Iterable):
             raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
         events = list(decided)
-        count = (self._seen or 0) + self._deleted
-        expect: dict[str, Expected] = {self._stream: count - 1 if count else "no_stream"}
         try:
-            self.appended = self._client.append(events, expect=expect, **self._options) if events else None
+            self.appended = self._client.append(events, **self._unchanged, **self._options) if events else None
             self.is_done = True
         except Conflict:
             if time.monotonic() >= self._deadline:
