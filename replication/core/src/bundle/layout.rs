@@ -5,7 +5,7 @@ use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Bundle, BundleHeader, CHAIN_LEN};
-use crate::codec::{Put, SliceReader};
+use crate::codec::{Put, SliceReader, varint_len};
 use crate::event::{EventRef, RequestRef};
 
 /// A bundle's division into sections of whole events. It has all facts of the bundle but the bytes of these.
@@ -52,14 +52,18 @@ impl Layout {
         let mut last = 0;
         while let rest @ [_, ..] = reader.rest() {
             let (_, count) = RequestRef::decode_head(&mut reader).ok()?;
-            let head = &rest[..rest.len() - reader.rest().len()];
+            let head = &rest[..rest.len() - reader.rest().len() - varint_len(count as u64)];
             let mut noted = None;
             for nth_in_request in 0..count as u32 {
                 let at = body.len() - reader.rest().len();
                 if at >= due {
                     let head = *noted.get_or_insert_with(|| {
+                        let at = notes.len() as u32;
                         notes.put(head);
-                        (notes.len() - head.len()) as u32
+                        // A head decodes only if enough bytes follow for its events. So it states one, before the true count.
+                        notes.put_varint(1);
+                        notes.put_u64(count as u64);
+                        at
                     });
                     let start = (base + at) as u32;
                     let revisions = notes.len() as u32;
@@ -109,9 +113,11 @@ impl Layout {
             return None;
         }
         let notes = |at: u32| SliceReader::new(&self.notes[at as usize..]);
-        let (mut request, mut left) = RequestRef::decode_head(&mut notes(section.head)).ok()?;
+        let mut head = notes(section.head);
+        let (mut request, _) = RequestRef::decode_head(&mut head).ok()?;
+        let count = u64::from_le_bytes(head.array("events").ok()?) as usize;
         request.purged += u64::from(section.nth_in_request);
-        left -= section.nth_in_request as usize;
+        let mut left = count - section.nth_in_request as usize;
         let mut reader = SliceReader::new(bytes);
         let mut noted = notes(section.revisions);
         let mut requests = Vec::new();
