@@ -82,7 +82,7 @@ fn the_same_events_add_nothing_however_they_are_saved_and_stay_deleted() {
 
 #[test]
 fn a_deleted_event_does_not_come_back_with_other_digits() {
-    let (_dir, region) = one_region();
+    let (dir, region) = one_region();
     let line = |stream: &str, time: u64, number: &str| {
         format!(
             r#"{{"region":"eu","time":{time},"stream":"{stream}","type":"T","data":[{number}]}}"#
@@ -97,6 +97,10 @@ fn a_deleted_event_does_not_come_back_with_other_digits() {
     says(&region, "import -", line("a-1", 7, "15e-1"), "0 events added, 1 already");
     for (stream, time) in [("a-2", 7), ("a-3", future)] {
         let grown = line(stream, time, "1.5") + &line(stream, 8, "2");
+        let file = dir.path().join("grown.ndjson");
+        std::fs::write(&file, &grown).unwrap();
+        let said = at_terminal(&region.endpoint, &format!("import {}", file.display()), "");
+        assert!(said.contains("spelled differently; nothing was imported"), "{said}");
         says(&region, "import - --purged skip", &grown, "1 events added, 1 already");
     }
     assert!(!at(&region, "read --category a").contains("[1.5"));
@@ -197,28 +201,25 @@ fn typed_values_are_read_or_explained() {
     }
 }
 
-#[test]
-fn at_a_terminal_retention_asks_before_it_deletes() {
+/// Runs a command at a terminal, types the answer, and returns all that it has printed.
+fn at_terminal(endpoint: &str, line: &str, answer: &str) -> String {
     const IN_TERMINAL: &str = "import os, subprocess, sys
 keys, terminal = os.openpty()
 os.write(keys, sys.stdin.buffer.read())
 subprocess.run(sys.argv[1:], stdin=terminal, stderr=terminal)
 os.write(terminal, b'\\nEND\\n')
 print(*iter(open(keys).readline, 'END\\n'))";
+    let mut python = Command::new("python3");
+    python.args(["-c", IN_TERMINAL, env!("CARGO_BIN_EXE_anabranch")]);
+    feed(python.args(line.split(' ')).args(["--endpoint", endpoint]), answer)
+}
+
+#[test]
+fn at_a_terminal_retention_asks_before_it_deletes() {
     let (_dir, region) = one_region();
     says(&region, "import -", "stream,type,data\na-1,T,1\na-1,T,2\na-1,T,3\na-2,T,1", "4 events");
     let set = |flags: &str, answer: &str| {
-        let mut python = Command::new("python3");
-        python.args([
-            "-c",
-            IN_TERMINAL,
-            env!("CARGO_BIN_EXE_anabranch"),
-            "retention",
-            "set",
-            "--endpoint",
-            &region.endpoint,
-        ]);
-        feed(python.args(flags.split(' ')), answer)
+        at_terminal(&region.endpoint, &format!("retention set {flags}"), answer)
     };
     let said = set("--category a --max-events 1 --max-age 59m", "\n");
     assert!(said.contains("deletes 2 of the 4 events") && said.contains("59 minutes"), "{said}");
