@@ -2,6 +2,7 @@
 
 mod check;
 
+use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -71,7 +72,12 @@ pub async fn run(args: Args) -> Result<Exit> {
         warnings.extend(check::machine(&effective, &config));
         warnings.extend(check::surroundings(&effective, &config).await);
         config.show_sizes(&mut effective);
-        print!("{}", effective.to_toml());
+        // A reader that has seen enough, such as `head`, must not hide the warnings or the result.
+        if let Err(error) = std::io::stdout().write_all(effective.to_toml().as_bytes())
+            && error.kind() != ErrorKind::BrokenPipe
+        {
+            return Err(error.into());
+        }
         // Warnings come last, or the configuration would push them off the screen.
         for warning in &warnings {
             eprintln!("warning: {}", clean(warning));
