@@ -91,9 +91,11 @@ def faust_restores_its_windows(world):
     ]
 
     def work(turn, region):
-        send(region.producer(), "clicks", clicks * 2)
         worker = [HERE / "windows.py", f"--datadir=faust-{turn}", "worker", "--without-web", "--loglevel=info"]
         with running(f"faust-{region.name}", PYTHON, *worker, BROKER=region.brokers) as wait:
+            # Faust clears its queues at the end of a restore, with the records that it has fetched meanwhile.
+            wait("the table is restored", lambda: "Worker ready" in Path(f"faust-{region.name}.log").read_text())
+            send(region.producer(), "clicks", clicks * 2)
             wait("the clicks are counted", lambda: size(region, "click_counts") >= 12 * turn)
             wait("the clicks are committed", lambda: region.lag("windows", "clicks") == 0)
 
