@@ -17,8 +17,8 @@ use anabranch_proto::convert::{invalid, shard};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_region_request::Goal as Wanted;
 use anabranch_proto::v1::cluster_server::Cluster;
-use anabranch_raft::{MembershipError, Node};
-use tokio::time::{Instant, timeout_at};
+use anabranch_raft::Node;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
@@ -247,13 +247,6 @@ async fn change_here(
 ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
     let voters = members_of("voters", message.voters)?;
     let moved = members_of("moved", message.moved)?;
-    // Until its first command, a log needs every voter, so the new ones would not survive the loss of one.
-    if !voters.is_empty() && timeout_at(deadline, shard.born()).await.is_err() {
-        let reason =
-            "the region is not born yet; it waits for its first nodes, or for an invitation"
-                .to_owned();
-        return Err(of_membership(MembershipError::NotNow { reason }));
-    }
     let left = deadline.saturating_duration_since(Instant::now());
     let raft = shard.raft();
     let (ids, changed) = if moved.is_empty() {
