@@ -4,6 +4,7 @@ mod survey;
 mod upgrade;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anabranch_base::env::is_address;
 use anabranch_core::RegionName;
@@ -203,6 +204,8 @@ impl Api {
 
 /// Largest number of bytes of a reason, and of all addresses of a region together. Every region keeps them.
 const TEXT_BYTES_MAX: usize = 1_024;
+/// Longest wait for the first command of a new log, after its voters have changed.
+const BORN_WITHIN: Duration = Duration::from_secs(3);
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
@@ -257,6 +260,9 @@ async fn change_here(
         return Err(invalid("moved", "cannot be set together with voters", 0, 0));
     };
     changed.map_err(of_membership)?;
+    // Until its first command, a log needs every voter. A guest that lacks an invitation stays unborn.
+    let left = deadline.saturating_duration_since(Instant::now());
+    let _ = tokio::time::timeout(BORN_WITHIN.min(left / 2), shard.born()).await;
     Ok(Response::new(v1::ChangeMembershipResponse { voters: ids }))
 }
 
