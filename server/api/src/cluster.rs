@@ -4,6 +4,7 @@ mod survey;
 mod upgrade;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anabranch_base::env::is_address;
 use anabranch_core::RegionName;
@@ -17,8 +18,8 @@ use anabranch_proto::convert::{invalid, shard};
 use anabranch_proto::v1;
 use anabranch_proto::v1::change_region_request::Goal as Wanted;
 use anabranch_proto::v1::cluster_server::Cluster;
-use anabranch_raft::{MembershipError, Node};
-use tokio::time::{Instant, timeout_at};
+use anabranch_raft::Node;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
@@ -203,6 +204,8 @@ impl Api {
 
 /// Largest number of bytes of a reason, and of all addresses of a region together. Every region keeps them.
 const TEXT_BYTES_MAX: usize = 1_024;
+/// Longest wait for the first command of a new log, after its voters have changed.
+const BORN_WITHIN: Duration = Duration::from_secs(3);
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
@@ -247,13 +250,6 @@ async fn change_here(
 ) -> Result<Response<v1::ChangeMembershipResponse>, Status> {
     let voters = members_of("voters", message.voters)?;
     let moved = members_of("moved", message.moved)?;
-    // Until its first command, a log needs every voter, so the new ones would not survive the loss of one.
-    if !voters.is_empty() && timeout_at(deadline, shard.born()).await.is_err() {
-        let reason =
-            "the region is not born yet; it waits for its first nodes, or for an invitation"
-                .to_owned();
-        return Err(of_membership(MembershipError::NotNow { reason }));
-    }
     let left = deadline.saturating_duration_since(Instant::now());
     let raft = shard.raft();
     let (ids, changed) = if moved.is_empty() {
@@ -264,6 +260,9 @@ async fn change_here(
         return Err(invalid("moved", "cannot be set together with voters", 0, 0));
     };
     changed.map_err(of_membership)?;
+    // Until its first command, a log needs every voter. A guest that lacks an invitation stays unborn.
+    let left = deadline.saturating_duration_since(Instant::now());
+    let _ = tokio::time::timeout(BORN_WITHIN.min(left / 2), shard.born()).await;
     Ok(Response::new(v1::ChangeMembershipResponse { voters: ids }))
 }
 
