@@ -169,7 +169,7 @@ impl Api {
                     // The reader ends a read with items with a cursor, also if it finds nothing.
                     query.items.push(Item::default());
                 }
-                target_of(within)
+                within.into()
             }
         };
         let direction = match v1::Direction::try_from(request.direction) {
@@ -238,14 +238,6 @@ impl Api {
             types: check("filter.types", filter.types)?,
             stream_prefixes: check("filter.stream_prefixes", filter.stream_prefixes)?,
         })
-    }
-}
-
-pub(super) fn target_of(within: Within) -> Target {
-    match within {
-        Within::All => Target::All,
-        Within::Category(name) => Target::Category(name),
-        Within::Stream(name) => Target::Stream(name),
     }
 }
 

@@ -15,7 +15,6 @@ use anabranch_views::schemas;
 use tonic::Status;
 
 use crate::Api;
-use crate::read::target_of;
 use crate::refusal::of_read;
 
 /// Pairs of a wanted type and a stored type that may become it.
@@ -91,7 +90,7 @@ impl Api {
         let query = std::mem::take(&mut condition.query);
         let wanted = Filter { query, ..Filter::default() };
         let mut stored = wanted.clone();
-        let target = target_of(condition.within.clone());
+        let target = Target::from(condition.within.clone());
         self.older_types(&target, &wanted, &mut 0).await?.widen(&wanted, &mut stored);
         condition.query = stored.query;
         Ok(())

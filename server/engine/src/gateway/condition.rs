@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anabranch_base::admission::Account;
 use anabranch_core::Refusal;
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::query::{Condition, Within};
+use anabranch_core::query::Condition;
 use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::sequencer::Submission;
 use anabranch_log::store::PlacedEvent;
@@ -67,11 +67,7 @@ async fn search(
     condition: &mut Condition,
 ) -> Result<Option<Box<ConditionFailed>>, Refusal> {
     let state = shard.state();
-    let target = match &condition.within {
-        Within::All => Target::All,
-        Within::Category(name) => Target::Category(name.clone()),
-        Within::Stream(name) => Target::Stream(name.clone()),
-    };
+    let target = Target::from(condition.within.clone());
     // It is taken before the search, so that the cursor passes only events that were searched.
     let applied = state.frontier();
     if condition.after.covers(&applied)

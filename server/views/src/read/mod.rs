@@ -30,6 +30,7 @@ mod life;
 mod listen;
 mod matching;
 pub mod names;
+mod open;
 mod place;
 mod reader;
 mod regional;

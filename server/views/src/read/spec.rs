@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::atlas::access::Streams;
+use anabranch_core::query::Within;
 use anabranch_core::{Context, Cursor, ReadOrder};
 
 use super::error::ReadError;
@@ -17,6 +18,16 @@ pub enum Target {
     Category(String),
     /// All streams.
     All,
+}
+
+impl std::convert::From<Within> for Target {
+    fn from(within: Within) -> Self {
+        match within {
+            Within::All => Self::All,
+            Within::Category(name) => Self::Category(name),
+            Within::Stream(name) => Self::Stream(name),
+        }
+    }
 }
 
 impl Target {

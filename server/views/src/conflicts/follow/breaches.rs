@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anabranch_core::conflict::{Breach, Note, Party, Walk};
-use anabranch_core::query::{Condition, Within};
+use anabranch_core::query::Condition;
 use anabranch_core::{Bundle, Context, Dot, Origin, RequestRef, Seq};
 use anabranch_log::derived::states::{Change, StateError, States};
 use anabranch_log::store::{PlacedEvent, StoreError};
@@ -101,11 +101,7 @@ impl<V: View> Walk for AtBundle<'_, V> {
         let first = self.position(origin, seqs.start)?;
         let last = self.position(origin, Seq(seqs.end.0 - 1))?;
         let Some((first, last)) = first.zip(last) else { return Ok(None) };
-        let target = match &condition.within {
-            Within::All => Target::All,
-            Within::Category(name) => Target::Category(name.clone()),
-            Within::Stream(name) => Target::Stream(name.clone()),
-        };
+        let target = Target::from(condition.within.clone());
         let mut counts =
             |one: &PlacedEvent| one.origin() == origin && condition.matches_view(&one.event);
         let store = self.follower.view.store();
