@@ -128,7 +128,10 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::End(args) => {
             let classes = args.connect.client().await?.classes();
             let ended = classes.end(&args.category, args.epoch).await;
-            let ended = ended.map(|ended| Said::ended(&args.category, ended));
+            // The streams may have fallen to a pattern. The change stands even if this read fails.
+            let pattern =
+                if ended.is_ok() { classes.get(&args.category).await.ok().flatten() } else { None };
+            let ended = ended.map(|ended| Said::ended(&args.category, ended, pattern));
             tell(&classes, &args.category, ended, &args.wait).await
         }
     }
@@ -152,8 +155,11 @@ impl Said {
         Self { words, json, repeated }
     }
 
-    fn ended(category: &str, ended: HomeEnded) -> Self {
+    fn ended(category: &str, ended: HomeEnded, pattern: Option<HomedCategory>) -> Self {
         let HomeEnded { repeated, dot } = ended;
+        if let Some(HomedCategory { home, .. }) = pattern {
+            return Self::changed(category, HomeChanged { home, repeated, dot });
+        }
         let words = format!("{category} is multi-writer");
         let dot = dot.map(|dot| dot.to_string());
         let json = json!({ "name": category, "home": null, "repeated": repeated, "dot": dot });

@@ -63,3 +63,13 @@ fn tags_are_imported_and_exported_and_no_condition_is_dropped() {
     assert!(exported.contains(r#""tags":["z"]"#), "{exported}");
     assert!(!exported.contains("$tag") && !exported.contains("$condition"), "{exported}");
 }
+
+#[test]
+fn a_category_whose_home_ends_names_its_default_home() {
+    let (_dir, region) = one_region();
+    at(&region, "classes declare seat eu --wait");
+    at(&region, "classes declare * eu --wait");
+    let said = at(&region, "classes end seat");
+    assert!(said.starts_with("seat is homed in eu"), "{said}");
+    at(&region, "append seat-1 Sold --unless tag=a --unless-category seat --strict");
+}
