@@ -310,9 +310,40 @@ bugs! {
     ConditionNotStored = "condition-not-stored",
     /// A breach is listed only if it comes before the conditional append (law 12).
     LaterBreachMissed = "later-breach-missed",
+    /// An event gets no label while its residency rule is on its way (law 13).
+    RuleOnItsWayMissed = "rule-on-its-way-missed",
+    /// A checkpoint lacks the residency rules (law 13).
+    ResidencyNotInCheckpoint = "residency-not-in-checkpoint",
+    /// An excluded region accepts appends with payloads (law 13).
+    ExcludedRegionAppends = "excluded-region-appends",
+    /// A prepare gets no label, although it contains resident payloads (law 13).
+    CopyNotLabelled = "copy-not-labelled",
+    /// A region withholds payloads only from the bundles of its own origin (law 13).
+    RelayDoesNotWithhold = "relay-does-not-withhold",
+    /// A snapshot goes to another region with all its payloads (law 13).
+    SnapshotNotWithheld = "snapshot-not-withheld",
+    /// A holder imports a bundle whose payloads a relay has withheld (law 13).
+    ImportedWithoutPayload = "imported-without-payload",
+    /// An excluded region counts among those that hold an append (law 13).
+    ExcludedRegionCounts = "excluded-region-counts",
+    /// A withheld event is read with its own type and an empty payload (law 13).
+    WithheldReadAsEmpty = "withheld-read-as-empty",
 }
 
 impl Bug {
+    /// Bugs about data residency. Only the simulation's runs with residency rules can find them.
+    pub const OF_RESIDENCY: &[Self] = &[
+        Self::RuleOnItsWayMissed,
+        Self::ResidencyNotInCheckpoint,
+        Self::ExcludedRegionAppends,
+        Self::CopyNotLabelled,
+        Self::RelayDoesNotWithhold,
+        Self::SnapshotNotWithheld,
+        Self::ImportedWithoutPayload,
+        Self::ExcludedRegionCounts,
+        Self::WithheldReadAsEmpty,
+    ];
+
     /// Bugs about conditions by query. Only the simulation's runs with conditions can find them.
     pub const OF_CONDITIONS: &[Self] = &[
         Self::ConditionOnAppliedOnly,
