@@ -211,6 +211,7 @@ mod tests {
         let scope = Scope::category("cart").filtered(&names, &names).during(1..u64::MAX).upcast();
         let tags = &names[..crate::limits::QUERY_ENTRIES / crate::limits::QUERY_ITEMS];
         let scope = (0..crate::limits::QUERY_ITEMS).fold(scope, |all, _| all.with_item(&[], tags));
+        let scope = scope.restricted(&[], &[], &Vec::from_iter(names.iter().map(String::as_str)));
         let plain = Cursor { order: ReadOrder::Global, context: cut(&[("1", 2), ("eu", 9)]) };
         let bytes = plain.clone().with_scope(scope.clone()).encode();
         let cursor = Cursor::decode(bytes.clone()).unwrap();

@@ -236,6 +236,16 @@ impl Condition {
             && scope.has_matches(&self.query, &[])
     }
 
+    /// Returns true if the read that gave the cursor was allowed to see all streams of the boundary.
+    pub fn fits_permissions(&self) -> bool {
+        let scope = &self.after.scope;
+        match &self.within {
+            Within::All => !scope.is_restricted(),
+            Within::Category(name) => scope.was_permitted(name, None),
+            Within::Stream(name) => scope.was_permitted(category(name), Some(name)),
+        }
+    }
+
     /// Returns the value of [`CONDITION_KEY`]: the query and the streams.
     pub fn text(&self) -> String {
         let stored = Stored { query: &self.query, within: &self.within };
@@ -305,6 +315,31 @@ mod tests {
             let mut condition = Condition { query: query(asked), within, ..Condition::default() };
             condition.after.scope = scope.clone();
             assert_eq!(condition.fits_cursor(), fits, "{asked} after {scope:?}");
+        }
+    }
+
+    #[test]
+    fn a_cursor_fits_only_streams_that_all_of_its_reads_could_see() {
+        let narrow = Scope::default().restricted(&["a-1"], &["b"], &["c", "d-1"]);
+        let other = Scope::default().restricted(&[], &["b", "e"], &[]);
+        for (scope, wanted) in [
+            (Scope::default(), "* a a-1 b b-1 cart d d-12 e"),
+            (narrow.clone(), "a-1 b b-1 cart d-12"),
+            (Scope::default().continuing(&narrow), "a-1 b b-1 cart d-12"),
+            (other.continuing(&narrow), "b b-1"),
+        ] {
+            let fits = |name: &&str| {
+                let within = match *name {
+                    "*" => Within::All,
+                    name if name.contains('-') => Within::Stream(name.into()),
+                    name => Within::Category(name.into()),
+                };
+                let mut condition = Condition { within, ..Condition::default() };
+                condition.after.scope = scope.clone();
+                condition.fits_permissions()
+            };
+            let fitting = Vec::from_iter("* a a-1 b b-1 cart d d-12 e".split(' ').filter(fits));
+            assert_eq!(fitting.join(" "), wanted);
         }
     }
 

@@ -5,6 +5,7 @@
 
 use anabranch_base::hex::to_hex;
 use anabranch_core::Cursor;
+use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::context::Scope;
 use anabranch_core::event::category;
 use anabranch_core::groups::Settings;
@@ -36,6 +37,26 @@ pub(super) fn of_spec(Spec { target, filter, .. }: &Spec, upcast: bool) -> Scope
     // A condition may add types to a query that has none.
     let types_matter = !filter.types.is_empty() || !filter.query.items.is_empty();
     if upcast && types_matter { scope.upcast() } else { scope }
+}
+
+/// Adds the caller's permissions to the scope of a read, if they hide a part of its target. Conditions check them.
+pub(super) fn with_permissions(mut scope: Scope, spec: &Spec, pass: &Pass) -> Scope {
+    let wanted = Verb::Read.on(spec.target.streams());
+    if let Some(permissions) = pass.permissions().filter(|_| !pass.may(&wanted)) {
+        let [mut streams, mut categories, mut prefixes] = [const { Vec::new() }; 3];
+        for part in permissions.parts_of(&wanted) {
+            match part {
+                Streams::Stream(name) => streams.push(name.as_str()),
+                Streams::Category(name) => categories.push(name.as_str()),
+                Streams::Prefix(name) => prefixes.push(name.as_str()),
+            }
+        }
+        scope = scope.restricted(&streams, &categories, &prefixes);
+    }
+    match &spec.from {
+        From::Cursor(cursor) => scope.continuing(cursor.scope()),
+        _ => scope,
+    }
 }
 
 pub(super) fn of_group(Settings { category, types, stream_prefixes, .. }: &Settings) -> Scope {

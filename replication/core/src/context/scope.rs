@@ -12,7 +12,9 @@ use crate::id::{Incarnation, Origin, RegionName, ShardId};
 /// Region name of the entries, and so the version of their format.
 const CARRIER: &str = "1";
 /// Number of entries that hold the largest filter and query.
-const CARRIERS_MAX: usize = 512;
+const CARRIERS_MAX: usize = 520;
+/// Most permissions that a scope records. Further ones count as missing.
+const PERMITTED_MAX: usize = 16;
 
 const STREAM: u8 = 1;
 const CATEGORY: u8 = 2;
@@ -25,6 +27,11 @@ const UPCAST: u8 = 7;
 const ITEM: u8 = 8;
 const ITEM_TYPE: u8 = 9;
 const ITEM_TAG: u8 = 10;
+/// The reader could not see all streams of its target. Those that it could see follow.
+const RESTRICTED: u8 = 11;
+const PERMITTED_STREAM: u8 = 12;
+const PERMITTED_CATEGORY: u8 = 13;
+const PERMITTED_PREFIX: u8 = 14;
 const LISTED: u8 = 16;
 
 /// Target, filter and query of a read, with names as 32-bit hashes. The default has all events. Clones are cheap.
@@ -37,6 +44,15 @@ fn hash(name: &str) -> u64 {
 
 fn hash_with_length(prefix: &str) -> u64 {
     (prefix.len() as u64) << 32 | hash(prefix)
+}
+
+/// Returns true if a name begins with the prefix that has this [`hash_with_length`].
+fn starts_with(name: &str, prefix: u64) -> bool {
+    name.get(..(prefix >> 32) as usize).map(hash_with_length) == Some(prefix)
+}
+
+fn is_permission((tag, _): &(u8, u64)) -> bool {
+    (RESTRICTED..=PERMITTED_PREFIX).contains(tag)
 }
 
 impl Scope {
@@ -67,6 +83,26 @@ impl Scope {
     pub fn upcast(self) -> Self {
         self.with(UPCAST, 0)
     }
+    /// Notes that the reader may see only these streams, categories and prefixes.
+    pub fn restricted(self, streams: &[&str], categories: &[&str], prefixes: &[&str]) -> Self {
+        let prefixes = prefixes.iter().map(|name| (PERMITTED_PREFIX, hash_with_length(name)));
+        let categories = categories.iter().map(|name| (PERMITTED_CATEGORY, hash(name)));
+        let streams = streams.iter().map(|name| (PERMITTED_STREAM, hash(name)));
+        let permitted = prefixes.chain(categories).chain(streams).take(PERMITTED_MAX);
+        permitted.fold(self.with(RESTRICTED, 0), |scope, (tag, value)| scope.with(tag, value))
+    }
+    /// Keeps only the permissions that the read of an earlier cursor had too.
+    pub fn continuing(self, earlier: &Self) -> Self {
+        if !earlier.is_restricted() {
+            return self;
+        }
+        let own = self.conditions();
+        let permitted = earlier.conditions().iter().filter(|one| is_permission(one));
+        let common = permitted.filter(|one| !self.is_restricted() || own.contains(one));
+        let all =
+            own.iter().filter(|one| !is_permission(one)).chain(common.take(1 + PERMITTED_MAX));
+        Self(Some(Arc::new(all.copied().collect())))
+    }
     /// Notes the last breach that was listed at the next event of a shard: its rank, and a part of its id.
     pub fn with_listed(self, shard: ShardId, (rank, id): (u64, u64)) -> Self {
         self.with(LISTED, shard.0.into()).with(LISTED, rank).with(LISTED, id)
@@ -79,9 +115,9 @@ impl Scope {
             values.as_chunks::<3>().0.iter().find(|of| of[0] == u64::from(shard.0))?;
         Some((*rank, *id))
     }
-    /// Returns true if it has all events, or the cursor does not tell.
+    /// Returns true if it has all events that its reader may see, or the cursor does not tell.
     pub fn is_all(&self) -> bool {
-        self.0.is_none()
+        self.conditions().iter().all(is_permission)
     }
     /// Returns true after [`upcast`](Self::upcast).
     pub fn is_upcast(&self) -> bool {
@@ -109,6 +145,17 @@ impl Scope {
     pub fn has_streams(&self, prefix: &str, category: Option<&str>) -> bool {
         self.has_name(STREAM, None) && self.has_name(CATEGORY, category) && self.has_prefix(prefix)
     }
+    /// Returns true if the reader's permissions may have hidden events of its target.
+    pub fn is_restricted(&self) -> bool {
+        self.values(RESTRICTED).next().is_some()
+    }
+    /// Returns true if the reader could see a whole category, or this stream of it.
+    pub fn was_permitted(&self, category: &str, stream: Option<&str>) -> bool {
+        !self.is_restricted()
+            || self.values(PERMITTED_CATEGORY).any(|one| one == hash(category))
+            || self.values(PERMITTED_STREAM).any(|one| Some(one) == stream.map(hash))
+            || self.values(PERMITTED_PREFIX).any(|one| starts_with(stream.unwrap_or(category), one))
+    }
     /// Returns its range of times.
     pub fn times(&self) -> Range<u64> {
         self.values(SINCE).next().unwrap_or(0)..self.values(BEFORE).next().unwrap_or(u64::MAX)
@@ -132,9 +179,7 @@ impl Scope {
         self.admits(tag, |value| Some(value) == wanted)
     }
     fn has_prefix(&self, name: &str) -> bool {
-        self.admits(PREFIX, |value| {
-            name.get(..(value >> 32) as usize).map(hash_with_length) == Some(value)
-        })
+        self.admits(PREFIX, |prefix| starts_with(name, prefix))
     }
 
     /// Returns the origins whose incarnations hold the conditions. Zeros fill the last one.

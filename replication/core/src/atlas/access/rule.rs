@@ -240,11 +240,13 @@ impl Permissions {
 
     /// Returns true if a rule allows at least a part of `wanted`.
     pub fn allow_some(&self, wanted: &Rule) -> bool {
-        self.rule_for(wanted).is_some()
-            || self
-                .0
-                .iter()
-                .any(|(_, rule)| rule.verb == wanted.verb && rule.streams.meets(&wanted.streams))
+        self.rule_for(wanted).is_some() || self.parts_of(wanted).next().is_some()
+    }
+
+    /// Returns the streams of each rule that has the verb of `wanted`, and some of its streams.
+    pub fn parts_of(&self, wanted: &Rule) -> impl Iterator<Item = &Streams> {
+        let of_verb = self.0.iter().filter(|(_, rule)| rule.verb == wanted.verb);
+        of_verb.map(|(_, rule)| &rule.streams).filter(|streams| streams.meets(&wanted.streams))
     }
 
     /// Returns true if any rule is about some of these streams. The user may then see what is declared for them.

@@ -1,6 +1,7 @@
 //! Users, permissions, quotas and the audit log, at real nodes.
 
 mod certificates;
+mod conditions;
 mod half_way;
 mod http_api;
 mod kurrentdb;
