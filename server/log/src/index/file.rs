@@ -13,6 +13,7 @@ use super::IndexError;
 use super::block::{BlockAt, CHECK_BYTES, FileTag};
 use super::directory::Directory;
 use super::layouts::Layouts;
+use super::place::EntryPlace;
 use crate::cache::ClockCache;
 use crate::disk::{Disk, DiskFile, OpenMode, is_out_of_files};
 use crate::recent::Recent;
@@ -32,6 +33,8 @@ pub(crate) struct Files {
 #[derive(Clone)]
 pub(crate) enum Cached {
     Block(Bytes),
+    /// A block of the table of entries, decoded. Each event that is read by itself is looked up there.
+    Entries(Arc<[EntryPlace]>),
     Layouts(Layouts),
 }
 
@@ -151,7 +154,7 @@ impl BlockFile {
     pub(crate) fn cached(&self, at: BlockAt) -> Option<Bytes> {
         match self.files.blocks.find(&(self.id, at.offset))? {
             Cached::Block(block) => Some(block),
-            Cached::Layouts(_) => None,
+            Cached::Entries(_) | Cached::Layouts(_) => None,
         }
     }
 

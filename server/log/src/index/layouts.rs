@@ -9,9 +9,9 @@ use super::EventIndex;
 use super::file::Cached;
 
 /// Bytes that are read for one event.
-const SECTION_BYTES: usize = if cfg!(test) { 200 } else { 4096 };
+const SECTION_BYTES: usize = if cfg!(test) { 200 } else { 2048 };
 /// Smallest bundle that gets a layout.
-const BUNDLE_BYTES_MIN: usize = 8 * SECTION_BYTES;
+const BUNDLE_BYTES_MIN: usize = if cfg!(test) { 8 * SECTION_BYTES } else { 32 * 1024 };
 /// Second half of a key whose first half is an entry. No block begins at this offset.
 const OF_ENTRY: u32 = u32::MAX;
 
@@ -23,7 +23,7 @@ impl EventIndex {
     pub(crate) fn layouts(&self, entry: u64) -> Option<Layouts> {
         match self.shared.files.blocks.find(&(entry, OF_ENTRY))? {
             Cached::Layouts(layouts) => Some(layouts),
-            Cached::Block(_) => None,
+            Cached::Block(_) | Cached::Entries(_) => None,
         }
     }
 

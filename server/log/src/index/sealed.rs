@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anabranch_core::codec::{DecodeError, Reader};
 use anabranch_core::planted::{self, Bug};
@@ -10,7 +11,7 @@ use anabranch_core::{Origin, Seq, Stamp};
 use super::IndexError;
 use super::block::BlockAt;
 use super::directory::Directory;
-use super::file::{BlockFile, Caching};
+use super::file::{BlockFile, Cached, Caching};
 use super::filter;
 use super::place::{BundlePlace, Direction, EntryPlace, StreamPlace, StreamSeek};
 use super::rows::{NameHash, bundles_from};
@@ -143,7 +144,7 @@ impl SealedPart<'_> {
     /// Finds the entries of rows. Positions of one stream rise or fall, so neighbours are mostly in the same
     /// block.
     fn with_entries(&self, rows: &[StreamRow]) -> Result<Vec<StreamPlace>, IndexError> {
-        let mut block = (usize::MAX, Vec::new());
+        let mut block = (usize::MAX, Arc::<[EntryPlace]>::default());
         rows.iter()
             .map(|row| {
                 let entries = &self.directory.entries;
@@ -299,9 +300,18 @@ impl SealedPart<'_> {
         Ok(filter::may_contain(&self.file.block(*at, "filter", Caching::Keep)?, key))
     }
 
-    fn entry_rows(&self, nth: usize) -> Result<Vec<EntryPlace>, IndexError> {
+    fn entry_rows(&self, nth: usize) -> Result<Arc<[EntryPlace]>, IndexError> {
         let block = &self.directory.entries[nth];
-        self.table(block.at, "entries", |reader| read_entries(block, reader))
+        let files = &self.file.files;
+        let key = (self.file.id, block.at.offset);
+        if let Some(Cached::Entries(rows)) = files.blocks.find(&key) {
+            files.asked.fetch_add(1, Ordering::Relaxed);
+            return Ok(rows);
+        }
+        let read = |reader: &mut Reader| read_entries(block, reader);
+        let rows: Arc<[_]> = self.file.decode(block.at, "entries", Caching::Skip, read)?.into();
+        files.blocks.keep(key, Cached::Entries(Arc::clone(&rows)), size_of_val(&*rows) + 128);
+        Ok(rows)
     }
 
     fn stream_rows(&self, nth: usize, hash: u64) -> Result<Vec<StreamRow>, IndexError> {

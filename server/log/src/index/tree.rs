@@ -3,8 +3,7 @@
 //! A leaf holds rows as differences. An inner block holds the first row and the place of each child, at a
 //! fixed size, so it is searched without decoding it.
 
-use anabranch_core::codec::{DecodeError, Put, Reader};
-use bytes::Bytes;
+use anabranch_core::codec::{DecodeError, Put, SliceReader};
 
 use super::IndexError;
 use super::block::{BlockAt, Output};
@@ -52,12 +51,7 @@ impl Tree {
     ) -> Result<bool, IndexError> {
         let block = walk.file.block(self.root, "terms", walk.caching)?;
         let Some(height) = self.height.checked_sub(1) else {
-            let rows = read_leaf(block).map_err(|_| walk.file.damaged("terms"))?;
-            let (before, after) = rows.split_at(rows.partition_point(walk.is_before));
-            return Ok(match walk.direction {
-                Direction::Forward => after.iter().copied().all(visit),
-                Direction::Backward => before.iter().rev().copied().all(visit),
-            });
+            return walk_leaf(&block, walk, visit).map_err(|_| walk.file.damaged("terms"));
         };
         let (children, _) = block.as_chunks::<CHILD_BYTES>();
         let before = children.partition_point(|child| (walk.is_before)(&read_child(child).0));
@@ -80,20 +74,30 @@ fn read_child(bytes: &[u8; CHILD_BYTES]) -> (Row, BlockAt) {
     (Row { key, at, low, high }, BlockAt { offset: place as u32, len: (place >> 32) as u32 })
 }
 
-fn read_leaf(block: Bytes) -> Result<Vec<Row>, DecodeError> {
-    let mut reader = Reader::new(block);
-    let mut rows = Vec::with_capacity(FAN_OUT);
+/// Does the same as [`Tree::walk`]. It decodes no row after the last one that is needed.
+fn walk_leaf(
+    block: &[u8],
+    walk: &Walk<'_>,
+    visit: &mut dyn FnMut(Row) -> bool,
+) -> Result<bool, DecodeError> {
+    let mut reader = SliceReader::new(block);
+    let mut before = Vec::new();
     let mut row = Row::default();
-    while !reader.is_empty() {
+    while !reader.rest().is_empty() {
         let head = reader.varint("row")?;
         let mut number = |flag| if head & flag == 0 { Ok(0) } else { reader.varint("row") };
         row.key = row.key.wrapping_add(number(NEW_KEY)?);
         row.at = (head >> 3).wrapping_add(if head & NEW_KEY == 0 { row.at } else { 0 });
         row.low = number(HAS_LOW)?;
         row.high = row.low.wrapping_add(number(HAS_HIGH)?);
-        rows.push(row);
+        match (walk.direction, (walk.is_before)(&row)) {
+            (Direction::Forward, false) if !visit(row) => return Ok(false),
+            (Direction::Forward, _) => {}
+            (Direction::Backward, true) => before.push(row),
+            (Direction::Backward, false) => break,
+        }
     }
-    Ok(rows)
+    Ok(before.into_iter().rev().all(visit))
 }
 
 /// The blocks of a tree that are not full yet.
