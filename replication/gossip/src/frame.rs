@@ -14,7 +14,8 @@ use bytes::{Buf, Bytes, BytesMut};
 pub const WIRE_VERSION: u16 = 2;
 
 /// Most bytes of a frame that is read. The largest possible bundle fits, with room to spare.
-pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const FRAME_BYTES_MAX: usize = 10 * 1024 * 1024;
+const _: () = assert!(anabranch_core::limits::BUNDLE_BYTES_MAX < FRAME_BYTES_MAX);
 
 /// Most digests in one frame, and most heads.
 const DIGESTS_MAX: usize = 1_024;

@@ -73,7 +73,7 @@ pub trait Source: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Reads bundles of `origin`, oldest first.
+    /// Reads bundles of `origin`, oldest first. Gossip withholds the resident payloads that the asker may not hold.
     ///
     /// Shape: without gaps. The first bundle holds `from`. Up to `max_bytes` of encoded bundles, but at
     /// least one bundle if there is any. Empty if there is none yet. May block on the disk.

@@ -60,6 +60,7 @@ pub(super) struct Answering {
     pub(super) shard: ShardId,
     pub(super) answer: Option<Arc<dyn Answer>>,
     pub(super) room: Room,
+    pub(super) tap: super::tap::Tap,
     pub(super) tuning: Tuning,
 }
 
@@ -161,6 +162,7 @@ async fn hear(
 /// Lets the node answer. The node's future is dropped at the deadline. Whatever it has begun may or may
 /// not continue, as with any request whose caller is gone.
 async fn find(answering: &Answering, question: Bytes, deadline: Instant) -> Outcome {
+    answering.tap.bytes(&question);
     let Answering { from, shard, answer, tuning, .. } = answering;
     let Some(answer) = answer else { return Outcome::Refused(Refusal::NotReady) };
     let left = deadline.saturating_duration_since(Instant::now());

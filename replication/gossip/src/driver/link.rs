@@ -263,6 +263,7 @@ impl<'a> Session<'a> {
             Some(block) = self.blocks.recv() => {
                 let block = block.map_err(SessionError::from)?;
                 self.link.board().block_arrived(&self.link.peer.region);
+                self.link.shared.tap.block(&block);
                 self.puller.handle(now(), Input::Block(block))?;
             }
             filled = self.frames.fill(), if self.puller.reads_frames() => {
@@ -309,6 +310,7 @@ impl<'a> Session<'a> {
         while self.puller.reads_frames()
             && let Some(frame) = self.frames.buffered()?
         {
+            self.link.shared.tap.frame(&frame);
             self.puller.handle(now(), Input::Frame(frame))?;
         }
         Ok(())

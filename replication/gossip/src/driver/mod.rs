@@ -8,6 +8,7 @@ pub mod links;
 mod pull;
 mod serve;
 mod stream;
+mod tap;
 mod timing;
 mod transport;
 
@@ -166,6 +167,7 @@ struct Shared {
     shards: BTreeMap<ShardId, Shard>,
     /// Room for the questions of other regions.
     room: Room,
+    tap: tap::Tap,
 }
 
 /// State of one shard.
@@ -258,8 +260,9 @@ impl Gossip {
         });
         let shards = shards.collect();
         let room = Room::new(config.tuning.questions_bytes_max);
-        let shared =
-            Arc::new(Shared { config, endpoint, tls: tls.clone(), resolver, clock, shards, room });
+        let tls = tls.clone();
+        let tap = tap::Tap::default();
+        let shared = Arc::new(Shared { config, endpoint, tls, resolver, clock, shards, room, tap });
         let mut tasks = JoinSet::new();
         tasks.spawn(serve::accept(shared.clone()));
         tasks.spawn(show_newest(shared.clone(), identities));
@@ -294,7 +297,8 @@ impl Gossip {
         within: Duration,
     ) -> Result<Bytes, AskError> {
         let lines = &self.shard(shard).lines;
-        lines.ask(region, question, within, &self.shared.config.tuning).await
+        let answer = lines.ask(region, question, within, &self.shared.config.tuning).await;
+        answer.inspect(|answer| self.shared.tap.bytes(answer))
     }
 
     /// Returns the state of the links to all peer regions, in the order of their names.

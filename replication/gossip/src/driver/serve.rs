@@ -127,6 +127,7 @@ impl<'a> Session<'a> {
             shard: hello.shard,
             answer: shard.answer.clone(),
             room: shared.room.clone(),
+            tap: shared.tap.clone(),
             tuning: shared.config.tuning.clone(),
         };
         let mut server = Server::new(ours, region, shared.config.tuning.clone());
@@ -284,6 +285,7 @@ async fn read_done(reading: &mut Option<Reading>) -> Result<Input, SourceError> 
     }
 }
 
+/// Reads bundles as `asker` may have them. All frames and blocks are made of these.
 fn read(
     source: &dyn Source,
     asker: &RegionName,
@@ -306,6 +308,11 @@ fn read(
         && let Some(own) = source.digests().first()
     {
         held = held.max(own.frontier.seq(&origin));
+    }
+    if !planted::is(Bug::RelayDoesNotWithhold) || source.origin() == Some(origin) {
+        for bundle in bundles.iter_mut().filter(|bundle| bundle.has_resident()) {
+            *bundle = bundle.withheld_for(asker);
+        }
     }
     Ok(Input::Read { id, bundles, held })
 }
