@@ -59,6 +59,8 @@ pub enum Carried {
     Confirm(Vec<Bytes>),
     /// Asks about a snapshot, or for a page of one.
     Snapshot(Bytes),
+    /// Asks about resident payloads.
+    Payloads(Bytes),
 }
 
 impl Carried {
@@ -78,6 +80,7 @@ impl Carried {
             Request::Testimony(_) => Self::Testimony,
             Request::Confirm(Bundles { bundles }) => Self::Confirm(bundles),
             Request::Snapshot(asked) => Self::Snapshot(asked),
+            Request::Payloads(asked) => Self::Payloads(asked),
         })
     }
 }
@@ -120,6 +123,11 @@ pub fn ask_confirm(bundles: Vec<Bytes>) -> Bytes {
 /// Returns a question about a snapshot as bytes.
 pub fn ask_snapshot(asked: Bytes) -> Bytes {
     question(Request::Snapshot(asked))
+}
+
+/// Returns a question about resident payloads as bytes.
+pub fn ask_payloads(asked: Bytes) -> Bytes {
+    question(Request::Payloads(asked))
 }
 
 fn question(request: Request) -> Bytes {
@@ -241,6 +249,7 @@ mod tests {
             method: "/anabranch.v1.Cluster/Status".to_owned(),
             message: "question".into(),
             region: "us".to_owned(),
+            via: "eu".to_owned(),
         };
         assert_eq!(Carried::decode(call(asked.clone())), Ok(Carried::Call(asked)));
         let answer = answered(Ok("answer".into()));

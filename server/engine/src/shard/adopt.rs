@@ -8,11 +8,14 @@
 //! node writes the chunks aside as it applies them, and switches at the last entry. So all nodes switch at the same entry,
 //! or none does. Any other entry in between abandons the snapshot. Checkpoints stay before the first chunk, so a node that
 //! restarts applies all chunks again.
+//!
+//! The giver withholds resident payloads that the taker may not hold. The leader adds those that the giver lacks ([`parts`]).
 
 mod apply;
 mod fetch;
 mod give;
 mod need;
+mod parts;
 mod wire;
 
 pub(super) use apply::Adoption;

@@ -36,6 +36,15 @@ pub struct Appended {
     pub entry: Option<u64>,
 }
 
+impl Appended {
+    fn reaching(self, wanted: u32) -> Result<Self, AppendError> {
+        if self.regions >= wanted {
+            return Ok(self);
+        }
+        Err(AppendError::RegionsShort { wanted, reached: self.regions, appended: Box::new(self) })
+    }
+}
+
 /// Reasons why an append was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
@@ -222,7 +231,7 @@ impl Shard {
         Ok(Appended { receipt, repeated, regions: 1, token, entry })
     }
 
-    /// Waits until `wanted` regions are known to hold the append, but at most `within`.
+    /// Waits until `wanted` regions are known to hold the append with its payloads, but at most `within`.
     ///
     /// # Errors
     /// [`AppendError::RegionsShort`].
@@ -237,6 +246,15 @@ impl Shard {
         }
         let deadline = Instant::now() + within;
         let inner = &self.inner;
+        if inner.state.region(|region| !region.residency().is_empty())
+            && !planted::is(Bug::ExcludedRegionCounts)
+        {
+            let holders = Box::pin(self.await_holders(&appended.receipt, wanted, deadline)).await;
+            if let Some(reached) = holders {
+                appended.regions = reached;
+                return appended.reaching(wanted);
+            }
+        }
         let mut heard = inner.inlet.heard_moved();
         let mut applied = inner.state.applied();
         let origin = appended.receipt.origin.clone();
@@ -257,9 +275,7 @@ impl Shard {
                 () = tokio::time::sleep_until(deadline) => false,
             };
             if !moved {
-                let reached = appended.regions;
-                let appended = Box::new(appended);
-                return Err(AppendError::RegionsShort { wanted, reached, appended });
+                return appended.reaching(wanted);
             }
         }
     }

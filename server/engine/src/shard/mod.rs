@@ -26,6 +26,7 @@ mod memory;
 mod open;
 pub mod order;
 mod outlet;
+mod payloads;
 mod recall;
 mod rest;
 mod retention;
@@ -57,12 +58,12 @@ pub(crate) use throttle::Report;
 pub use throttle::Throttle;
 pub use wishes::Ballot;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anabranch_base::env::Clock;
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Context, Digest, Durations, Origin, RegionName, ShardId};
-use anabranch_gossip::Source;
+use anabranch_gossip::{Gossip, Source};
 use anabranch_log::{Lack, Room};
 use anabranch_raft::RaftGroup;
 use anabranch_views::aggregates::Aggregates;
@@ -90,6 +91,8 @@ struct Inner {
     machine: Arc<machine::Checkpointer>,
     inlet: Arc<Inlet>,
     wishes: Arc<Wishes>,
+    /// Gossip, for as long as the leader's task runs.
+    gossip: Weak<watch::Receiver<Option<Gossip>>>,
     clock: Arc<dyn Clock>,
     scheme: Arc<dyn Scheme>,
     jobs: mpsc::Sender<Job>,

@@ -275,6 +275,7 @@ impl Shard {
             jobs: queue,
             stop: stop.subscribe(),
         };
+        let gossip = Arc::downgrade(&lead.gossip);
         let states = parts.states;
         let (aggregates, folding) = Aggregates::open(
             Arc::clone(&state),
@@ -322,6 +323,7 @@ impl Shard {
             machine,
             inlet,
             wishes,
+            gossip,
             clock: parts.clock,
             scheme: parts.scheme,
             jobs,

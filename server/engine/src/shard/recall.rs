@@ -73,18 +73,9 @@ impl Recall {
         }
     }
 
-    /// Returns the answer of a region's leader. That of an earlier release is empty.
     async fn ask(&self, other: &RegionName) -> Option<Bytes> {
         let gossip = self.gossip.borrow().clone()?;
-        let mut message = Vec::new();
-        self.own.encode(&mut message);
-        let call =
-            Call { method: LAST_RECEIVED.to_owned(), message: message.into(), ..Call::default() };
-        let answer = gossip.ask(other, self.own.shard, carried::call(call), ANSWER_WITHIN).await;
-        match carried::read_answered(answer.ok()?).ok()? {
-            Err(status) if status.code() == Code::Unimplemented => Some(Bytes::new()),
-            answer => answer.ok(),
-        }
+        ask_last_received(&gossip, other, &self.own).await
     }
 
     /// Returns the head in an answer, if it has this log's signature.
@@ -106,6 +97,23 @@ impl Recall {
             self.inlet.note_fork(&self.own, other, last);
         }
         true
+    }
+}
+
+/// Returns the answer of a region's leader to [`LAST_RECEIVED`]. That of an earlier release is empty.
+pub(super) async fn ask_last_received(
+    gossip: &Gossip,
+    other: &RegionName,
+    origin: &Origin,
+) -> Option<Bytes> {
+    let mut message = Vec::new();
+    origin.encode(&mut message);
+    let call =
+        Call { method: LAST_RECEIVED.to_owned(), message: message.into(), ..Call::default() };
+    let answer = gossip.ask(other, origin.shard, carried::call(call), ANSWER_WITHIN).await;
+    match carried::read_answered(answer.ok()?).ok()? {
+        Err(status) if status.code() == Code::Unimplemented => Some(Bytes::new()),
+        answer => answer.ok(),
     }
 }
 

@@ -75,7 +75,9 @@ pub(super) async fn are_confirmed(
     via: &RegionName,
     bundles: &[Bundle],
 ) -> bool {
-    let question = carried::ask_confirm(bundles.iter().map(|one| one.encoded().clone()).collect());
+    // The labels stand for resident payloads, so no witness needs these.
+    let withheld = bundles.iter().map(|one| one.withheld().encoded().clone()).collect();
+    let question = carried::ask_confirm(withheld);
     let links = gossip.links(shard);
     let mut answers: FuturesUnordered<_> = links
         .iter()
@@ -115,7 +117,8 @@ fn holds(state: &ShardState, encoded: Bytes) -> bool {
     };
     let deleted = state.region(|region| region.retention().deleted().clone());
     let compacted = |bundle: &Bundle| {
-        bundle.compacted(&deleted, &|| {}).map_or_else(|| bundle.clone(), |(left, _)| left)
+        let bundle = bundle.withheld();
+        bundle.compacted(&deleted, &|| {}).map_or(bundle, |(left, _)| left)
     };
     let ours = ours.first().map(|ours| ours.bundle());
     ours.is_some_and(|ours| !ours.is_thinned() && are_alike(&compacted(ours), &compacted(&theirs)))

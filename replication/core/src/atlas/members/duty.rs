@@ -1,11 +1,12 @@
 //! Decisions of one member about its next vote.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Ballot, Change, Members, Vote};
 use crate::context::Context;
 use crate::id::RegionName;
 use crate::planted::{self, Bug};
+use crate::stamp::Stamp;
 
 impl Members {
     /// Returns the votes of members, each with its region.
@@ -21,6 +22,20 @@ impl Members {
         let ballot = Ballot { round, region: own.clone() };
         let change = self.change() + 1;
         self.has(own).then_some(Vote::Called { change, ballot, wish })
+    }
+
+    /// Returns the stamp of the newest call to seal a region. A member's later call withdraws its earlier ones.
+    pub fn called_to_seal(&self, sealed: &RegionName) -> Option<Stamp> {
+        let mut last_calls = BTreeMap::new();
+        for (dot, (stamp, vote)) in &self.votes {
+            if let Vote::Called { wish, .. } = vote
+                && self.has_life(&dot.origin)
+            {
+                let seals = matches!(wish, Some(Change::Seal { region, .. }) if region == sealed);
+                last_calls.insert(&dot.origin, seals.then_some(*stamp));
+            }
+        }
+        last_calls.into_values().flatten().max()
     }
 
     /// Returns the vote by which `own` decides without the only other member. A change that it has

@@ -1,33 +1,31 @@
 //! Fetches the snapshot of a member, and proposes it chunk by chunk.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::env::blocking;
-use anabranch_base::keys::{Name, names_in};
-use anabranch_core::region::Outcome;
 use anabranch_core::signing::Scheme;
-use anabranch_core::{Command, Incarnation, RegionName};
+use anabranch_core::{Incarnation, RegionName};
 use anabranch_gossip::{AskError, Gossip};
 use anabranch_log::Log;
 use anabranch_proto::carried;
 use anabranch_raft::RaftGroup;
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::{Bytes, BytesMut};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::wire::{Asker, Offer, Page, Part, Question};
+use super::parts::Parts;
+use super::wire::{Asker, Offer, Page, Question};
+use crate::shard::ShardState;
 use crate::shard::inlet::Inlet;
-use crate::shard::snapshot::commands_in;
-use crate::shard::{ShardState, keys};
 
 /// Longest wait for one page.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
 /// Time for which a question is repeated after it first failed, and the pause in between.
 const REPEAT_FOR: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_millis(100);
+/// Time after which a page is asked for again while payloads are fetched, so that the giver keeps the transfer open.
+const KEEP_OPEN_EVERY: Duration = Duration::from_secs(30);
 /// Largest chunk that is taken. It must fit in an entry.
 const CHUNK_BYTES_MAX: usize = 24 * 1024 * 1024;
 
@@ -63,19 +61,34 @@ impl Taker {
         };
         let mut hash = blake3::Hasher::new();
         let mut unread = BytesMut::new();
-        let mut parts = 0;
+        let mut parts = Parts::new(self, from);
         let mut number = 0;
         let mut page = ask_page(number).await?;
         let signature = loop {
             hash.update(&page.bytes);
             unread.extend_from_slice(&page.bytes);
-            let proposing = self.propose_chunks(from, &mut unread, &mut parts);
+            let proposed = Notify::new();
+            let proposing = async {
+                while let Some(chunk) = split_chunk(&mut unread)? {
+                    parts.push(chunk).await?;
+                }
+                proposed.notify_one();
+                anyhow::Ok(())
+            };
             if let Some(signature) = page.signature {
                 proposing.await?;
                 break signature;
             }
             number += 1;
-            (page, ()) = futures_util::future::try_join(ask_page(number), proposing).await?;
+            let asking = async {
+                loop {
+                    let page = ask_page(number).await?;
+                    if timeout(KEEP_OPEN_EVERY, proposed.notified()).await.is_ok() {
+                        return anyhow::Ok(page);
+                    }
+                }
+            };
+            (page, ()) = futures_util::future::try_join(asking, proposing).await?;
         };
         let key = self.state.region(|region| region.key_of(&offer.giver)).or(offer.key);
         let hash = hash.finalize();
@@ -83,34 +96,7 @@ impl Taker {
             key.is_none_or(|key| key.has_signed(hash.as_bytes(), &signature, &*self.scheme)),
             "its signature is wrong"
         );
-        self.propose(Part::End(incarnation).command(parts, &[])).await
-    }
-
-    /// Proposes the whole chunks in `unread`, each once its keys are here.
-    async fn propose_chunks(
-        &self,
-        from: &RegionName,
-        unread: &mut BytesMut,
-        parts: &mut u64,
-    ) -> Result<()> {
-        while let Some(chunk) = split_chunk(unread)? {
-            let part = Part::Chunk(chunk.clone());
-            let names = blocking(move || keys_in(chunk)).await?;
-            let command = part.command(*parts, &Vec::from_iter(names.iter().cloned()));
-            let gossip = Arc::downgrade(&self.gossip);
-            keys::fetch_named(&self.state, &gossip, from, self.raft.shard(), names).await?;
-            self.propose(command).await?;
-            *parts += 1;
-        }
-        Ok(())
-    }
-
-    async fn propose(&self, command: Bytes) -> Result<()> {
-        ensure!(self.log.lack().is_none(), "the disk of the leader has no room");
-        match self.raft.propose_in(self.term, command).await?.outcome {
-            Outcome::Accepted => Ok(()),
-            Outcome::Refused(refused) => bail!(refused),
-        }
+        parts.end(incarnation).await
     }
 
     /// Asks until the question gets through, so that a transfer outlasts the end of a session.
@@ -145,14 +131,4 @@ fn split_chunk(unread: &mut BytesMut) -> Result<Option<Bytes>> {
     let length = u32::from_be_bytes(*length) as usize;
     ensure!(length <= CHUNK_BYTES_MAX, "a chunk has {length} bytes, more than {CHUNK_BYTES_MAX}");
     Ok((length <= rest.len()).then(|| unread.split_to(4 + length).freeze().slice(4..)))
-}
-
-/// Returns the keys that the events of a chunk need. Also checks the events, because nodes trust their own log.
-fn keys_in(chunk: Bytes) -> Result<BTreeSet<Name>> {
-    let mut names = BTreeSet::new();
-    for placed in commands_in(chunk)?.iter().flat_map(Command::bundles) {
-        placed.bundle.try_look()?;
-        names.extend(names_in(&placed.bundle));
-    }
-    Ok(names)
 }

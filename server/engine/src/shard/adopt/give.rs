@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anabranch_base::env::blocking;
 use anabranch_core::atlas::members::Status as Standing;
+use anabranch_core::planted::{self, Bug};
 use anabranch_core::signing::Signer;
 use anabranch_core::{Command, Origin, Region, RegionName, Seq};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -85,7 +86,8 @@ impl Shard {
         match question {
             Question::Offer(asker) => blocking(move || Ok(shard.offer(&asker)?.encode())).await,
             Question::Open { id, asker } => {
-                let transfer = blocking(move || shard.open_transfer(id, &asker)).await?;
+                let taker = to.clone();
+                let transfer = blocking(move || shard.open_transfer(id, &asker, taker)).await?;
                 tracing::info!(%to, "giving a snapshot to another region");
                 let slot = Arc::new(Mutex::new(Some(transfer)));
                 tokio::spawn(end_when_idle(Arc::downgrade(&slot)));
@@ -142,7 +144,7 @@ impl Shard {
         region.signer(&*self.inner.scheme, region.origin()?)
     }
 
-    fn open_transfer(&self, id: u64, asker: &Asker) -> Result<Transfer, Status> {
+    fn open_transfer(&self, id: u64, asker: &Asker, to: RegionName) -> Result<Transfer, Status> {
         if let Some(origin) = self.uncovered(asker)? {
             return Err(Status::failed_precondition(format!("it lacks events of {origin}")));
         }
@@ -159,7 +161,7 @@ impl Shard {
         let source = source.map_err(unreadable)?;
         Ok(Transfer {
             id,
-            source: Some(source.edit_commands(move |command| as_import(command, &signers))),
+            source: Some(source.edit_commands(move |command| as_import(command, &signers, &to))),
             unsent: BytesMut::new(),
             hash: blake3::Hasher::new(),
             signer,
@@ -170,14 +172,21 @@ impl Shard {
     }
 }
 
-/// Returns the command as another region would have imported it. Commands about this log, such as its secret, stay here.
-fn as_import(command: Command, signers: &BTreeMap<Origin, Signer>) -> Option<Command> {
+/// Returns the command as the region `to` would have imported it. Commands about this log, such as its secret, stay here.
+fn as_import(
+    command: Command,
+    signers: &BTreeMap<Origin, Signer>,
+    to: &RegionName,
+) -> Option<Command> {
     let (position, mut bundles, digests) = match command {
         Command::Local { position, placed } => (position, vec![placed], Vec::new()),
         Command::Import { position, bundles, digests } => (position, bundles, digests),
         _ => return None,
     };
     for bundle in bundles.iter_mut().map(|placed| &mut placed.bundle) {
+        if bundle.has_resident() && !planted::is(Bug::SnapshotNotWithheld) {
+            *bundle = bundle.withheld_for(to);
+        }
         if let Some(signer) = signers.get(bundle.origin())
             && !bundle.is_thinned()
             && !bundle.is_as_signed()
