@@ -103,6 +103,14 @@ groups:
           summary: "{{ $labels.region }}: another region has sent a wrong signature"
           runbook_url: docs/runbooks/signatures.md
 
+      - alert: AnabranchPayloadsMissing
+        expr: max by (region, from) (anabranch_payloads_awaited) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: imports wait for payloads from {{ $labels.from }}"
+          runbook_url: docs/runbooks/payloads-missing.md
+
       - alert: AnabranchLinkDown
         expr: max by (region, to) (anabranch_link{state="down"}) == 1
         for: 5m

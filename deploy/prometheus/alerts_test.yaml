@@ -324,6 +324,20 @@ tests:
           - exp_labels: {severity: ticket, region: eu}
             exp_annotations: {summary: "eu: the archive or one of its objects is unusable", runbook_url: docs/runbooks/backups.md}
 
+  - name: A holder waits for payloads, first briefly and then for long
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_payloads_awaited{region="ch", node="1", from="eu"}', values: 0 1 0 0 1x10}
+      - {series: 'anabranch_payloads_awaited{region="ch", node="1", from="us"}', values: 0x14}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: AnabranchPayloadsMissing
+      - eval_time: 7m
+        alertname: AnabranchPayloadsMissing
+        exp_alerts:
+          - exp_labels: {severity: page, region: ch, from: eu}
+            exp_annotations: {summary: "ch: imports wait for payloads from eu", runbook_url: docs/runbooks/payloads-missing.md}
+
   - name: One wrong signature
     interval: 1m
     input_series:

@@ -26,6 +26,8 @@ const MARKS_MAX: usize = 64;
 const SUBJECTS_MAX: usize = 20;
 /// Largest number of consumer groups that a status names for each region.
 const GROUPS_MAX: usize = 20;
+/// Largest number of residency rules that the status of a region names.
+const RULES_MAX: usize = 20;
 /// Time after which a silent region is shown as down while the global order waits for it. Until then
 /// another region may still relay its digests.
 const SILENT_MAX: Duration = Duration::from_secs(3);
@@ -168,10 +170,11 @@ impl Api {
         let certificate = self.gateway.certificate_problem();
         let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
+        let payloads = shard.payloads_problem();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
         let problems: Vec<_> =
-            [trouble, certificate, cut_off, unreadable, lack, keyless, archive, copies]
+            [trouble, payloads, certificate, cut_off, unreadable, lack, keyless, archive, copies]
                 .into_iter()
                 .flatten()
                 .collect();
@@ -375,6 +378,10 @@ fn regions(
             .iter()
             .filter(|(_, group)| !group.settings().is_regional && group.home().region == *member);
         status.groups = groups.take(GROUPS_MAX).map(|(name, _)| name.clone()).collect();
+        let rules = region.residency().iter().filter(|(_, holders)| holders.contains(member));
+        status.holds = rules.take(RULES_MAX).map(|(name, _)| name.to_owned()).collect();
+        let alone = anabranch_engine::regions::held_alone(region, member).into_iter();
+        status.holds_alone = alone.take(RULES_MAX).map(str::to_owned).collect();
         if let Some(last) = members.last_change_of(member) {
             (status.since, status.by) = (last.stamp.0, last.by.origin.region.to_string());
             status.why = last.what.why().to_owned();

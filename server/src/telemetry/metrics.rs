@@ -102,6 +102,9 @@ impl Page {
     pub(super) fn global_order_waits_for(&mut self, to: impl IntoIterator<Item = (String, bool)>) {
         self.gauge("global_order_waits_for", "1 if the global order waits for region `to`; otherwise 0", to.into_iter().map(|(to, waits)| ([("to", to)], u64::from(waits))))
     }
+    pub(super) fn payloads_awaited(&mut self, from: impl IntoIterator<Item = (String, bool)>) {
+        self.gauge("payloads_awaited", "1 if imports wait for resident payloads that region `from` may have; otherwise 0. Known to the leader", from.into_iter().map(|(from, waits)| ([("from", from)], u64::from(waits))))
+    }
     pub(super) fn conflicts(&mut self, found: u64) {
         self.counter("conflicts", "Conflicts in the region's log. Purged ones no longer count after a restart", [([], found)])
     }

@@ -1,6 +1,7 @@
 //! Readings of a running node: its health and its metrics. They are taken when someone asks, and nothing
 //! happens in between.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Formatter};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -176,6 +177,9 @@ impl Readings {
         let waits_for = |region: &str| status.blocked_by.iter().any(|waited| waited == region);
         let regions = status.regions.iter().map(|region| &region.region);
         page.global_order_waits_for(regions.map(|name| (name.clone(), waits_for(name))));
+        let awaited = shard.awaited_holders().into_iter().map(|name| (name.to_string(), true));
+        let all = status.regions.iter().filter(|_| leads).map(|one| (one.region.clone(), false));
+        page.payloads_awaited(BTreeMap::from_iter(all.chain(awaited)));
         let purged = shard.conflicts().purged();
         page.conflicts(status.conflicts + purged.conflicts);
         page.concurrent_pairs(status.concurrent_pairs + purged.pairs);
