@@ -123,7 +123,8 @@ pub(super) fn of_region(request: &v1::ChangeRegionRequest) -> String {
     } else {
         format!(", unsigned from {:.63}", request.from)
     };
-    format!("{:?} region {:.63}{alone}{from}", request.goal(), request.region)
+    let loss = if request.lose_payloads { ", giving up payloads" } else { "" };
+    format!("{:?} region {:.63}{alone}{from}{loss}", request.goal(), request.region)
 }
 
 /// Answer to a change of the members that comes to the API's port.
@@ -209,7 +210,9 @@ const BORN_WITHIN: Duration = Duration::from_secs(3);
 
 fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     let wanted = message.goal();
-    let v1::ChangeRegionRequest { gossip, accept_loss, why, take_rights, from, .. } = message;
+    let v1::ChangeRegionRequest {
+        gossip, accept_loss, why, take_rights, lose_payloads, from, ..
+    } = message;
     for (field, bytes) in
         [("accept_loss", accept_loss.len()), ("why", why.len()), ("gossip", gossip.concat().len())]
     {
@@ -220,7 +223,7 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
     }
     let deciders =
         if accept_loss.is_empty() { Deciders::Majority } else { Deciders::Alone(accept_loss) };
-    let terms = Terms { deciders, why, take_rights };
+    let terms = Terms { deciders, why, take_rights, lose_payloads };
     Ok(match wanted {
         Wanted::Unspecified => return Err(invalid("goal", "is missing", 0, 0)),
         Wanted::Join if gossip.is_empty() || !gossip.iter().all(|at| is_address(at)) => {
@@ -239,7 +242,7 @@ fn goal(message: v1::ChangeRegionRequest) -> Result<Goal, Status> {
             Goal::Lift(via.map_err(|error| invalid("from", &error.to_string(), 0, 0))?)
         }
         Wanted::SwitchOver => Goal::SwitchOver,
-        Wanted::Leave => Goal::Leave,
+        Wanted::Leave => Goal::Leave(terms),
     })
 }
 

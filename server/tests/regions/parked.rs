@@ -12,8 +12,12 @@ use tokio::time::Instant;
 use super::SOON;
 use super::world::World;
 
-const PARK: Goal =
-    Goal::Park(Terms { deciders: Deciders::Majority, why: String::new(), take_rights: false });
+const PARK: Goal = Goal::Park(Terms {
+    deciders: Deciders::Majority,
+    why: String::new(),
+    take_rights: false,
+    lose_payloads: false,
+});
 
 /// Asks `at` to change what `region` is.
 pub async fn change(

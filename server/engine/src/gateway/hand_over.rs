@@ -75,7 +75,7 @@ fn gifts(region: &Region, own: &RegionName, to: &RegionName) -> Vec<Append> {
         region.homes().of(&counter.stream).is_none_or(|home| home.region == *own)
     });
     if rights.is_empty() {
-        let releases = region.homes().releases(own, to, own);
+        let releases = region.releases(own, to);
         let events = releases
             .iter()
             .map(|release| release.event())

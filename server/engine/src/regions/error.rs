@@ -51,6 +51,17 @@ pub enum ChangeError {
         /// Its home.
         home: RegionName,
     },
+    /// No other region has the payloads of some categories.
+    #[error(
+        "{region} is the last holder of payloads of {categories}, so only its disks and backups have them; see \
+         docs/residency.md, and add --lose-payloads to go on"
+    )]
+    LastHolder {
+        /// Region whose log was to be sealed.
+        region: RegionName,
+        /// Categories and patterns of the residency rules.
+        categories: String,
+    },
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \
@@ -121,7 +132,7 @@ pub enum ChangeError {
     #[error(
         "not decided after {waited:?}, and withdrawn: {needed} of the members {members} have to agree (not \
          heard here: {silent}); if they had begun to agree, the change may still be made: `anabranch regions \
-         list` shows it"
+         list` shows it{payloads}"
     )]
     Undecided {
         /// Time since the change was asked for.
@@ -132,5 +143,7 @@ pub enum ChangeError {
         members: String,
         /// Members that this region does not hear now.
         silent: String,
+        /// Further clause that names payloads for which a member waits. Empty if none does.
+        payloads: String,
     },
 }

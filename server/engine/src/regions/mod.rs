@@ -5,6 +5,7 @@
 //! ask again at any time, also after the leader has died.
 
 mod error;
+mod holders;
 mod join;
 mod lag;
 mod park;
@@ -24,6 +25,7 @@ use anabranch_gossip::{Gossip, LinkState, LinkStatus};
 use tokio::time::{Instant, sleep};
 
 pub use error::ChangeError;
+pub use holders::held_alone;
 pub use lag::throttle_after;
 pub use unattended::park_after;
 
@@ -57,7 +59,7 @@ pub enum Goal {
     /// The region stands by, and then this region is promoted.
     SwitchOver,
     /// The region stands by, and is sealed once all members hold all its events.
-    Leave,
+    Leave(Terms),
     /// This region signs, and checks signatures. The region that is named does not matter.
     Sign,
     /// This region no longer holds back the region's events. It takes them from this relay without signatures.
@@ -73,6 +75,8 @@ pub struct Terms {
     pub why: String,
     /// True if this region takes over the rights of a log that is sealed.
     pub take_rights: bool,
+    /// True if a log may be sealed although it is the last holder of some payloads.
+    pub lose_payloads: bool,
 }
 
 /// Regions that have to agree.
@@ -128,7 +132,7 @@ pub async fn change(
         Goal::StandBy => procedure.stand_by().await,
         Goal::Promote => procedure.promote(region).await,
         Goal::SwitchOver => procedure.switch_over().await,
-        Goal::Leave => procedure.leave().await,
+        Goal::Leave(terms) => procedure.leave(terms).await,
         Goal::Sign => {
             return procedure.sign().await.map(|was_so| Changed { change: before, was_so });
         }

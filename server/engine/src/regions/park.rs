@@ -17,7 +17,13 @@ impl Procedure<'_> {
             Status::Member => Ok(Some(Change::Park { life: self.life(state)?, why: why.clone() })),
             other => Err(self.unfit(obstacle(other))),
         };
-        self.decide(deciders, wish).await
+        self.decide(deciders, wish).await?;
+        // A holder that the majority did not need would still hold up the global order.
+        self.wait(|state, links| {
+            let problem = self.awaited_payloads(state, links)?;
+            Some(format!("{} is parked, but {problem}", self.region))
+        })
+        .await
     }
 
     pub(super) async fn let_return(&self) -> Result<(), ChangeError> {

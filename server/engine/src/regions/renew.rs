@@ -4,7 +4,7 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 
-use super::{ChangeError, Links, Procedure, Terms};
+use super::{ChangeError, Links, Procedure, Terms, listed};
 
 impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {
@@ -57,7 +57,17 @@ impl Procedure<'_> {
             .filter(|(origin, _)| origin.region == *region && *origin != life);
         let lacking: u64 =
             old.map(|(origin, seq)| seq.0.saturating_sub(state.frontier().seq(origin).0)).sum();
-        (lacking > 0).then(|| format!(
+        if lacking == 0 {
+            // After the seal, they would go on without the payloads.
+            let behind = self.holders_behind(state, links, &digest.frontier);
+            return (!behind.is_empty()).then(|| {
+                format!(
+                    "the last events of {region} have not reached the holders {}",
+                    listed(behind)
+                )
+            });
+        }
+        Some(format!(
             "{lacking} events that {region} wrote have not arrived here, so nothing was changed; ask again. If that \
              number stays, save them with `anabranch export` in {region}, and then start it with empty data folders"
         ))
@@ -83,6 +93,10 @@ impl Procedure<'_> {
         }
         self.check_active(state)?;
         self.check_counters(state, self.own)?;
-        Ok((status != Status::Sealed).then(|| self.sealing(&terms.why)))
+        if status == Status::Sealed {
+            return Ok(None);
+        }
+        self.check_holders(state, terms)?;
+        Ok(Some(self.sealing(&terms.why)))
     }
 }

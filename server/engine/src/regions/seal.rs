@@ -24,7 +24,11 @@ impl Procedure<'_> {
             Some(Status::Member | Status::Parked) if links.is_alive(state, self.region) => {
                 Err(self.unfit(ANSWERS))
             }
-            Some(_) => self.check_active(state).map(|()| Some(self.sealing(&terms.why))),
+            Some(_) => {
+                self.check_active(state)?;
+                self.check_holders(state, terms)?;
+                Ok(Some(self.sealing(&terms.why)))
+            }
         };
         self.decide(&terms.deciders, wish).await?;
         if before == Status::Guest
@@ -101,8 +105,7 @@ impl Procedure<'_> {
         let members = state.membership();
         let Some(heir) = members.heir(self.region) else { return Ok(Vec::new()) };
         let estate = members.estate(self.region);
-        let releases =
-            estate.iter().flat_map(|sealed| state.homes().releases(sealed, self.own, self.own));
+        let releases = estate.iter().flat_map(|sealed| state.releases(sealed, self.own));
         let mut events: Vec<_> = releases.take(AT_ONCE).map(|release| release.event()).collect();
         events.extend(
             estate

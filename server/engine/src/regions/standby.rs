@@ -8,7 +8,7 @@ use anabranch_core::{Context, RegionName, SessionToken};
 use anabranch_proto::carried;
 use tokio::time::Instant;
 
-use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, listed, obstacle};
+use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, Terms, listed, obstacle};
 
 /// Time that a region has to hand everything over before it is asked again. It continues where it was.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ impl Procedure<'_> {
         self.decide(&Deciders::Majority, wish).await
     }
 
-    pub(super) async fn leave(&self) -> Result<(), ChangeError> {
+    pub(super) async fn leave(&self, terms: &Terms) -> Result<(), ChangeError> {
         while self.look(|state, _| self.status(state))? != Status::Sealed {
             // The parked region might need the one that leaves, to learn of later members.
             if let Some(region) =
@@ -52,9 +52,11 @@ impl Procedure<'_> {
                 return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
             }
             let before = self.look(|state, _| state.membership().change());
+            self.look(|state, _| self.check_holders(state, terms))?;
             self.stand_by().await?;
             // After any change, the region is checked again: it may have been promoted in between.
             let wish = |state: &Region, _: &Links| {
+                self.check_holders(state, terms)?;
                 Ok((state.membership().change() == before).then(|| self.sealing("it has left")))
             };
             self.decide(&Deciders::Majority, wish).await?;
@@ -83,6 +85,7 @@ impl Procedure<'_> {
     }
 
     /// Takes the homes and rights of the region, and waits until every member holds all its events.
+    /// A holder imports an event with its payload, so the other holders then have these too.
     async fn take_everything(&self) -> Result<(), ChangeError> {
         let region = self.region;
         let written = loop {

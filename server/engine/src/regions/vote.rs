@@ -42,7 +42,8 @@ impl Procedure<'_> {
             let Some(ballot) = ballot else { return Ok(()) };
             let now = Instant::now();
             if now >= self.deadline {
-                return Err(self.look(|state, links| self.undecided(state, links)));
+                let here = self.shard.payloads_problem();
+                return Err(self.look(|state, links| self.undecided(state, links, here)));
             }
             if now >= ballot_until || asked.after != Some(ballot.after) {
                 asked.after = Some(ballot.after);
@@ -103,9 +104,12 @@ impl Procedure<'_> {
         }
     }
 
-    fn undecided(&self, state: &Region, links: &Links) -> ChangeError {
+    /// `here` names the payloads that this region waits for. Votes behind their events cannot be imported.
+    fn undecided(&self, state: &Region, links: &Links, here: Option<String>) -> ChangeError {
+        let payloads = here.or_else(|| self.awaited_payloads(state, links));
         let members = state.membership();
         ChangeError::Undecided {
+            payloads: payloads.map(|problem| format!("; {problem}")).unwrap_or_default(),
             waited: self.waited(),
             needed: members.majority(),
             silent: listed(self.silent(state, links)),
