@@ -99,6 +99,8 @@ restore:
   survivor: 0
   # Time to go back to, such as "2026-03-10T14:30:00Z".
   until: ""
+  # Accepts the loss of resident payloads (docs/residency.md).
+  losePayloads: false
   # Places of the backup and of the keys of subjects. Empty: those in `config`.
   from: ""
   keys: ""

@@ -20,9 +20,10 @@
   {{- fail "a restore needs restore.from, or backup.to in config" }}
 {{- end }}
 {{- with $restore.until }}
-  {{- if ne $scope "installation" }}{{ fail "restore.until needs restore.as=installation" }}{{ end }}
+  {{- if and (ne $scope "installation") (not $restore.losePayloads) }}{{ fail "restore.until needs restore.as=installation" }}{{ end }}
   {{- $args = append $args (print "--until=" .) }}
 {{- end }}
+{{- if and $restore.losePayloads (not $restore.survivor) }}{{ $args = append $args "--lose-payloads" }}{{ end }}
 {{- with $restore.keys }}{{ $args = append $args (print "--keys=" .) }}{{ end }}
 {{- with $restore.from }}{{ $args = concat $args (list "--" .) }}{{ end }}
 {{- $pod := include "anabranch.job" (dict "root" . "args" $args "resources" .Values.resources "node" $node) }}

@@ -1,5 +1,6 @@
 //! `anabranch backup`.
 
+mod needed;
 mod remote;
 
 use std::path::{Path, PathBuf};
@@ -16,8 +17,9 @@ use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use indicatif::DecimalBytes;
 
+pub(super) use self::needed::Needed;
 pub(super) use self::remote::RemoteLog;
-use super::keys::{Needed, SavedKeys};
+use super::keys::SavedKeys;
 use super::members::Region;
 use super::print::clean;
 use super::{Exit, WrongUsage};
@@ -275,6 +277,7 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
     let (mut bad, mut all) = (0, 0);
     let needed = Needed::default();
     let mut next = Some(manifest.clone());
+    let mut payloads = None;
     while let Some(manifest) = next {
         let mut chunks = read_chunks(place, &manifest, 0, &needed);
         while let Some(read) = chunks.next().await {
@@ -286,6 +289,8 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
             eprintln!("error: {error}");
             bad += 1;
         }
+        // Earlier manifests have the same events again.
+        payloads = payloads.or_else(|| needed.payloads());
         next = place.earlier(&manifest).await?;
     }
     ensure!(bad == 0, "{bad} of {all} chunks cannot be restored");
@@ -299,6 +304,7 @@ async fn verify(place: &Place, keys: Option<&SavedKeys>) -> Result<Manifest> {
         println!("intact, but without keys: the backup holds {}", describe(&manifest));
         println!("check with --keys that the keys of these subjects are saved: {subjects}");
     }
+    payloads.iter().for_each(|line| println!("{line}"));
     Ok(manifest)
 }
 

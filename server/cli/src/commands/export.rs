@@ -1,6 +1,7 @@
 //! `anabranch export`.
 
 mod old_import;
+mod rules;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use anabranch_client::{Client, Event, From, Order};
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::query::drop_condition;
 use anabranch_core::{Context, Cursor};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use indicatif::HumanCount;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -47,6 +48,9 @@ pub struct Args {
     order: Order,
     #[command(flatten)]
     bounds: Bounds,
+    /// Leave out the events whose payloads this region does not hold, instead of failing
+    #[arg(long)]
+    skip_withheld: bool,
     /// Print the number of events as JSON; on standard error if the events go to standard output
     #[arg(long)]
     json: bool,
@@ -60,15 +64,23 @@ pub async fn run(args: Args) -> Result<Exit> {
     let to_stdout = args.file == Path::new("-");
     let mut writer =
         if to_stdout { HistoryWriter::stdout() } else { HistoryWriter::create(&args.file)? };
-    let Some(Exported { count, missing }) = export(&client, &args, &mut writer).await? else {
+    let Some(Exported { count, missing, withheld }) = export(&client, &args, &mut writer).await?
+    else {
         return Ok(Exit::Done);
     };
     if !taken(writer.finish())? {
         return Ok(Exit::Done);
     }
+    let mut json = json!({ "events": count, "missing": missing });
+    if args.skip_withheld {
+        json["withheld"] = withheld.into();
+    }
     match (args.json, to_stdout) {
-        (true, false) => println!("{}", json!({ "events": count, "missing": missing })),
-        (true, true) => eprintln!("{}", json!({ "events": count, "missing": missing })),
+        (true, false) => println!("{json}"),
+        (true, true) => eprintln!("{json}"),
+        (false, _) if withheld > 0 => {
+            eprintln!("{count} events written, {withheld} withheld ones left out")
+        }
         (false, _) => eprintln!("{count} events written"),
     }
     if missing == 0 {
@@ -83,6 +95,8 @@ struct Exported {
     count: u64,
     /// Number of events that the region held at the start, but that did not arrive.
     missing: u64,
+    /// Number of events that were left out, because the region does not hold their payloads.
+    withheld: u64,
 }
 
 /// Writes the events that the region holds now. Returns `None` if the reader has closed the pipe.
@@ -102,7 +116,9 @@ async fn export(
     let mut partitions = Partitions::default();
     let progress = Progress::new("exporting", status.position);
     let mut from = args.bounds.place().unwrap_or(From::Start);
+    let mut seen = rules::Seen::default();
     let mut count = 0;
+    let mut withheld = 0;
     let mut has_sources = true;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
@@ -110,6 +126,20 @@ async fn export(
         let mut events = read.order(args.order).from(from.clone()).events();
         while let Some(event) = events.next().await {
             let mut event = event.map_err(explain)?;
+            if let Some(placeholder) = event.withheld() {
+                if args.bounds.includes(event.happened_ms()) {
+                    ensure!(
+                        args.skip_withheld,
+                        "the export is not complete: this region lacks a payload of {}, which is held in {}. \
+                         Export there, or pass --skip-withheld",
+                        event.stream,
+                        placeholder.regions.join(",")
+                    );
+                    withheld += 1;
+                }
+                give_up = Instant::now() + REST_WITHIN;
+                continue;
+            }
             pins.add_to(&mut event).await?;
             let mut entry = entry(event);
             // A node of release 0.1 ignores the dates.
@@ -126,6 +156,7 @@ async fn export(
                 return Ok(None);
             }
             partitions.note(&entry);
+            seen.note(&entry);
             count += 1;
             give_up = Instant::now() + REST_WITHIN;
             if count % SHOW_EVERY == 0 {
@@ -135,12 +166,14 @@ async fn export(
         from = events.cursor().map_or(from, From::Cursor);
         let missing = missing(&held, &from);
         if missing == 0 || Instant::now() >= give_up {
-            for line in partitions.lines(client).await.map_err(explain)? {
+            let mut lines = partitions.lines(client).await.map_err(explain)?;
+            lines.extend(seen.lines(client, &status.region).await?);
+            for line in lines {
                 if !taken(writer.write(&line))? {
                     return Ok(None);
                 }
             }
-            return Ok(Some(Exported { count, missing }));
+            return Ok(Some(Exported { count, missing, withheld }));
         }
         // The global order catches up within moments, unless a region is cut off.
         sleep(ASK_AGAIN).await;

@@ -12,6 +12,7 @@ mod own;
 mod purged;
 mod repeats;
 mod replay;
+mod residency;
 mod send;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use anabranch_core::event::category;
 use anabranch_core::happened::TIME_KEY;
 use anabranch_core::{Event, RegionName};
 use anabranch_proto::convert::shard_count;
+use anabranch_server::env::{OsSeeds, Seeds};
 use anabranch_server::gateway::Append;
 use anabranch_server::kurrentdb::subject;
 use anyhow::{Context, Result};
@@ -35,6 +37,7 @@ use serde_json::json;
 
 use super::connect::Connect;
 use super::print::clean;
+use super::residency::rules::Rules;
 use super::{Exit, kurrentdb};
 use earlier::Earlier;
 use links::Links;
@@ -63,8 +66,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time and region of each line are stored as metadata `$time` and `$region`, if there is room for
 /// them.
 ///
-/// An exported file also brings the ids of its events, and the aggregates, rights, homes, conflict policies and
-/// schemas of its store. The command names everything that is different here. See docs/export.md.
+/// An exported file also brings the ids of its events, and the aggregates, rights, homes, conflict policies,
+/// schemas and residency rules of its store. The command names everything that is different here. See docs/export.md.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// File to import; `-` reads standard input
@@ -79,7 +82,7 @@ pub struct Args {
     /// Import only events that happened in this region
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
-    /// Give the homes and rights of region OLD to region NEW; can be repeated
+    /// Give the homes, rights and resident payloads of region OLD to region NEW; can be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = pair)]
     map_region: Vec<(RegionName, RegionName)>,
     /// Number of events in one append
@@ -94,6 +97,9 @@ pub struct Args {
     /// Decide about lines that may be events which were deleted here, and are purged or spelled differently
     #[arg(long, value_name = "CHOICE", conflicts_with = "from")]
     purged: Option<purged::Choice>,
+    /// Accept lines without an id under a residency rule. All regions then get a hash of their data
+    #[arg(long, conflicts_with = "from")]
+    hashed_ids: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -195,14 +201,16 @@ pub async fn run(args: Args) -> Result<Exit> {
     };
     let mut own = Own::new(&args.map_region)?;
     let input = Input::open(path)?;
-    let fingerprint = fingerprint(&input)?;
+    let mut fingerprint = fingerprint(&input)?;
     let client = args.connect.client().await?;
     let mut links = Links::default();
     let mut earlier = Earlier::default();
     let mut repeats = Repeats::default();
+    let mut rules = Rules::default();
     let here = client.status().await?.region;
     let file = Checked::read(input, &here, |entry| {
         own.note(entry);
+        residency::note(&mut rules, entry, &own)?;
         links.note(entry);
         if !args.appends(entry) {
             return Ok(());
@@ -217,11 +225,19 @@ pub async fn run(args: Args) -> Result<Exit> {
     let shards = shard_count(status.shards);
     let remarks = Remarks::default();
     let events = status.position * u64::from(shards);
-    earlier.note_originals(&file, &status.frontier.unwrap_or_default().try_into()?)?;
+    let held = status.frontier.unwrap_or_default().try_into()?;
+    earlier.note_originals(&file, &held)?;
     earlier.locate(&client, events, &file, &remarks).await?;
     earlier.purged_lines = purged::lines(&args, &file, &earlier)?;
     remarks.count(earlier.purged_lines.len() as u64, "lines count as events that were deleted");
     foresee::check(&args, &client, &file, &earlier, &remarks).await?;
+    let plan = residency::Plan::new(&client, here.parse()?, &held, &rules, &remarks).await?;
+    if plan.check(&args, &file, &own, &earlier)? {
+        // All regions see the producer. A repeated import then finds the events by their ids.
+        fingerprint =
+            blake3::hash([(); 2].map(|()| OsSeeds.next_u64().to_le_bytes()).as_flattened());
+    }
+    plan.set(&client, &remarks).await?;
     let producer = producer_id(&fingerprint, &args, &earlier.purged_lines);
     let mut sender = Sender::new(client.clone(), shards, producer);
     let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
@@ -314,6 +330,7 @@ async fn append_events(
             Fate::Schema
             | Fate::Progress
             | Fate::Rule
+            | Fate::Residency
             | Fate::Tombstone
             | Fate::Partitions
             | Fate::Dropped => {}

@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::connect::{Connect, explain};
 use super::print::clean;
+use super::residency::rules::Rules;
 use super::{Exit, WrongUsage};
 
 /// Longest wait until all regions have confirmed the home of a topic.
@@ -25,7 +26,8 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
 /// docs/kafka.md has an introduction. Kafka's own tools list and describe topics and groups.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Create a log topic, which producers can write. The region that you call becomes its home
+    /// Create a log topic, which producers can write. The region that you call becomes its home, unless a
+    /// residency rule excludes it
     Create {
         /// Name of the topic
         topic: String,
@@ -139,13 +141,7 @@ async fn create(client: &Client, category: &str, partitions: u32) -> Result<Stri
         .filter(|homed| homed.category == category)
     {
         Some(homed) => homed.home.region,
-        None => {
-            classes
-                .declare(category, client.status().await.map_err(explain)?.region)
-                .await?
-                .home
-                .region
-        }
+        None => classes.declare(category, first_home(client, category).await?).await?.home.region,
     };
     let missing = classes.await_all(category, CONFIRMED_WITHIN).await.map_err(explain)?;
     ensure!(
@@ -155,6 +151,17 @@ async fn create(client: &Client, category: &str, partitions: u32) -> Result<Stri
     );
     append(client, shape.growth(partitions)?).await?;
     Ok(home.to_string())
+}
+
+/// Returns the region that is called, or a holder if a residency rule excludes it.
+async fn first_home(client: &Client, category: &str) -> Result<String> {
+    let status = client.status().await.map_err(explain)?;
+    let rules = Rules::of(client).await?;
+    let Some((_, holders)) = rules.covering(category) else { return Ok(status.region) };
+    let active = status.regions.iter().filter(|one| one.part == "member").map(|one| &one.region);
+    let mut regions = std::iter::once(&status.region).chain(active);
+    let home = regions.find(|region| holders.names().any(|name| name == *region));
+    home.cloned().with_context(|| format!("none of its holders {holders} accepts appends"))
 }
 
 /// Appends events of one stream that have no metadata.

@@ -3,19 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anabranch_backup::{Place, command_in};
-use anabranch_log::Record;
+use anabranch_backup::Place;
 use anabranch_log::disk::Disk;
 use anabranch_server::config::Config;
 use anabranch_server::env::{OsSeeds, RealStorage, Storage};
 use anabranch_server::identity::LOCK_FILE;
-use anabranch_server::keys::{FILE, KeyError, Keys, Lacking, Master, SavedObject};
-use anabranch_server::shard::snapshot::commands_in;
+use anabranch_server::keys::{FILE, KeyError, Keys, Master, SavedObject};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 
 use super::Exit;
-use super::print::clean;
+use super::backup::Needed;
 
 /// Save and restore the wrapped keys of subjects, which are not in the log
 ///
@@ -132,7 +130,7 @@ impl SavedKeys {
     pub(super) async fn check(&self, needed: &Needed) -> Result<Bytes> {
         let file = self.file.display();
         let content = self.read().await?;
-        needed.0.find_in(&content, &self.master).with_context(|| format!("read {file}"))?;
+        needed.keys.find_in(&content, &self.master).with_context(|| format!("read {file}"))?;
         let subjects = needed.subjects();
         ensure!(
             subjects.is_empty(),
@@ -144,24 +142,4 @@ impl SavedKeys {
 
 fn in_use(path: &Path) -> String {
     format!("{} is in use, or cannot be written", path.display())
-}
-
-/// Keys that the entries of a backup need, and that were not found in a file.
-#[derive(Default)]
-pub(super) struct Needed(Lacking);
-
-impl Needed {
-    pub(super) fn note(&self, records: &[Record]) {
-        records.iter().filter_map(command_in).for_each(|command| self.0.note(&command, None));
-    }
-
-    pub(super) fn note_snapshot(&self, chunk: Bytes) -> Result<()> {
-        commands_in(chunk)?.iter().for_each(|command| self.0.note(command, None));
-        Ok(())
-    }
-
-    /// Lists their subjects, with commas between them.
-    pub(super) fn subjects(&self) -> String {
-        self.0.subjects(None).iter().map(|subject| clean(subject)).collect::<Vec<_>>().join(", ")
-    }
 }

@@ -32,6 +32,7 @@ mod recover;
 #[cfg(test)]
 mod reference;
 mod regions;
+mod residency;
 mod restore;
 mod retention;
 mod schemas;
@@ -102,6 +103,8 @@ enum Command {
     Conflicts(conflicts::Command),
     #[command(subcommand)]
     Classes(classes::Command),
+    #[command(subcommand)]
+    Residency(residency::Command),
     #[command(subcommand)]
     Kafka(kafka::Command),
     #[command(subcommand)]
@@ -220,6 +223,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Conflicts(command) => conflicts::run(command).await,
         Command::Kafka(command) => kafka::run(command).await,
         Command::Classes(command) => classes::run(command).await,
+        Command::Residency(command) => residency::run(command).await,
         Command::Access(command) => access::run(command).await,
         Command::Audit(args) => audit::run(args).await,
         Command::Import(args) => import::run(args).await,

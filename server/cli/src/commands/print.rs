@@ -67,12 +67,17 @@ fn as_text(event: &Event) -> String {
         Place::Regional(position) => format!("{position:>8}"),
         Place::Global(position) => format!("{position:>8}g"),
     };
-    let data = match std::str::from_utf8(&event.payload) {
+    let mut data = match std::str::from_utf8(&event.payload) {
         _ if event.is_forgotten() => "(forgotten)".to_owned(),
         Ok(text) => text.to_owned(),
         Err(_) => format!("({} bytes)", event.payload.len()),
     };
-    let Event { stream, revision, kind, dot, .. } = event;
+    let Event { stream, revision, dot, .. } = event;
+    let withheld = event.withheld();
+    let kind = withheld.as_ref().map_or(&event.kind, |original| &original.kind);
+    if let Some(withheld) = &withheld {
+        data = format!("(withheld; held in {})", withheld.regions.join(","));
+    }
     let mut line = format!(
         "{place}  {}  {stream}@{revision}  {kind}  {data}  {dot}",
         utc(event.happened_ms())

@@ -83,6 +83,9 @@ pub struct Choice {
     /// Show old events in their newest form, by the upcasters of their schema
     #[arg(long)]
     pub upcast: bool,
+    /// Fail at an event whose payload this region does not hold, instead of showing a placeholder
+    #[arg(long)]
+    pub payloads_required: bool,
 }
 
 impl Choice {
@@ -154,6 +157,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         .order(args.choice.order)
         .limit(args.limit);
     read = read.filter(args.choice.filter()).upcast(args.choice.upcast);
+    read = read.payloads_required(args.choice.payloads_required);
     if args.backwards {
         read = read.backwards();
     }

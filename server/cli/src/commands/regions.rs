@@ -44,7 +44,13 @@ pub enum Command {
     /// Remove a region that works, for good; nothing is lost
     ///
     /// The region that you ask gets its homes and rights.
-    Leave(Change),
+    Leave {
+        #[command(flatten)]
+        change: Change,
+        /// Go on although it is the last holder of some payloads; see docs/residency.md
+        #[arg(long)]
+        lose_payloads: bool,
+    },
     /// Let the global order continue without a region that does not answer
     ///
     /// Nothing of the parked region is given up: its events come into the global order after it returns.
@@ -95,6 +101,9 @@ pub struct End {
     /// Take over its rights to bounded counters. Amounts that it spent in lost events can then be spent again
     #[arg(long)]
     take_rights: bool,
+    /// Go on although it is the last holder of some payloads; see docs/residency.md
+    #[arg(long)]
+    lose_payloads: bool,
 }
 
 /// Change about a region that does not answer
@@ -140,16 +149,19 @@ pub struct Reach {
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     let to = |goal: Goal| ChangeRegionRequest { goal: goal.into(), ..Default::default() };
-    let with_loss = |goal, Loss { change, accept_loss, why }, take_rights| {
+    let with_loss = |goal, Loss { change, accept_loss, why }| {
         (
             change,
             ChangeRegionRequest {
                 accept_loss: accept_loss.unwrap_or_default(),
                 why: why.unwrap_or_default(),
-                take_rights,
                 ..to(goal)
             },
         )
+    };
+    let with_end = |goal, End { loss, take_rights, lose_payloads }| {
+        let (change, message) = with_loss(goal, loss);
+        (change, ChangeRegionRequest { take_rights, lose_payloads, ..message })
     };
     let (change, message) = match command {
         Command::List(reach) => return list(&reach).await,
@@ -157,11 +169,13 @@ pub async fn run(command: Command) -> Result<Exit> {
         Command::Join { gossip, change } => {
             (change, ChangeRegionRequest { gossip, ..to(Goal::Join) })
         }
-        Command::Leave(change) => (change, to(Goal::Leave)),
-        Command::Park(loss) => with_loss(Goal::Park, loss, false),
+        Command::Leave { change, lose_payloads } => {
+            (change, ChangeRegionRequest { lose_payloads, ..to(Goal::Leave) })
+        }
+        Command::Park(loss) => with_loss(Goal::Park, loss),
         Command::Return(change) => (change, to(Goal::Return)),
-        Command::Seal(end) => with_loss(Goal::Seal, end.loss, end.take_rights),
-        Command::Renew(end) => with_loss(Goal::Renew, end.loss, end.take_rights),
+        Command::Seal(end) => with_end(Goal::Seal, end),
+        Command::Renew(end) => with_end(Goal::Renew, end),
         Command::Standby(change) => (change, to(Goal::StandBy)),
         Command::Promote(change) => (change, to(Goal::Promote)),
         Command::SwitchOver(change) => (change, to(Goal::SwitchOver)),

@@ -12,8 +12,7 @@ use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
 use futures_util::TryStreamExt;
 
-use super::backup::{RemoteLog, content, saved_keys, scheduled};
-use super::keys::Needed;
+use super::backup::{Needed, RemoteLog, content, saved_keys, scheduled};
 use super::members::Region;
 use super::{Exit, WrongUsage};
 
@@ -28,9 +27,13 @@ pub struct Args {
     /// Part that was lost
     #[arg(long = "as", value_name = "PART")]
     scope: Scope,
-    /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z (UTC without an offset); only for an installation
+    /// Stop before the first event after this time, such as 2026-03-10T14:30:00Z (UTC without an offset); only for an installation,
+    /// or for a region with --lose-payloads
     #[arg(long = "until", value_name = "TIME", value_parser = crate::date::date)]
     until_ms: Option<u64>,
+    /// Accept the loss of resident payloads: those that the backup lacks, or those after --until; see docs/residency.md
+    #[arg(long)]
+    lose_payloads: bool,
     /// Also restore the keys of subjects from this file or object; fail if it lacks one that the events need
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
@@ -43,7 +46,9 @@ pub struct Args {
 
 /// Restores the data folder, and says what to do next.
 pub async fn run(args: Args) -> Result<Exit> {
-    if args.until_ms.is_some() && args.scope != Scope::Installation {
+    // A holder cannot return with events that the members gave up. Without them, it keeps its earlier payloads.
+    let is_cut_holder = args.scope == Scope::Region && args.lose_payloads;
+    if args.until_ms.is_some() && args.scope != Scope::Installation && !is_cut_holder {
         let problem = "--until needs `--as installation`: a node or a region would fetch the later events again";
         return Err(WrongUsage(problem.to_owned()).into());
     }
@@ -93,6 +98,14 @@ pub async fn run(args: Args) -> Result<Exit> {
             "the events of the backup begin later, at {}",
             utc(first.unix_ms())
         );
+    }
+    if let Some(payloads) = needed.payloads().filter(|_| args.scope == Scope::Installation) {
+        ensure!(
+            args.lose_payloads,
+            "nothing was restored, because {payloads}. Restore a holder instead, or pass --lose-payloads \
+             (docs/residency.md)"
+        );
+        eprintln!("warning: {payloads}");
     }
     let refused =
         || format!("nothing was restored; name other keys, or restore {address} without --keys");

@@ -58,6 +58,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut subscribe =
         client.subscribe_query(args.choice.query(&args.target)).order(args.choice.order);
     subscribe = subscribe.filter(args.choice.filter()).upcast(args.choice.upcast);
+    subscribe = subscribe.payloads_required(args.choice.payloads_required);
     if args.conflicts {
         subscribe = subscribe.with_conflicts();
     }

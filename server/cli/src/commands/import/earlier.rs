@@ -51,6 +51,8 @@ pub struct Earlier {
     pub purged_lines: BTreeSet<u64>,
     pub gone: Gone,
     originals: Originals,
+    /// Number of placeholders in the streams of the file.
+    withheld: u64,
 }
 
 impl Earlier {
@@ -99,6 +101,10 @@ impl Earlier {
             }
             remarks.count(denied, "streams may not be read; lines that have moved since an earlier import are added to them again");
         }
+        remarks.count(
+            self.withheld,
+            "events of these streams are placeholders here; an import does not fill them in",
+        );
         self.streams.retain(|_, stored| !stored.is_empty());
         // After the reads, so that an event which is deleted meanwhile is found by one of the two.
         self.purged = self.gone.read(client).await?;
@@ -149,8 +155,10 @@ impl Earlier {
             if event.kind == TOMBSTONED && self.streams.contains_key(&event.stream) {
                 self.closed.insert(event.stream.clone());
             }
-            if let Some(id) = event.own_id.filter(|_| event.is_forgotten()) {
-                // A node refuses further events of its subject.
+            self.withheld +=
+                u64::from(event.is_withheld() && self.streams.contains_key(&event.stream));
+            if let Some(id) = event.own_id.filter(|_| event.is_forgotten() || event.is_withheld()) {
+                // Only the id is left to compare.
                 self.gone.add(&event.stream, id, 0);
             } else if let Some((stored, id)) = self.streams.get_mut(&event.stream).zip(event.own_id)
             {

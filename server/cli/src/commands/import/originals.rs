@@ -38,7 +38,10 @@ impl Originals {
         let Some((_, stamp, hash)) = line else { return };
         if stamp != event.stamp {
             self.reused.insert(event.dot.clone());
-        } else if event.is_forgotten() || hash == meaning(&event.kind, &event.payload) {
+        } else if event.is_forgotten()
+            || event.is_withheld()
+            || hash == meaning(&event.kind, &event.payload)
+        {
             self.found.insert(event.dot.clone());
         }
     }

@@ -37,6 +37,8 @@ pub enum Fate {
     Progress,
     /// Rule of retention. It is only named, because an import never deletes.
     Rule,
+    /// Residency rule. The last one of each category is set before all events.
+    Residency,
     /// Tombstone. It is appended after all events, if it deletes none.
     Tombstone,
     /// Number of partitions of a log topic. Missing ones are added after all events.
@@ -53,6 +55,7 @@ impl Fate {
             && entry.origin().is_some_and(|origin| origin.shard != ShardId(0));
         match SystemStream::of(&entry.stream) {
             Some(Home(_)) => Self::Home,
+            Some(Residency(_)) => Self::Residency,
             Some(_) if is_copy => Self::Dropped,
             Some(Schema(_)) => Self::Schema,
             Some(Partitions) => Self::Partitions,
@@ -138,7 +141,7 @@ impl Own {
                 self.deletions +=
                     actions(entry).filter(|one| matches!(one, Action::Delete(_))).count();
             }
-            Fate::Appended | Fate::Dropped => {}
+            Fate::Appended | Fate::Residency | Fate::Dropped => {}
         }
     }
 
@@ -245,7 +248,7 @@ async fn close(client: &Client, stream: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the stamp and dot of an event. Without a source, they are made of its time, region and line.
-fn written(entry: &Entry) -> Option<(Stamp, Dot)> {
+pub fn written(entry: &Entry) -> Option<(Stamp, Dot)> {
     if let Some(source) = &entry.source {
         return Some((source.stamp, source.dot.clone()));
     }

@@ -156,7 +156,9 @@ impl Sender {
             match there.get(&(stream.as_str(), step.id)) {
                 _ if step.is_gone => self.tally.known += 1,
                 None => missing.push(step),
-                Some(found) if *found == meaning(kind, payload) => self.tally.known += 1,
+                Some(found) if found.is_none_or(|it| it == meaning(kind, payload)) => {
+                    self.tally.known += 1
+                }
                 Some(_) => {
                     self.remarks.lose(&format!("line {line}: another event of {stream} has its id"))
                 }
@@ -180,11 +182,11 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns the content hash for each of the ids that exists in its stream.
+    /// Returns the content hash for each of the ids that exists in its stream. A placeholder has none.
     async fn there<'a>(
         &self,
         events: &[&'a Step],
-    ) -> Result<BTreeMap<(&'a str, EventId), blake3::Hash>> {
+    ) -> Result<BTreeMap<(&'a str, EventId), Option<blake3::Hash>>> {
         let mut wanted: BTreeMap<&str, BTreeSet<EventId>> = BTreeMap::new();
         for step in events {
             wanted.entry(&step.entry.stream).or_default().insert(step.id);
@@ -196,7 +198,8 @@ impl Sender {
                 && let Some(event) = events.next().await.transpose()?
             {
                 if let Some(id) = ids.take(&event.id()) {
-                    there.insert((stream, id), meaning(&event.kind, &event.payload));
+                    let hash = (!event.is_withheld()).then(|| meaning(&event.kind, &event.payload));
+                    there.insert((stream, id), hash);
                 }
             }
         }
@@ -239,7 +242,8 @@ fn is_known(error: &AppendError) -> bool {
 }
 
 /// Returns true if a part of the events may still be appended. Some exist already, or their streams have
-/// several homes. Or they break a schema, which an earlier import may have set after them.
+/// several homes. Or they break a schema, which an earlier import may have set after them. Or the home of one may not
+/// hold the payload of another.
 fn is_to_be_split(error: &AppendError) -> bool {
     let have_several_homes = matches!(
         error.refusal(), Some(Refusal::Invalid(wrong)) if wrong.field == "events.stream"
@@ -247,7 +251,7 @@ fn is_to_be_split(error: &AppendError) -> bool {
     let may_break_schema = matches!(
         error.refusal(), Some(Refusal::Invalid(wrong)) if wrong.field.ends_with("].payload")
     );
-    is_known(error) || have_several_homes || may_break_schema
+    is_known(error) || have_several_homes || may_break_schema || error.withheld().is_some()
 }
 
 #[cfg(test)]

@@ -6,16 +6,20 @@ use anabranch_client::{
     AppendError, Client, Context, Cursor, Event, EventId, From, Order, ReadError, Refusal, Stamp,
     WriteLost, event,
 };
+use anabranch_core::event::category;
+use anabranch_core::residency::{PREFIX, Rule};
 use anabranch_core::retention::is_marker;
 use anabranch_core::subject;
 use anabranch_proto::convert::required;
 use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
+use tonic::Code;
 
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
 use crate::commands::print::clean;
+use crate::commands::residency::rules::Rules;
 
 /// Key of the metadata that names the lost event.
 const RECOVERED_FROM: &str = "recovered-from";
@@ -61,21 +65,29 @@ pub async fn run(args: Args) -> Result<Exit> {
         println!("no event of {region} is lost");
         return Ok(Exit::Done);
     }
+    let now = Rules::of(&member).await?;
+    let mut then = rules_at(&sealed, &context).await?;
     let mut events =
         sealed.read_all().from(From::Cursor(Cursor { order: Order::Regional, context })).events();
     let mut known = Known::default();
     let mut appended = 0;
     while let Some(event) = events.next().await.transpose()? {
+        note(&mut then, &event);
         if !origins.contains(&event.dot.origin) {
             continue;
         }
         let is_of_the_store =
             event.stream.starts_with('$') || (event.kind.starts_with('$') && *event.kind != *LINK);
-        let outcome = if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
+        let barred = barred(&event, &then, &now, &here.region);
+        let outcome = if event.is_withheld() {
+            "left out: the sealed region lacks its payload"
+        } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
         } else if is_forgotten(&member, &event).await? {
             "left out: its subject is forgotten"
         } else if let Some(reason) = known.objection(&member, &event).await? {
+            reason
+        } else if let Some(reason) = &barred {
             reason
         } else if args.dry_run {
             "would be appended"
@@ -89,6 +101,35 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     println!("events of {region} that were appended: {appended}");
     Ok(Exit::Done)
+}
+
+/// Returns the residency rules of a cut. The present ones stand in for those that the user may not read.
+async fn rules_at(sealed: &Client, cut: &Context) -> Result<Rules> {
+    let mut rules = Rules::of(sealed).await?;
+    let events = match sealed.read_category(category(PREFIX)).collect().await {
+        Err(ReadError::Refused { code: Code::PermissionDenied, .. }) => Vec::new(),
+        events => events?,
+    };
+    events.iter().filter(|one| cut.covers_dot(&one.dot)).for_each(|one| note(&mut rules, one));
+    Ok(rules)
+}
+
+fn note(rules: &mut Rules, event: &Event) {
+    if let Ok(rule) = Rule::read(&event.stream, &event.kind, &event.payload) {
+        rules.take(rule, Some((event.stamp, event.dot.clone())));
+    }
+}
+
+/// Returns the reason why residency rules keep a payload from the member `here`, if they do.
+fn barred(lost: &Event, then: &Rules, now: &Rules, here: &str) -> Option<String> {
+    if let Some((_, holders)) = then.covering(&lost.stream)
+        && !now.confine(&lost.stream, holders)
+    {
+        return Some(format!("left out: it needs a residency rule that keeps it in {holders}"));
+    }
+    let (_, holders) = now.covering(&lost.stream)?;
+    let is_excluded = holders.names().all(|name| name != here);
+    is_excluded.then(|| format!("left out: only its holders {holders} can append it"))
 }
 
 /// Asks a member which of the region's own events in `held` are lost.

@@ -24,10 +24,11 @@ pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
 pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
-    let Some(RegionStatus { seq, counters, part, groups, .. }) = find(status, region) else {
+    let Some(known @ RegionStatus { seq, counters, part, groups, .. }) = find(status, region)
+    else {
         return format!("{region} is no longer invited");
     };
-    match goal {
+    let done = match goal {
         Goal::Park => format!(
             "{region} is {already}parked: the global order continues without it. Nothing of it is given up. \
              When it answers again: anabranch regions return {region}{}",
@@ -67,11 +68,31 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
         Goal::Leave if was_so => {
             format!("{region} is already sealed, and its homes are taken over")
         }
+        Goal::Leave if !known.holds_alone.is_empty() => {
+            format!("{region} has left. {own} has its homes and rights")
+        }
         Goal::Leave => format!(
             "{region} has left, and nothing is lost. {own} has its homes and rights. You can stop its nodes"
         ),
         Goal::Unspecified => unreachable!("every command has a goal"),
+    };
+    done + &payloads(known, goal)
+}
+
+/// Describes what a change means for the payloads that a region holds.
+fn payloads(region: &RegionStatus, goal: Goal) -> String {
+    let RegionStatus { region: name, holds, holds_alone, .. } = region;
+    let [holds, alone] = [holds, holds_alone].map(|names| clean(&names.join(", ")));
+    let is_end = matches!(goal, Goal::Seal | Goal::Leave | Goal::Renew);
+    let stops = matches!(goal, Goal::Seal | Goal::Leave | Goal::StandBy | Goal::SwitchOver);
+    let mut text = String::new();
+    if is_end && !alone.is_empty() {
+        text += &format!("\nOnly the disks and backups of {name} have the payloads of: {alone}.");
     }
+    if stops && !holds.is_empty() {
+        text += &format!("\nAppends and homes need another holder for: {holds}.");
+    }
+    text
 }
 
 fn waiting(groups: &[String]) -> String {
@@ -121,7 +142,7 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> Stri
                 frozen(region.counters)
             );
         }
-        _ => effect(status, region, goal),
+        _ => effect(status, region, goal) + &payloads(region, goal),
     };
     let is_member = !matches!(goal, Goal::Park | Goal::Seal | Goal::Leave);
     let answers = members(status).filter(|member| is_heard(member)).count();
@@ -179,6 +200,9 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String 
             format!("would put {name} on standby: it refuses appends. {gifts}")
         }
         Goal::Promote => format!("would let {name} accept appends."),
+        Goal::Leave if !region.holds_alone.is_empty() => {
+            format!("would let {name} leave for good. {gifts}")
+        }
         Goal::Leave => format!("would let {name} leave for good, without a loss. {gifts}"),
         Goal::Lift if region.held => {
             format!("would forget this reason to hold back {name}: {}", clean(&region.problem))
@@ -269,6 +293,8 @@ pub fn as_json(status: &StatusResponse) -> Value {
             "parked": region.parked,
             "homes": region.homes,
             "counters": region.counters,
+            "holds": region.holds,
+            "holds_alone": region.holds_alone,
             "why": region.why,
             "decided_alone": region.alone,
             "since_unix_ms": (region.since > 0).then(|| Stamp(region.since).unix_ms()),

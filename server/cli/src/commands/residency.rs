@@ -1,0 +1,151 @@
+//! `anabranch residency`.
+
+pub(super) mod rules;
+
+use std::time::Duration;
+
+use anabranch_client::{Client, ResidencyError, ResidencyRule};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::Exit;
+use super::connect::{Connect, explain};
+use super::print::{clean, harmless};
+
+/// Pause between two looks at a rule that is not confirmed.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Keep the payloads of a category in some regions, its holders
+///
+/// docs/residency.md has an introduction.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    Set(Set),
+    /// Remove a rule. Earlier events keep their holders
+    Remove {
+        /// Category or pattern, as `list` shows it
+        category: String,
+        #[command(flatten)]
+        connect: Connect,
+    },
+    /// Show the rules, and the regions that have not confirmed them
+    List {
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        connect: Connect,
+    },
+    /// Stop waiting for payloads that only a silent holder has
+    ///
+    /// Run it in the region that waits. That region does not fetch these payloads later.
+    Waive {
+        /// The silent holder
+        region: String,
+        #[command(flatten)]
+        connect: Connect,
+    },
+}
+
+/// Name the holders of a category's new events
+///
+/// Stream names, types, tags and metadata still go to all regions.
+#[derive(Debug, clap::Args)]
+pub struct Set {
+    /// Category, such as `patient`, or a pattern that ends in `*`
+    category: String,
+    /// The holders, such as eu,ch
+    #[arg(required = true, value_delimiter = ',')]
+    regions: Vec<String>,
+    /// Accept that earlier payloads stay in the regions that the rule excludes
+    #[arg(long)]
+    keep_existing: bool,
+    /// Wait until all regions have confirmed the rule, for at most this many seconds (30 if no number is given)
+    #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "30")]
+    wait: Option<u32>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Runs the subcommand.
+pub async fn run(command: Command) -> Result<Exit> {
+    let done = match command {
+        Command::Set(args) => set(&args).await,
+        Command::Remove { category, connect } => remove(&connect.client().await?, &category).await,
+        Command::List { json, connect } => list(&connect.client().await?, json).await,
+        Command::Waive { region, connect } => waive(&connect.client().await?, &region).await,
+    };
+    let Err(error) = done else { return Ok(Exit::Done) };
+    match error.downcast::<ResidencyError>()? {
+        ResidencyError::Refused(error) => Err(explain(error).context("nothing was changed")),
+        unknown @ ResidencyError::Unknown(_) => {
+            eprintln!("error: {}; run the command again", clean(&unknown.to_string()));
+            Ok(Exit::Unknown)
+        }
+    }
+}
+
+async fn set(args: &Set) -> Result<()> {
+    let client = args.connect.client().await?;
+    let regions = args.regions.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
+    client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await?;
+    let deadline = Instant::now() + Duration::from_secs(args.wait.unwrap_or(0).into());
+    let rule = loop {
+        let rules = client.residency().await.context("the rule is set, but cannot be shown")?;
+        let rule = rules.into_iter().find(|rule| rule.category == args.category);
+        let rule =
+            rule.context("the rule was set, but is removed again, or you may not read it")?;
+        if rule.is_confirmed() || Instant::now() >= deadline {
+            break rule;
+        }
+        sleep(LOOK_EVERY).await;
+    };
+    println!("{}", if args.json { harmless(&as_json(&rule).to_string()) } else { as_text(&rule) });
+    ensure!(
+        args.wait.is_none() || rule.is_confirmed(),
+        "the rule is set, but {} may still append without it",
+        rule.waits_for.join(", ")
+    );
+    Ok(())
+}
+
+async fn remove(client: &Client, category: &str) -> Result<()> {
+    client.remove_residency(category).await?;
+    println!("{} has no rule of its own; earlier events keep their holders", clean(category));
+    Ok(())
+}
+
+async fn list(client: &Client, json: bool) -> Result<()> {
+    let rules = client.residency().await.map_err(explain)?;
+    if json {
+        println!("{}", harmless(&Value::from_iter(rules.iter().map(as_json)).to_string()));
+    } else {
+        println!("rules: {}", rules.len());
+        rules.iter().for_each(|rule| println!("{}", as_text(rule)));
+    }
+    Ok(())
+}
+
+async fn waive(client: &Client, region: &str) -> Result<()> {
+    client.waive_holder(region).await?;
+    println!("this region goes on without the payloads that only {region} has");
+    Ok(())
+}
+
+fn as_text(rule: &ResidencyRule) -> String {
+    let state = if rule.is_confirmed() {
+        "confirmed".to_owned()
+    } else {
+        format!("not confirmed by {}", rule.waits_for.join(", "))
+    };
+    clean(&format!("{}: held in {}; {state}", rule.category, rule.regions.join(",")))
+}
+
+fn as_json(rule: &ResidencyRule) -> Value {
+    json!({ "category": rule.category, "regions": rule.regions, "waits_for": rule.waits_for })
+}
