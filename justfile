@@ -77,6 +77,7 @@ soak: bugs
     cargo run --release -p anabranch-sim -- --seeds 5000000..5000012 --seconds 32
     cargo run --release -p anabranch-sim -- --seeds 6000000..6000052 --seconds 24
     cargo run --release -p anabranch-sim -- --seeds 7000000..7000048 --seconds 24
+    cargo run --release -p anabranch-sim -- --seeds 8000000..8000048 --seconds 24
     cargo build --release
     scripts/kurrentdb.sh
 
