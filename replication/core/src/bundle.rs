@@ -9,17 +9,21 @@
 //! Only compaction changes them: it replaces deleted events by stubs. The bundle keeps its chain hash then, and gets a
 //! second hash over its new bytes. Purging goes further, and leaves [gaps](Bundle::is_gap) and [pieces](Bundle::is_piece).
 //!
+//! The payloads of [resident](Bundle::has_resident) events are outside both hashes, so they can be withheld.
+//!
 //! Between regions, and in the logs of other regions, a [`Signature`] stands before these bytes.
 
 mod gap;
 mod layout;
 mod outline;
+mod resident;
 mod tally;
 
 pub use layout::Layout;
 pub use outline::Outline;
 pub use tally::{Counts, Tally};
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -35,9 +39,11 @@ use crate::stamp::Stamp;
 
 const VERSION: u8 = 1;
 const COMPACTED: u8 = 2;
-/// A signature follows, and then a bundle of one of the versions above.
+/// A signature follows, and then a bundle of another version.
 const SIGNED: u8 = 3;
 const GAP: u8 = 4;
+/// Bit that [`VERSION`] and [`COMPACTED`] have in a bundle with resident events.
+const RESIDENT: u8 = 8;
 const CHAIN_LEN: usize = 16;
 
 /// Description of a bundle, which comes before its events.
@@ -69,6 +75,16 @@ pub struct Bundle {
 }
 
 impl BundleHeader {
+    fn assert_describes(&self, requests: &[Request]) {
+        let events: usize = requests.iter().map(|request| request.events.len()).sum();
+        assert_eq!(events, self.events as usize, "events of the bundle at {:?}", self.first);
+        assert_eq!(
+            self.context.seq(&self.origin),
+            Seq(0),
+            "a bundle's context contains its own origin"
+        );
+    }
+
     fn encode(&self, version: u8) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         out.put_byte(version);
@@ -101,13 +117,7 @@ impl Bundle {
         room: usize,
         before: impl FnOnce(usize, &mut Vec<u8>),
     ) -> (Self, Bytes) {
-        let events: usize = requests.iter().map(|request| request.events.len()).sum();
-        assert_eq!(events, header.events as usize, "events of the bundle at {:?}", header.first);
-        assert_eq!(
-            header.context.seq(&header.origin),
-            Seq(0),
-            "a bundle's context contains its own origin"
-        );
+        header.assert_describes(requests);
         // This length is exact. A large buffer that has to grow is copied, and its pages are
         // cleared, several times.
         let body: usize = requests.iter().map(Request::encoded_len).sum();
@@ -135,14 +145,14 @@ impl Bundle {
     /// Any [`DecodeError`]. [`DecodeError::Chain`] if the bytes were altered. A gap or a piece is invalid here.
     pub fn decode(encoded: Bytes) -> Result<Self, DecodeError> {
         let bundle = Self::decode_trusted(encoded)?;
-        let (hashed, hash) = bundle.encoded.split_at(bundle.encoded.len() - CHAIN_LEN);
-        if Chain::of(hashed).0 != hash {
+        let hashed = &bundle.encoded[..bundle.encoded.len() - CHAIN_LEN];
+        if resident::hash(hashed, bundle.body_range())? != bundle.content() {
             return Err(DecodeError::Chain { at: bundle.first_dot().to_string() });
         }
         if bundle.is_thinned() {
             return Err(DecodeError::Invalid { what: "purged seq", value: bundle.first().0 });
         }
-        bundle.try_look()?;
+        bundle.check_labels(&bundle.try_look()?)?;
         Ok(bundle)
     }
 
@@ -160,8 +170,8 @@ impl Bundle {
         };
         let mut reader = Reader::new(encoded.clone());
         let hashes = match reader.byte("bundle version")? {
-            VERSION => CHAIN_LEN,
-            COMPACTED | GAP => 2 * CHAIN_LEN,
+            version if version & !RESIDENT == VERSION => CHAIN_LEN,
+            version if version & !RESIDENT == COMPACTED || version == GAP => 2 * CHAIN_LEN,
             value => {
                 return Err(DecodeError::Invalid { what: "bundle version", value: value.into() });
             }
@@ -198,27 +208,38 @@ impl Bundle {
             .map(|event| event.encoded.len())
             .reduce(usize::saturating_add)?;
         let seed = fingerprint::origin_seed(self.origin());
-        let mut out = self.header.encode(COMPACTED);
+        let mut events = requests.iter().flat_map(|request| &request.events);
+        let resident =
+            self.has_resident() && events.any(|event| event.is_resident() && !goes(event));
+        let mut out = self.header.encode(if resident { COMPACTED | RESIDENT } else { COMPACTED });
+        let head_len = out.len();
         for request in &requests {
             let stub = |event: &EventRef<'_>| goes(event).then(|| event.fingerprint(seed));
             request.encode_compacted(self.stamp(), stub, &mut out);
         }
-        let compacted = Self::rewritten(out, self.chain);
+        let compacted = Self::rewritten(out, head_len, self.chain);
         // The signature still proves the chain hash, though not these bytes.
         Some((compacted.with_signature(self.signature.clone()), bytes))
     }
 
     /// Ends a header and a body with the chain hash, and with a hash of these new bytes.
-    fn rewritten(mut out: Vec<u8>, chain: Chain) -> Self {
+    fn rewritten(mut out: Vec<u8>, head_len: usize, chain: Chain) -> Self {
+        let body = head_len..out.len();
         out.put(&chain.0);
-        let hash = Chain::of(&out);
+        let hash = resident::hash(&out, body).expect("its events are valid");
         out.put(&hash.0);
         Self::decode_trusted(out.into()).expect("its header is valid")
     }
 
     /// Returns true if the bundle has stubs, or is a gap or a piece.
     pub fn is_compacted(&self) -> bool {
-        self.encoded[0] != VERSION
+        self.encoded[0] & !RESIDENT != VERSION
+    }
+
+    /// Returns the place of the body in the encoded bundle.
+    fn body_range(&self) -> Range<usize> {
+        let end = self.encoded.len() - if self.is_compacted() { 2 * CHAIN_LEN } else { CHAIN_LEN };
+        end - self.body.len()..end
     }
 
     /// Returns the description of the bundle.
@@ -266,7 +287,7 @@ impl Bundle {
         out.put(&self.encoded);
     }
 
-    /// Returns the hash of the bytes as they are now. It is the chain hash, unless the bundle was compacted.
+    /// Returns the hash of the bytes as they are now, less resident payloads. It is the chain hash, unless the bundle was compacted.
     pub fn content(&self) -> Chain {
         Chain(*self.encoded.last_chunk().expect("a bundle ends with a hash"))
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::bundle::{Bundle, BundleHeader};
 use crate::codec::{DecodeError, Put, Reader, varint_len};
 use crate::digest::Digest;
-use crate::event::Request;
+use crate::event::{Labels, Request};
 use crate::format::Format;
 use crate::id::{Incarnation, Origin, RegionName};
 use crate::retention::Deleted;
@@ -24,7 +24,7 @@ use crate::stamp::Stamp;
 /// Bundle, with the revisions that its events get in the streams of this region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacedBundle {
-    /// The bundle, byte for byte as its origin made it.
+    /// The bundle, byte for byte as its origin made it, but for stubs and withheld payloads.
     pub bundle: Bundle,
     /// One revision for each event: its place in its stream, in the order of this region, from 0. A gap has none.
     pub revisions: Vec<u64>,
@@ -167,6 +167,25 @@ impl Command {
             out.put_varint(len as u64);
         });
         (Self::Local { position, placed: PlacedBundle { bundle, revisions } }, encoded)
+    }
+
+    /// Does the same as [`local`](Self::local). The events that `labels` names become resident.
+    ///
+    /// # Panics
+    /// In the same cases as [`Bundle::build_labelled`].
+    pub fn local_labelled(
+        position: u64,
+        revisions: Vec<u64>,
+        header: BundleHeader,
+        requests: &[Request],
+        labels: &Labels,
+    ) -> (Self, Bytes) {
+        if labels.is_empty() {
+            return Self::local(position, revisions, header, requests);
+        }
+        let bundle = Bundle::build_labelled(header, requests, labels);
+        let encoded = Self::Local { position, placed: PlacedBundle { bundle, revisions } }.encode();
+        (Self::decode(encoded.clone()).expect("it has a revision for each event"), encoded)
     }
 
     /// Returns the bytes that go into the Raft entry.

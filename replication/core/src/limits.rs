@@ -111,5 +111,15 @@ impl Default for Limits {
 /// An append is never split, so a bundle can exceed this by up to [`Limits::append_bytes`].
 pub const BUNDLE_BYTES: usize = 1024 * 1024;
 
+/// Upper bound of the bytes of a bundle: one that is nearly full, and the largest append with the longest labels.
+pub const BUNDLE_BYTES_MAX: usize = {
+    let Limits { append_bytes, append_events, metadata_entries, .. } = Limits::DEFAULT;
+    let event = EVENT_FRAMING + 2 * metadata_entries + crate::event::Holders::LABEL_BYTES_MAX;
+    let long_lengths = append_bytes / 128;
+    // A stored condition is JSON, which takes up to six bytes for one.
+    let condition = 7 * QUERY_BYTES;
+    BUNDLE_BYTES + append_bytes + long_lengths + append_events * event + condition + HEAD_BYTES
+};
+
 /// Bytes of bundles in one import entry.
 pub const IMPORT_BYTES: usize = 2 * 1024 * 1024;

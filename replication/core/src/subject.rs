@@ -30,6 +30,11 @@ impl<'a> EventRef<'a> {
         if !self.payload.starts_with(ENCRYPTED) {
             return None;
         }
+        self.named_subject()
+    }
+
+    /// Returns the subject in the metadata, even if the payload is withheld.
+    pub(crate) fn named_subject(&self) -> Option<&'a str> {
         self.metadata().find_map(|(key, value)| (key == SUBJECT).then_some(value))
     }
 }
