@@ -69,6 +69,7 @@ impl Api {
             within: spec.session_wait.max(SESSION_WAIT_DEFAULT),
         });
         let scope = super::scope::of_spec(&spec, upcast);
+        let scope = super::scope::with_permissions(scope, &spec, &pass);
         self.check_scope(&pass, &spec, &scope).await?;
         let extras = Extras { scope, annotating, with_sources };
         if upcast && (!spec.filter.types.is_empty() || spec.filter.query.has_types()) {
@@ -196,6 +197,7 @@ impl Api {
             session: session.context,
             session_wait: self.session_wait(request.session_deadline_ms),
             runs: request.runs,
+            payloads_required: request.payloads_required,
             heartbeat,
         };
         spec.check().map_err(of_read)?;

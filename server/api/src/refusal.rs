@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anabranch_core::Context;
 use anabranch_core::errors::causes;
-use anabranch_core::refusal::WriteLost;
+use anabranch_core::refusal::{Withheld, WriteLost};
 use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{self, refusal_status, refused};
 use anabranch_proto::v1::refusal::{self, Reason};
@@ -17,6 +17,11 @@ use tonic::{Code, Status};
 /// Refuses a session or a cursor that has seen events that are lost.
 pub(super) fn write_lost(lost: WriteLost) -> Status {
     refusal_status(lost.into())
+}
+
+/// Refuses a call that needs payloads of other regions.
+pub(super) fn withheld(withheld: Withheld) -> Status {
+    refusal_status(withheld.into())
 }
 
 /// Returns a time in milliseconds; the largest number if it does not fit.
@@ -61,6 +66,7 @@ pub fn of_read(error: ReadError) -> Status {
         ReadError::Invalid { field, problem } => convert::invalid(field, problem, 0, 0),
         ReadError::NotCaughtUp { missing, waited } => not_caught_up(message, &missing, waited),
         ReadError::Store(error) => of_store(message, &error),
+        ReadError::Withheld(event) => withheld(event),
         ReadError::Full(full) => full.into(),
         ReadError::Replaced | ReadError::Closed => Status::unavailable(message),
     }

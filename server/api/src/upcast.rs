@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anabranch_base::env::blocking;
 use anabranch_core::event::category;
 use anabranch_core::query::{Item, tag_key};
+use anabranch_engine::gateway::read::withheld_type;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::refusal_status;
 use anabranch_proto::v1::RecordedEvent;
@@ -41,12 +42,17 @@ impl Api {
         Ok(blocking(move || {
             events.retain_mut(|event| {
                 let schema = schemas.get(category(&event.stream));
-                let newest = schema.and_then(|schema| schema.upcast(&event.r#type, &event.payload));
-                let applied = schema.filter(|_| newest.is_some());
+                // A placeholder stays as it is. It is wanted if its original may be.
+                let original = withheld_type(event);
+                let kind = original.as_ref().unwrap_or(&event.r#type);
+                let newest = schema
+                    .filter(|_| original.is_none())
+                    .and_then(|schema| schema.upcast(&event.r#type, &event.payload));
+                let applied = schema.filter(|_| newest.is_some() || original.is_some());
                 let has_type = |types: &[String]| {
                     types.is_empty()
-                        || types.contains(&event.r#type)
-                        || applied.is_some_and(|schema| schema.leads_to(&event.r#type, types))
+                        || types.contains(kind)
+                        || applied.is_some_and(|schema| schema.leads_to(kind, types))
                 };
                 let matches = |item: &Item| {
                     has_type(&item.types)

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_core::codec::SliceReader;
+use anabranch_core::residency::Holders;
 use anabranch_core::subject::{ENCRYPTED, SUBJECT};
 use anabranch_core::{Bundle, Command, Event, EventRef, EventView};
 use anabranch_log::store::StoreError;
@@ -27,6 +28,8 @@ pub enum Plain {
     Decrypted(Bytes),
     /// The subject is forgotten.
     Forgotten,
+    /// The payload is not in this region. These regions may hold it.
+    Withheld(Holders),
 }
 
 /// Decrypts the payload of an event, if it is encrypted.
@@ -34,7 +37,9 @@ pub enum Plain {
 /// # Errors
 /// [`StoreError::KeyMissing`].
 pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, StoreError> {
-    let Some((id, nonce, encrypted)) = parts(&event.payload) else { return Ok(Plain::AsStored) };
+    let Some((id, nonce, encrypted)) = parts(&event.payload) else {
+        return Ok(event.withheld().map_or(Plain::AsStored, Plain::Withheld));
+    };
     let Some((_, subject)) = event.metadata().into_iter().find(|(key, _)| key.as_str() == SUBJECT)
     else {
         return Ok(Plain::AsStored);
@@ -56,7 +61,7 @@ pub fn plain(keys: Option<&Arc<Keys>>, event: &EventView) -> Result<Plain, Store
     }
 }
 
-/// Returns false if [`plain`] leaves this payload as it is stored.
+/// Returns false if [`plain`] has nothing to decrypt in this payload.
 pub fn may_be_encrypted(payload: &[u8]) -> bool {
     parts(payload).is_some()
 }

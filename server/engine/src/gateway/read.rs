@@ -1,4 +1,4 @@
-//! Reading for a caller: permissions, deleted events, decryption and counts. A protocol only encodes what it gets here.
+//! Reading for a caller: permissions, deleted events, decryption, placeholders and counts. A protocol only encodes what it gets here.
 //!
 //! | events are found by | function | used by |
 //! |---|---|---|
@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use anabranch_base::keys::{may_be_encrypted, names_in, plain};
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::planted::{self, Bug};
+use anabranch_core::residency::{WITHHELD, placeholder_json};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Bundle, Context, Dot, Event, EventRef, EventView, ReadOrder, Refusal};
 use anabranch_log::store::StoreError;
@@ -135,7 +137,7 @@ pub fn leased(
     }
     pass.check_on(Verb::Consume, event.stream)?;
     if !may_be_encrypted(event.payload) {
-        return Ok(Some(Plain::AsStored));
+        return Ok(Some(event.withheld().map_or(Plain::AsStored, Plain::Withheld)));
     }
     Ok(Some(plain(state.keys(), &bundle.view(event))?))
 }
@@ -151,13 +153,13 @@ pub fn payload(
         return Ok(None);
     }
     if !may_be_encrypted(event.payload) {
-        return Ok(Some(Plain::AsStored));
+        return Ok(Some(event.withheld().map_or(Plain::AsStored, Plain::Withheld)));
     }
     plain(state.keys(), &bundle.view(event)).map(Some)
 }
 
 /// Returns true if `sent` is not a retry of `stored`, although their content hashes are equal. That hash has the subject in
-/// place of the payload. A payload that is erased counts as equal.
+/// place of the payload. A payload that is erased or withheld counts as equal.
 pub fn has_other_payload(
     state: &ShardState,
     stored: &EventView,
@@ -169,10 +171,11 @@ pub fn has_other_payload(
         }
         Plain::Decrypted(payload) => payload != sent.payload,
         Plain::Forgotten => sent.subject().is_none(),
+        Plain::Withheld(_) => false,
     })
 }
 
-/// Puts a payload into the message that was made of the stored event, or marks the event as forgotten.
+/// Puts a payload into the message that was made of the stored event, marks the event as forgotten, or makes it a placeholder.
 #[inline]
 pub fn reveal(payload: Plain, event: &mut RecordedEvent) {
     match payload {
@@ -183,7 +186,22 @@ pub fn reveal(payload: Plain, event: &mut RecordedEvent) {
             let subject = event.metadata.remove(SUBJECT).unwrap_or_default();
             event.metadata.insert(FORGOTTEN.to_owned(), subject);
         }
+        Plain::Withheld(_) if planted::is(Bug::WithheldReadAsEmpty) => {}
+        Plain::Withheld(holders) => {
+            event.payload = placeholder_json(&event.r#type, &holders).into();
+            event.r#type = WITHHELD.to_owned();
+            event.metadata.insert(WITHHELD.to_owned(), holders.to_string());
+        }
     }
+}
+
+/// Returns the original type of a placeholder; `None` for any other event.
+pub fn withheld_type(event: &RecordedEvent) -> Option<String> {
+    if event.r#type != WITHHELD || !event.metadata.contains_key(WITHHELD) {
+        return None;
+    }
+    let json: serde_json::Value = serde_json::from_slice(&event.payload).ok()?;
+    json.get("type")?.as_str().map(str::to_owned)
 }
 
 /// Returns true if an event was deleted while it waited in memory for a client.
@@ -198,6 +216,7 @@ pub fn is_deleted_by_now(state: &ShardState, event: &RecordedEvent) -> bool {
 pub fn redact(state: &ShardState, event: &mut RecordedEvent) {
     if let Some(keys) = state.keys()
         && event.metadata.get(SUBJECT).is_some_and(|subject| keys.is_forgotten(subject))
+        && withheld_type(event).is_none()
     {
         reveal(Plain::Forgotten, event);
     }

@@ -5,7 +5,6 @@ use anabranch_core::prepared::{self, STAGED_PREFIX, is_copy};
 use anabranch_core::{Bundle, Context, EventRef, Origin, Seq, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, entry_rank};
-use bytes::Bytes;
 use memchr::memmem;
 
 use super::place::in_one_generation;
@@ -46,7 +45,7 @@ pub(super) fn without_spent_payload(view: &impl View, mut one: PlacedEvent) -> P
         })
     };
     if is_copy(&event.stream, &event.kind) && (event.is_stub() || is_spent()) {
-        one.event.payload = Bytes::new();
+        one.event = event.without_payload();
     }
     one
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Full;
 use anabranch_core::Context;
+use anabranch_core::refusal::Withheld;
 use anabranch_log::store::StoreError;
 
 /// Reason why a read was refused, or ended before its end.
@@ -28,6 +29,9 @@ pub enum ReadError {
     /// The events cannot be read. Everything that was delivered before is right.
     #[error("read events")]
     Store(#[from] StoreError),
+    /// The read requires payloads, and this region lacks that of the next event.
+    #[error(transparent)]
+    Withheld(#[from] Withheld),
     /// The caller holds too many bytes in unread frames, and has not taken enough of them for a while.
     #[error(transparent)]
     Full(#[from] Full),

@@ -128,6 +128,8 @@ pub struct Lag {
     pub events: u64,
     /// Their size. Replayed events count only in `events`.
     pub bytes: u64,
+    /// Number of those whose payload is withheld from this region.
+    pub withheld: u64,
     /// Stamp of the oldest one.
     pub oldest: Option<Stamp>,
     /// True if the count stopped before the end of the log.
@@ -159,6 +161,7 @@ impl Lag {
                 let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                 if counts(&dot.origin.region) && !group.has_passed(&dot) {
                     lag.events += 1;
+                    lag.withheld += u64::from(event.is_withheld());
                     lag.bytes += event.encoded.len() as u64;
                     lag.oldest = lag.oldest.into_iter().chain([bundle.stamp()]).min();
                 }

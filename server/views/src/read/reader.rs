@@ -199,7 +199,8 @@ impl<V: View> Reader<V> {
     ///
     /// # Errors
     /// [`ReadError::Store`] if events cannot be read, [`ReadError::Closed`] if the node is shutting down,
-    /// [`ReadError::Replaced`] if the region has taken over another order.
+    /// [`ReadError::Replaced`] if the region has taken over another order, [`ReadError::Withheld`] if a required payload
+    /// is not in this region.
     ///
     /// # Panics
     /// If an earlier call was cancelled, because its future was dropped before its end.
@@ -233,6 +234,9 @@ impl<V: View> Reader<V> {
             }
             if !batch.runs.is_empty() {
                 return Ok(Some(self.runs(batch.runs)));
+            }
+            if let Some(withheld) = batch.withheld {
+                return Err(withheld.into());
             }
             match step {
                 Step::End if !self.spec.follow => return Ok(self.finish()),
@@ -273,6 +277,7 @@ impl<V: View> Reader<V> {
         let frame = if self.spec.sends_runs() { usize::MAX } else { self.tuning.batch_events };
         let events_max = frame.min(room.unwrap_or(usize::MAX)).max(1);
         let mut batch = Batch::new(events_max, self.tuning.batch_bytes);
+        batch.payloads_required = self.spec.payloads_required;
         let span = Arc::clone(&self.span);
         let mut listening = std::mem::take(&mut self.listening);
         let (walk, listening, held, result) = blocking(move || {

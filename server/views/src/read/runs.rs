@@ -70,10 +70,12 @@ fn pass(
         None => None,
         Some(wanted) if wanted.slice.bundle().is_gap() => None,
         Some(wanted) => {
-            let bytes = wanted.slice.bundle().encoded().len();
-            // A run would show the bytes of deleted events.
-            batch.has_deleted = batch.has_deleted || has_deleted(view, wanted.slice.bundle());
-            let taken = if bytes > RUN_BYTES_MAX || batch.has_deleted {
+            let bundle = wanted.slice.bundle();
+            let bytes = bundle.encoded().len();
+            // A run would show the bytes of deleted events, and labels, which clients cannot decode.
+            batch.is_decoded =
+                batch.is_decoded || bundle.has_resident() || has_deleted(view, bundle);
+            let taken = if bytes > RUN_BYTES_MAX || batch.is_decoded {
                 batch.push_events(view, &wanted.slice, wanted.position, order)
             } else {
                 let taken = batch.room_for_run(bytes).min(wanted.slice.len());

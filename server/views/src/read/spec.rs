@@ -92,6 +92,8 @@ pub struct Spec {
     pub session_wait: Duration,
     /// True to get runs of neighbours as they are stored, if all events are read forwards.
     pub runs: bool,
+    /// True to fail at the first event whose payload is withheld.
+    pub payloads_required: bool,
     /// Longest time between two frames. A heartbeat is sent if there is nothing else.
     pub heartbeat: Duration,
 }
@@ -110,6 +112,7 @@ impl Spec {
             session: Context::new(),
             session_wait: Duration::ZERO,
             runs: false,
+            payloads_required: false,
             heartbeat: Duration::from_secs(1),
         }
     }

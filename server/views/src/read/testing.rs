@@ -17,6 +17,7 @@ use anabranch_core::event::Event;
 use anabranch_core::order::{Finality, Mark};
 use anabranch_core::query::tag_key;
 use anabranch_core::region::{Outcome, Region};
+use anabranch_core::residency::{Rule, SaltSeed};
 use anabranch_core::sequencer::{Sequencer, Submission, Ticketed};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{
@@ -230,6 +231,12 @@ impl Site {
     pub fn finalize(&self) {
         self.commit(Command::Finalize { format: anabranch_core::Format::NEWEST });
     }
+    /// Sets the residency rule of a category, or removes it if `holders` is empty.
+    pub fn keep_in(&self, ms: u64, category: &str, holders: &str) {
+        self.inner.lock().sequencer.as_mut().unwrap().set_salt_seed(SaltSeed([1; 32]));
+        let rule = Rule { category: category.to_owned(), holders: holders.parse().ok() };
+        self.append(ms, vec![vec![rule.event()]]);
+    }
     pub fn append(&self, ms: u64, requests: Vec<Vec<Event>>) {
         let requests = requests.into_iter().map(|events| Request { producer: None, events });
         self.append_requests(ms, requests.collect());
@@ -275,7 +282,7 @@ impl Site {
                     continue;
                 }
                 let slices = from.state.store().read_origin(origin, next, 1).unwrap();
-                let bundle = slices[0].bundle().clone();
+                let bundle = slices[0].bundle().withheld_for(&own.region);
                 if frontier.covers(&bundle.header().context) {
                     frontier.advance(origin, bundle.last());
                     taken.push(bundle);

@@ -2,6 +2,7 @@ mod indexed;
 mod purged;
 mod queries;
 mod quiet;
+mod withheld;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anabranch_core::refusal::Withheld;
 use anabranch_core::{Context, ReadOrder, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 
@@ -34,8 +35,12 @@ pub(super) struct Batch {
     pub(super) runs: Vec<Run>,
     /// Number of events in the runs.
     run_events: usize,
-    /// True once a bundle had deleted events. The rest of the frame then has no runs, or frames would be tiny.
-    pub(super) has_deleted: bool,
+    /// True once a bundle had deleted or resident events. The rest of the frame then has no runs, or frames would be tiny.
+    pub(super) is_decoded: bool,
+    /// True if the frame ends before an event whose payload is withheld.
+    pub(super) payloads_required: bool,
+    /// The event before which it has ended for that reason.
+    pub(super) withheld: Option<Withheld>,
     bytes: usize,
     events_max: usize,
     bytes_max: usize,
@@ -45,7 +50,17 @@ impl Batch {
     pub(super) fn new(events_max: usize, bytes_max: usize) -> Self {
         let events = Vec::new();
         let runs = Vec::new();
-        Self { events, runs, run_events: 0, has_deleted: false, bytes: 0, events_max, bytes_max }
+        Self {
+            events,
+            runs,
+            run_events: 0,
+            is_decoded: false,
+            payloads_required: false,
+            withheld: None,
+            bytes: 0,
+            events_max,
+            bytes_max,
+        }
     }
     /// Returns the number of bytes in the frame.
     pub(super) fn bytes(&self) -> usize {
@@ -88,7 +103,8 @@ impl Batch {
         self.run_events += run.slice.len();
         self.runs.push(run);
     }
-    /// Adds an event, unless it is deleted. Returns it if the frame is full; one event always fits.
+    /// Adds an event, unless it is deleted. Returns it if its required payload is withheld, or if the frame is full.
+    /// One event always fits.
     pub(super) fn push(
         &mut self,
         view: &impl View,
@@ -99,6 +115,12 @@ impl Batch {
             return None;
         }
         let event = without_spent_payload(view, event);
+        if self.payloads_required
+            && let Some(holders) = event.event.withheld()
+        {
+            self.withheld = Some(Withheld { stream: event.event.stream.to_string(), holders });
+            return Some(event);
+        }
         let bytes = self.bytes + event.event.encoded.len();
         if self.room() == 0 || (!self.events.is_empty() && bytes > self.bytes_max) {
             return Some(event);

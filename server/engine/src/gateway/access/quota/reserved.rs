@@ -97,7 +97,7 @@ fn named_by(
         Plain::AsStored if event.is_stub() => Vec::new(),
         Plain::AsStored => streams_in(event.payload.clone()),
         Plain::Decrypted(payload) => streams_in(payload),
-        Plain::Forgotten => Vec::new(),
+        Plain::Forgotten | Plain::Withheld(_) => Vec::new(),
     })
 }
 

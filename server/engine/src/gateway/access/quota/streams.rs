@@ -154,7 +154,9 @@ fn has_author(shard: ShardId, stream: &str) -> bool {
         Group(_) => shard == ShardId(0) && is_of_group(stream),
         ProtocolState => kafka::is_ledger(stream),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Home(_) | Schema(_)
-        | Topic(_) | Partitions | Retention | Metadata | Forgotten | Unknown => false,
+        | Topic(_) | Residency(_) | Partitions | Retention | Metadata | Forgotten | Unknown => {
+            false
+        }
     })
 }
 
