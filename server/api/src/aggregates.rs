@@ -24,11 +24,12 @@ use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::BoxStream;
 use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Extensions, Request, Response, Status};
 
 use super::Api;
 use super::conditions::Conditions;
 use super::declare::declaring;
+use super::elsewhere::Via;
 use super::page::page_size;
 use super::read::{session_token, token_of};
 use super::refusal::{of_aggregate, write_lost};
@@ -126,8 +127,8 @@ impl Service for Api {
         &self,
         request: Request<v1::PrepareRequest>,
     ) -> Result<Response<v1::PrepareResponse>, Status> {
-        let event =
-            self.operations_event(&self.pass(request.extensions()), request.into_inner()).await?;
+        let (_, extensions, message) = request.into_parts();
+        let event = self.operations_event(&extensions, message).await?;
         Ok(Response::new(v1::PrepareResponse { event: Some(event) }))
     }
 
@@ -138,7 +139,7 @@ impl Service for Api {
         let (metadata, extensions, message) = request.into_parts();
         let operations = message.operations.ok_or_else(|| Problem::Missing.of("operations"))?;
         let session_token = [&*operations.session_token, &*operations.observed].concat().into();
-        let mut event = self.operations_event(&self.pass(&extensions), operations).await?;
+        let mut event = self.operations_event(&extensions, operations).await?;
         event.id = message.id;
         let append = v1::AppendRequest {
             events: vec![event],
@@ -156,7 +157,7 @@ impl Service for Api {
         request: Request<v1::GetAggregateRequest>,
     ) -> Result<Response<v1::Aggregate>, Status> {
         let pass = self.pass(request.extensions());
-        let reading = self.reading(&pass, request.into_inner())?;
+        let reading = self.reading(&pass, request)?;
         let answer = reading.get().await?;
         pass.account.check()?;
         Ok(Response::new(answer))
@@ -167,7 +168,7 @@ impl Service for Api {
         request: Request<v1::GetAggregateRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let pass = self.pass(request.extensions());
-        let reading = self.reading(&pass, request.into_inner())?;
+        let reading = self.reading(&pass, request)?;
         let quotas = pass.subscription().map_err(refusal_status)?;
         let api = self.clone();
         let moved = reading.shard.aggregates().moved();
@@ -216,6 +217,7 @@ impl Service for Api {
     ) -> Result<Response<v1::QueryResponse>, Status> {
         let pass = self.pass(request.extensions());
         let account = &pass.account;
+        let via = Via::of(request.extensions());
         let request = request.into_inner();
         pass.check_some(&Verb::Read.on(Streams::Category(request.category.clone())))
             .map_err(refusal_status)?;
@@ -244,15 +246,19 @@ impl Service for Api {
             passed = page.last().map(|last| last.stream.clone());
             for shown in page.into_iter().filter(|shown| pass.may_on(Verb::Read, &shown.stream)) {
                 looked_at += 1;
+                let allowed = via.check(&shown);
+                // The page ends before an aggregate that is refused. The next page has the refusal.
                 let enough = response.aggregates.len() == limit
                     || looked_at > LOOKED_AT_MAX
-                    || bytes >= PAGE_BYTES;
+                    || bytes >= PAGE_BYTES
+                    || (allowed.is_err() && !response.aggregates.is_empty());
                 if enough {
                     response.next = after.unwrap_or_default();
                     response.session_token = token(&session, shards);
                     account.check()?;
                     return Ok(Response::new(response));
                 }
+                allowed?;
                 after = Some(shown.stream.clone());
                 if conditions.hold(&shown.value) {
                     let aggregate = wire(shown);
@@ -335,7 +341,13 @@ impl Api {
         Ok(response)
     }
 
-    fn reading(&self, pass: &Pass, request: v1::GetAggregateRequest) -> Result<Reading, Status> {
+    fn reading(
+        &self,
+        pass: &Pass,
+        request: Request<v1::GetAggregateRequest>,
+    ) -> Result<Reading, Status> {
+        let via = Via::of(request.extensions());
+        let request = request.into_inner();
         let stream = self.name("stream", request.stream)?;
         pass.check_on(Verb::Read, &stream).map_err(refusal_status)?;
         let account = Arc::clone(&pass.account);
@@ -343,15 +355,26 @@ impl Api {
         let seen = session_token(request.session_token)?.context;
         let session = seen_in(&seen, &shard).map_err(write_lost)?;
         let within = self.session_wait(request.deadline_ms);
-        Ok(Reading { account, shard, stream, seen, session, within, is_final: request.r#final })
+        Ok(Reading {
+            account,
+            shard,
+            stream,
+            seen,
+            session,
+            within,
+            is_final: request.r#final,
+            via,
+        })
     }
 
     /// Makes the event that carries operations, after a check against the definition.
     async fn operations_event(
         &self,
-        pass: &Pass,
+        extensions: &Extensions,
         request: v1::PrepareRequest,
     ) -> Result<v1::NewEvent, Status> {
+        let pass = self.pass(extensions);
+        let via = Via::of(extensions);
         let stream = self.name("stream", request.stream)?;
         pass.check_on(Verb::Append, &stream).map_err(refusal_status)?;
         let shard = self.gateway.shards().of_stream(&stream);
@@ -379,7 +402,8 @@ impl Api {
             let wrong = |problem: &str| invalid(&field, problem, 0, 0);
             let mut json: Json = serde_json::from_str(text)
                 .map_err(|error| wrong(&format!("is not valid JSON: {error}")))?;
-            place_in_list(aggregates, &definition, &stream, &mut json).await.map_err(|status| {
+            let placed = place_in_list(aggregates, &definition, &stream, &via, &mut json).await;
+            placed.map_err(|status| {
                 if status.code() == Code::InvalidArgument {
                     wrong(status.message())
                 } else {
@@ -426,6 +450,7 @@ async fn place_in_list(
     aggregates: &Aggregates<ShardState>,
     definition: &Definition,
     stream: &str,
+    via: &Via,
     operation: &mut Json,
 ) -> Result<(), Status> {
     let wrong = |problem: &str| invalid("operations", problem, 0, 0);
@@ -443,6 +468,7 @@ async fn place_in_list(
         return Ok(());
     }
     let shown = aggregates.get(stream, &Context::new(), soon()).await.map_err(refused)?;
+    via.check(&shown)?;
     let value = shown.value.get(&name).cloned().unwrap_or_default();
     let value = match fields.get("key").and_then(Json::as_str) {
         Some(key) => value.get(key).cloned().unwrap_or(Json::Array(Vec::new())),

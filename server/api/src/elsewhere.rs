@@ -4,6 +4,10 @@
 //! Only calls that read and have one answer are [routed](anabranch_engine::gateway::route). So a client can never
 //! change anything in a region that it does not reach itself.
 
+mod via;
+
+pub(crate) use via::Via;
+
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,7 +16,7 @@ use anabranch_base::admission::Caller;
 use anabranch_core::codec::Reader;
 use anabranch_core::{Origin, RegionName};
 use anabranch_engine::gateway::forward::{hops, was_forwarded};
-use anabranch_engine::gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, Way};
+use anabranch_engine::gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, VIA, Way};
 use anabranch_engine::gateway::{Gateway, Pass};
 use anabranch_engine::shard::{LAST_RECEIVED, Shard};
 use anabranch_proto::convert::{REGION, invalid};
@@ -24,7 +28,9 @@ use anabranch_proto::v1::cluster_server::ClusterServer;
 use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
+use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
+use anabranch_proto::v1::transactions_server::TransactionsServer;
 use anabranch_proto::{Message, v1};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -37,6 +43,8 @@ use tonic::service::Routes;
 use tower::{Service, service_fn};
 
 use super::append::within;
+use super::refusal::withheld;
+use super::transactions::DECIDE;
 use super::{Api, Guarded};
 
 /// Longest time that a call may take, if the caller does not say.
@@ -45,8 +53,10 @@ const WITHIN_DEFAULT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 128 * 1024;
 pub(super) const STATUS: &str = "/anabranch.v1.Cluster/Status";
 const FINGERPRINT: &str = "/anabranch.v1.Cluster/Fingerprint";
+const PREPARE: &str = "/anabranch.v1.Aggregates/Prepare";
+const QUERY: &str = "/anabranch.v1.Aggregates/Query";
 /// Calls that are passed on: they have one answer, and only read. `Claim` does no more than `Fetch` anywhere.
-pub(super) const METHODS: [&str; 15] = [
+pub(super) const METHODS: [&str; 16] = [
     super::consume::CLAIM,
     super::subjects::ERASURE,
     "/anabranch.v1.Groups/List",
@@ -55,16 +65,17 @@ pub(super) const METHODS: [&str; 15] = [
     FINGERPRINT,
     "/anabranch.v1.Events/ListStreams",
     "/anabranch.v1.Aggregates/Definitions",
-    "/anabranch.v1.Aggregates/Prepare",
+    PREPARE,
     "/anabranch.v1.Aggregates/Get",
-    "/anabranch.v1.Aggregates/Query",
+    QUERY,
     "/anabranch.v1.Conflicts/List",
     "/anabranch.v1.Conflicts/Policies",
     "/anabranch.v1.Classes/List",
     "/anabranch.v1.Classes/Get",
+    "/anabranch.v1.Residency/List",
 ];
-/// Calls that only nodes may make.
-const OF_NODES: [&str; 2] = [COORDINATE, LAST_RECEIVED];
+/// Calls that only nodes may make. Only `DECIDE` is made on behalf of a user.
+const OF_NODES: [&str; 3] = [COORDINATE, LAST_RECEIVED, DECIDE];
 
 /// Serves what `inner` serves, and passes on calls that name a region.
 #[derive(Clone)]
@@ -134,7 +145,9 @@ impl Api {
             .add_service(AccessServer::new(self.clone()))
             .add_service(ClassesServer::new(self.clone()))
             .add_service(GroupsServer::new(self.clone()))
+            .add_service(ResidencyServer::new(self.clone()))
             .add_service(RetentionServer::new(self.clone()))
+            .add_service(TransactionsServer::new(self.clone()))
     }
 
     async fn answer_for_region(
@@ -145,23 +158,27 @@ impl Api {
         let told = request.metadata().get(REGION).and_then(|name| name.to_str().ok());
         let region = RegionName::new(told.unwrap_or_default())
             .map_err(|error| invalid(REGION, &error.to_string(), 0, 0))?;
-        let way = Way {
+        let mut way = Way {
             within: within(request.metadata()).unwrap_or(WITHIN_DEFAULT),
             may_pass_on: !was_forwarded(request.metadata()),
             may_relay: hops(request.metadata()) == 0,
         };
         let pass = self.pass(request.extensions());
-        if OF_NODES.contains(&path) && (!pass.is_of_node || pass.permissions().is_some()) {
+        let is_of_node = pass.is_of_node && (path == DECIDE || pass.permissions().is_none());
+        if OF_NODES.contains(&path) && !is_of_node {
             return Err(Status::permission_denied(format!("only nodes may call {path}")));
         }
         let method = path.to_owned();
+        let via = request.metadata().get(VIA).and_then(|names| names.to_str().ok());
         let call = Call {
             method,
+            via: via.unwrap_or_default().to_owned(),
             message: request.into_inner(),
             user: pass.on_behalf(),
             ..Call::default()
         };
         check(&call)?;
+        way.may_relay &= !via::is_resident(&self.gateway, &call, &region).map_err(withheld)?;
         let answer = self.ask(&region, pass, call, way).await?;
         Ok(tonic::Response::new(answer.into()))
     }
@@ -177,7 +194,7 @@ impl Api {
         check(&call)?;
         let way = Way { within, may_pass_on: true, may_relay: false };
         // Guests and sealed regions only read.
-        if call.method == COORDINATE
+        if (call.method == COORDINATE || call.method == DECIDE)
             && !self
                 .gateway
                 .shard_of_access()
@@ -193,12 +210,13 @@ impl Api {
                 .map_err(|error| invalid("region", &error.to_string(), 0, 0))?
         };
         let pass = self.gateway.pass_of_node(Caller::Region(from.clone()), &call.user);
-        self.ask(&region, pass, Call { region: String::new(), ..call }, way).await
+        let via = format!("{},{from}", call.via);
+        self.ask(&region, pass, Call { region: String::new(), via, ..call }, way).await
     }
 
     /// Returns the answer of any region. `pass` counts only if this node answers.
     #[anabranch_base::boxed]
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         region: &RegionName,
         pass: Arc<Pass>,
@@ -221,7 +239,9 @@ impl Api {
             Routed::Answered(answer) => return Ok(answer),
             Routed::Here(left) => left,
         };
+        let via = Via::read(&call)?;
         let mut request = tonic::Request::new(call.message);
+        request.extensions_mut().insert(via);
         request.extensions_mut().insert(pass);
         request.set_timeout(left);
         let answer =

@@ -8,11 +8,12 @@ use anabranch_core::json::Json;
 use anabranch_core::{Context, SessionToken};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
-use anabranch_views::aggregates::Shown;
+use anabranch_views::aggregates::{AggregateError, Shown};
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::refused;
+use crate::elsewhere::Via;
 
 /// Number of times that an aggregate is read again because new events of its stream have arrived.
 const TOKEN_TRIES: u32 = 8;
@@ -27,6 +28,7 @@ pub(super) struct Reading {
     pub(super) session: Context,
     pub(super) within: Duration,
     pub(super) is_final: bool,
+    pub(super) via: Via,
 }
 
 impl Reading {
@@ -46,7 +48,7 @@ impl Reading {
         let mut tries = TOKEN_TRIES;
         loop {
             let shown = aggregates.get(&self.stream, &self.session, deadline).await;
-            let mut wire = wire(shown.map_err(refused)?);
+            let mut wire = self.shown(shown)?;
             // A token with more of the stream than is shown would let its holder take back what it has
             // not seen.
             let (mut seen, events) = self.shard.state().region(|region| {
@@ -66,10 +68,16 @@ impl Reading {
         let cut = self.shard.state().order().cut;
         let aggregates = self.shard.aggregates();
         let shown = aggregates.get_at(&self.stream, &cut, deadline, &self.account).await;
-        let mut wire = wire(shown.map_err(refused)?);
+        let mut wire = self.shown(shown)?;
         wire.cut = Some((&cut).into());
         wire.session_token = SessionToken { context: cut }.encode();
         Ok(wire)
+    }
+
+    fn shown(&self, found: Result<Shown, AggregateError>) -> Result<v1::Aggregate, Status> {
+        let shown = found.map_err(refused)?;
+        self.via.check(&shown)?;
+        Ok(wire(shown))
     }
 }
 

@@ -12,7 +12,7 @@ use super::carried::{ASIA, EU, US, World};
 use super::cluster::SOON;
 use super::{append_of, event};
 
-fn of_region<T>(region: &'static str, message: T) -> Request<T> {
+pub(super) fn of_region<T>(region: &'static str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("anabranch-region", region.parse().unwrap());
     request

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use anabranch_core::Context;
-use anabranch_core::aggregate::{Definition, Origins, State};
+use anabranch_core::aggregate::{Definition, Origins};
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_log::derived::states::{STATE_BYTES_MAX, StateError, States};
 use anabranch_log::store::StoreError;
@@ -54,33 +54,6 @@ pub(super) trait Foldable: Sized {
         reader: Reader,
         origins: &mut Origins,
     ) -> Result<Self, DecodeError>;
-}
-
-impl Foldable for State {
-    fn blank(definition: &Definition) -> Self {
-        Self::new(definition)
-    }
-    fn hollow(&self, definition: &Definition) -> Self {
-        let mut hollow = Self::new(definition);
-        hollow.skip(self.events());
-        hollow
-    }
-    fn memory(&self) -> usize {
-        self.memory()
-    }
-    fn settle(&mut self, definition: &Definition, stable: &Context) {
-        self.settle(definition, stable);
-    }
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.encode(out);
-    }
-    fn decode(
-        definition: &Definition,
-        reader: Reader,
-        origins: &mut Origins,
-    ) -> Result<Self, DecodeError> {
-        Self::decode(definition, reader, origins)
-    }
 }
 
 /// The states of one definition, by stream.

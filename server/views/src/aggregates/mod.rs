@@ -18,6 +18,7 @@ mod error;
 mod follow;
 mod in_order;
 mod projection;
+mod residence;
 mod seen;
 mod settled;
 #[cfg(test)]
@@ -27,13 +28,14 @@ mod without;
 
 pub use error::AggregateError;
 pub use projection::{Shown, ShownOrdered, Tally};
+pub use residence::Residence;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
 use anabranch_base::env::{Awaited, blocking, blocking_while_awaited};
-use anabranch_core::aggregate::{Definition, Ordered, Origins, State};
+use anabranch_core::aggregate::{Definition, Ordered, Origins};
 use anabranch_core::event::category;
 use anabranch_core::{Context, ShardId};
 use anabranch_log::derived::states::States;
@@ -44,11 +46,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::board::Board;
 use crate::budget::Budget;
 use crate::follow::run;
-use crate::read::{NotCovered, View, await_covered};
+use crate::read::{NotCovered, View, await_covered, visit};
+use cache::Foldable;
 use categories::{Categories, Category};
 use follow::Follower;
 use in_order::in_order;
 use projection::Projection;
+use residence::Merged;
 use settled::NotShown;
 use without::Without;
 
@@ -366,7 +370,15 @@ fn completed(
         let Some(mut shown) = projection.leave_out_deleted(view, shown)? else { return Ok(None) };
         shown.events = Without::of(view, &stream).after_hole(shown.events)?;
         let Some(settled) = projection.settled() else { return Ok(Some(shown)) };
-        Ok(settled.show(view, awaited, &mut shown)?.then_some(shown))
+        if !settled.show(view, awaited, &mut shown)? {
+            return Ok(None);
+        }
+        if view.region(|region| !region.residency().is_empty()) {
+            // The ordered fields may have newer events than the merged ones.
+            let newer = shown.events..shown.ordered.map_or(0, |counts| counts.tentative_events);
+            visit(view.store(), &stream, newer, |one| shown.residence.take(&one.event))?;
+        }
+        Ok(Some(shown))
     };
     match show() {
         Ok(shown) => Ok(shown),
@@ -392,7 +404,7 @@ impl<V: View> Past<'_, V> {
     /// Folds the events: merged fields in this region's order, ordered fields in the global order.
     fn fold(&self, projection: &Projection) -> Result<Shown, AggregateError> {
         let definition = projection.definition();
-        let mut state = State::new(definition);
+        let mut merged = Merged::blank(definition);
         let mut origins = Origins::default();
         let none = Context::new();
         let deleted = Without::of(self.view, self.stream);
@@ -413,12 +425,12 @@ impl<V: View> Past<'_, V> {
             let wanted = page.into_iter().filter(|event| self.cut.covers_dot(&event.dot()));
             for seen in seen::placed(&wanted.collect::<Vec<_>>()) {
                 // The state counts bad events itself.
-                deleted.merge(&mut state, definition, &seen, &none, &mut origins);
+                deleted.merge(&mut merged, definition, &seen, &none, &mut origins);
                 of.insert(seen.dot.origin);
             }
         }
-        state.skip(purged);
-        let mut shown = projection.shown(self.stream, &state);
+        merged.state.skip(purged);
+        let mut shown = projection.shown(self.stream, &merged);
         if definition.has_ordered() {
             let mut ordered = Ordered::new(definition);
             ordered.skip(purged);

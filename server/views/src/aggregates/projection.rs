@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use anabranch_core::aggregate::{Definition, Input, State};
+use anabranch_core::aggregate::Definition;
 use anabranch_core::codec::{DecodeError, Put, Reader};
 use anabranch_core::json::Map;
 use anabranch_core::subject::ENCRYPTED;
@@ -12,7 +12,8 @@ use anabranch_log::derived::states::{StateError, States};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::cache::Cache;
+use super::cache::{Cache, Foldable};
+use super::residence::{Merged, Residence};
 use super::seen::Seen;
 use super::settled::Settled;
 use super::without::Without;
@@ -32,17 +33,19 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub(super) fn count(&mut self, input: &Input<'_>, bad: Option<impl std::fmt::Display>) {
+    pub(super) fn count(&mut self, seen: &Seen, bad: Option<impl std::fmt::Display>) {
         self.events += 1;
         if let Some(bad) = bad {
             self.bad += 1;
-            // The reason may quote the payload, and is written to disk.
-            let bad: &dyn std::fmt::Display = if input.payload.starts_with(ENCRYPTED) {
+            // The reason may quote the payload, is written to disk, and is shown to other regions.
+            let bad: &dyn std::fmt::Display = if seen.event.payload.starts_with(ENCRYPTED) {
                 &"it has a subject, so the reason is not kept"
+            } else if seen.event.is_resident() {
+                &"it is resident, so the reason is not kept"
             } else {
                 &bad
             };
-            self.last_bad = format!("{} of {}: {bad}", input.dot, input.stream);
+            self.last_bad = format!("{} of {}: {bad}", seen.dot, &*seen.event.stream);
         }
     }
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -73,6 +76,8 @@ pub struct Shown {
     pub value: Map,
     /// Counts of the events in the ordered fields, if there are any.
     pub ordered: Option<ShownOrdered>,
+    /// Regions that may see it. [Check](Residence::check) it before a caller gets any field.
+    pub residence: Residence,
 }
 
 /// Counts of the events in ordered fields.
@@ -102,7 +107,7 @@ struct Folding {
     /// Regional position before which every event is in the states.
     next: u64,
     tally: Tally,
-    cache: Cache<State>,
+    cache: Cache<Merged>,
 }
 
 /// First byte of the keys for settled states. They lie under the definition's prefix, where the cache uses
@@ -201,7 +206,8 @@ impl Projection {
         let Folding { cache, tally, .. } = &mut *folding;
         let stream = input.stream;
         let event_bytes = input.payload.len();
-        let applied = cache.change(stream, event_bytes, |state, definition, origins| {
+        let applied = cache.change(stream, event_bytes, |merged, definition, origins| {
+            let state = &mut merged.state;
             if state.events() < revision && deleted.after_hole(state.events())? >= revision {
                 state.skip(revision - state.events());
             }
@@ -209,11 +215,11 @@ impl Projection {
             // brought back an old one.
             let in_step = state.events() == revision;
             Ok::<_, PassError>(
-                in_step.then(|| deleted.merge(state, definition, seen, stable, origins)),
+                in_step.then(|| deleted.merge(merged, definition, seen, stable, origins)),
             )
         })??;
         let bad = applied.ok_or_else(|| cache.damaged(stream))?;
-        tally.count(input, bad);
+        tally.count(seen, bad);
         folding.next = position + 1;
         if folding.cache.is_full() {
             folding.write(stable)?;
@@ -236,7 +242,7 @@ impl Projection {
         }
         let shown = match folding.cache.get(stream)? {
             Some(state) => self.shown(stream, state),
-            None => self.shown(stream, &State::new(&self.definition)),
+            None => self.shown(stream, &Merged::blank(&self.definition)),
         };
         folding.cache.make_room();
         Ok(Some(shown))
@@ -265,7 +271,7 @@ impl Projection {
         Ok(again)
     }
 
-    pub(super) fn shown(&self, stream: &str, state: &State) -> Shown {
+    pub(super) fn shown(&self, stream: &str, Merged { state, residence }: &Merged) -> Shown {
         Shown {
             stream: stream.to_owned(),
             version: self.definition.version,
@@ -273,6 +279,7 @@ impl Projection {
             bad: state.bad(),
             value: state.value(&self.definition),
             ordered: None,
+            residence: residence.clone(),
         }
     }
 
@@ -281,7 +288,7 @@ impl Projection {
     pub(super) fn canonical(&self, stream: &str) -> Vec<u8> {
         let mut folding = self.folding.lock();
         let state = folding.cache.get(stream).unwrap();
-        state.map(|state| state.canonical(&self.definition)).unwrap_or_default()
+        state.map(|merged| merged.state.canonical(&self.definition)).unwrap_or_default()
     }
 
     /// Returns the merged fields of up to `limit` aggregates after the stream `after`, sorted by stream name.
@@ -304,7 +311,7 @@ impl Projection {
 impl Folding {
     fn leave_out(&mut self, deleted: &Without<'_, impl View>) -> Result<(), PassError> {
         self.cache.leave_out(deleted, |old, definition, origins| {
-            deleted.merged(definition, old.map_or(0, State::events), origins)
+            deleted.merged(definition, old.map_or(0, |old| old.state.events()), origins)
         })
     }
 

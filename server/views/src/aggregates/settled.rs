@@ -218,7 +218,7 @@ impl Settled {
                 deleted.order(&mut held.settled, definition, seen, stable, origins)
             };
             let bad = cache.change(input.stream, input.payload.len(), take)?;
-            tally.count(&input, bad);
+            tally.count(seen, bad);
             cut.advance(&input.dot.origin, input.dot.seq);
             if cache.is_full() {
                 folding.write()?;

@@ -1,6 +1,7 @@
 //! Aggregates over real logs and stores, in several regions.
 
 mod ordered;
+mod resident;
 
 use std::sync::Arc;
 use std::time::Duration;

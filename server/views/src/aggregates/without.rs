@@ -12,13 +12,15 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anabranch_base::keys::{Plain, plain};
-use anabranch_core::aggregate::{BadEvent, Definition, Input, Kind, Ordered, Origins, State};
+use anabranch_core::aggregate::{BadEvent, Definition, Input, Kind, Ordered, Origins};
 use anabranch_core::subject::ENCRYPTED;
 use anabranch_core::{Context, Dot, retention, rights};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 
+use super::cache::Foldable;
 use super::in_order::in_order;
+use super::residence::Merged;
 use super::seen::{Seen, placed};
 use super::{READ_BYTES, READ_EVENTS};
 use crate::read::{View, revisions, revisions_in, visit};
@@ -94,7 +96,7 @@ impl<'a, V: View> Without<'a, V> {
             Ok(Plain::Decrypted(payload)) => {
                 Some(apply(&Input { payload: &payload, ..seen.input() }))
             }
-            Ok(Plain::Forgotten) => None,
+            Ok(Plain::Forgotten | Plain::Withheld(_)) => None,
             Err(error) => {
                 self.failure.set(Some(error));
                 None
@@ -115,15 +117,18 @@ impl<'a, V: View> Without<'a, V> {
         self.check_folded()
     }
 
-    /// Does as [`State::apply`].
+    /// Does as [`State::apply`](anabranch_core::aggregate::State::apply), and notes the holders of the event.
     pub(super) fn merge(
         &self,
-        state: &mut State,
+        Merged { state, residence }: &mut Merged,
         definition: &Definition,
         seen: &Seen,
         stable: &Context,
         origins: &mut Origins,
     ) -> Option<BadEvent> {
+        if seen.event.is_resident() && self.counts(seen) {
+            residence.take(&seen.event);
+        }
         let mut apply = |input: &Input<'_>| state.apply(definition, input, stable, origins).err();
         if *seen.event.kind == *rights::EVENT_TYPE && has_rights(definition) {
             return apply(&seen.input());
@@ -159,29 +164,29 @@ impl<'a, V: View> Without<'a, V> {
         definition: &Definition,
         events: u64,
         origins: &mut Origins,
-    ) -> Result<State, StoreError> {
-        let mut state = State::new(definition);
+    ) -> Result<Merged, StoreError> {
+        let mut merged = Merged::blank(definition);
         if !has_rights(definition) {
-            state.skip(revisions_in(self.view, self.stream, &self.cut, events));
+            merged.state.skip(revisions_in(self.view, self.stream, &self.cut, events));
         }
-        while state.events() < events {
-            let left = READ_EVENTS.min((events - state.events()) as usize);
+        while merged.state.events() < events {
+            let left = READ_EVENTS.min((events - merged.state.events()) as usize);
             let page = self.view.store().read_applied(
                 self.stream,
-                state.events(),
+                merged.state.events(),
                 Direction::Forward,
                 left,
                 READ_BYTES,
             )?;
             for seen in placed(&page).iter().take_while(|seen| seen.revision < events) {
-                state.skip(seen.revision - state.events());
-                self.merge(&mut state, definition, seen, &Context::new(), origins);
+                merged.state.skip(seen.revision - merged.state.events());
+                self.merge(&mut merged, definition, seen, &Context::new(), origins);
             }
             if page.last().is_none_or(|last| last.revision >= events) {
-                state.skip(events - state.events());
+                merged.state.skip(events - merged.state.events());
             }
         }
-        Ok(state)
+        Ok(merged)
     }
 
     /// Folds the ordered fields from the stream's events in `cut`.
