@@ -26,7 +26,7 @@ use super::Api;
 use super::groups::named;
 use super::read::token_of;
 use super::refusal::{of_read, short_ms};
-use fill::Filling;
+use fill::{Filled, Filling, IfWithheld};
 
 /// Path of the call at the leader that hands the events out.
 pub(super) const CLAIM: &str = "/anabranch.v1.Groups/Claim";
@@ -60,13 +60,26 @@ impl Api {
     ) -> Result<v1::FetchResponse, Status> {
         let shards = self.gateway.shards();
         match &request.seize {
-            _ if shards.count() == 1 => self.fetch_from(shards.first(), pass, request).await,
+            // An operator may park an event from any region.
             Some(dot) => {
                 let shard = shards.get(Dot::try_from(dot.clone())?.origin.shard)?;
-                self.fetch_from(shard, pass, request).await
+                self.fetch_from(shard, pass, request, IfWithheld::Placeholder).await
+            }
+            None if shards.count() == 1 => {
+                self.fetch_from(shards.first(), pass, request, IfWithheld::Refuse).await
             }
             None => self.fetch_from_all(pass, request).await,
         }
+    }
+
+    /// Fetches from the first shard, with placeholders for withheld events. The caller must not hand these to a consumer.
+    #[anabranch_base::boxed]
+    pub async fn fetch_with_placeholders(
+        &self,
+        pass: Arc<Pass>,
+        request: v1::FetchRequest,
+    ) -> Result<v1::FetchResponse, Status> {
+        self.fetch_from(self.gateway.shards().first(), pass, request, IfWithheld::Placeholder).await
     }
 
     async fn fetch_from(
@@ -74,12 +87,14 @@ impl Api {
         shard: &Shard,
         mut pass: Arc<Pass>,
         mut request: v1::FetchRequest,
+        if_withheld: IfWithheld,
     ) -> Result<v1::FetchResponse, Status> {
         let seen = self
             .enter_as_member(shard, &pass, &request.group, request.session_token.clone())
             .await?;
         request.shard = shard.id().0.into();
-        let upcast = request.upcast;
+        request.returned.clear();
+        let v1::FetchRequest { upcast, member, number, .. } = request;
         let takes_stored = request.stored && !upcast;
         let group = request.group.clone();
         let (mut answer, receipts) = self.claim_there(&pass, shard, request).await?;
@@ -93,8 +108,9 @@ impl Api {
         let turn = pass.account.step().await?;
         // The group or the permissions may have changed during the wait.
         self.gateway.renew(&mut pass).map_err(refusal_status)?;
-        let filling = Filling { state, settings, pass: Arc::clone(&pass), takes_stored };
-        let (deliveries, deleted) =
+        let filling =
+            Filling { state, settings, pass: Arc::clone(&pass), takes_stored, if_withheld };
+        let Filled { deliveries, deleted, returned, withheld } =
             filling.of(receipts, std::mem::take(&mut answer.deliveries)).await?;
         if self.gateway.renew(&mut pass).map_err(refusal_status)? {
             return Err(refusal_status(Refusal::no_leader("the permissions have just changed")));
@@ -111,15 +127,29 @@ impl Api {
         drop(turn);
         if !deleted.is_empty() {
             // They were deleted while they waited, or were parked.
-            answer
-                .deliveries
-                .retain(|delivery| delivery.event.is_some() || delivery.stored.is_some());
-            let call = Call::new(pass, Some(CLAIM_WITHIN));
+            let call = Call::new(Arc::clone(&pass), Some(CLAIM_WITHIN));
             let mut seen = shard.state().frontier();
             if let Err(failed) = self.gateway.settle(shard, &call, &group, deleted, &mut seen).await
             {
                 tracing::debug!(group, error = %failed.error, "deleted events are settled by a later fetch");
             }
+        }
+        if !returned.is_empty() {
+            let back = v1::FetchRequest {
+                group,
+                member,
+                number,
+                returned,
+                shard: shard.id().0.into(),
+                ..Default::default()
+            };
+            // After a failure the member asks again, which frees the events too.
+            Box::pin(self.claim_there(&pass, shard, back)).await?;
+        }
+        if let Some(withheld) = withheld
+            && answer.deliveries.is_empty()
+        {
+            return Err(refusal_status(withheld.into()));
         }
         self.gateway.count_read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
@@ -167,6 +197,7 @@ impl Api {
             at_once,
             session_token,
             seize,
+            returned,
             upcast: _,
             stored: _,
         } = request;
@@ -183,6 +214,11 @@ impl Api {
         };
         let shard = self.shard_at(shard)?;
         let seen = self.enter_as_member(shard, pass, &group, session_token).await?;
+        if !returned.is_empty() {
+            let returned = read_receipts("returned", returned).map_err(Failed::from)?;
+            self.gateway.take_back(shard, &group, &request, &returned).map_err(refusal_status)?;
+            return Ok(Claimed::default());
+        }
         let known = shard.state().frontier();
         request.held.retain(|receipt| known.covers_dot(&receipt.dot));
         if !request.held.is_empty() {

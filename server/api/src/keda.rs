@@ -119,6 +119,8 @@ impl Api {
         });
         let lag = lag.await.map_err(|error| of_read(error.into()))?;
         // Without a member, the group never moves past events that are not for it.
-        Ok(lag.events.max(lag.is_partial.into()))
+        let is_passing = lag.is_partial && lag.withheld == 0;
+        // No member in this region can handle a withheld event.
+        Ok((lag.events - lag.withheld).max(is_passing.into()))
     }
 }

@@ -32,11 +32,13 @@ const WAITING_MAX: usize = 65_536;
 /// Largest number of members.
 const MEMBERS_MAX: usize = 1_024;
 /// Bytes of events at which an answer is full.
-const ANSWER_BYTES: usize = 1024 * 1024;
+pub const ANSWER_BYTES: usize = 1024 * 1024;
 /// Number of events that are not for the group, after which that is recorded. No one reads them again then.
 const PASS_EVERY: u64 = 10_000;
 /// Beginning of the reasons with which the leader ends an attempt.
 const SILENT: &str = "its member did not settle it";
+/// Reason with which a node ends the attempt of a client whose connection has ended.
+pub const CLIENT_GONE: &str = "its client did not settle it, and is gone";
 
 /// Event of the log that is for the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -258,6 +260,23 @@ impl Dispatch {
             self.out.entry(request.member).or_default().append(&mut leases);
         }
         receipts
+    }
+
+    /// Frees events that were [taken](Self::take) for a request, but that its member does not get. No attempt is used up.
+    pub fn take_back(&mut self, group: &Group, request: &Request, receipts: &[Receipt]) {
+        // A later request has freed them, and may have got them again.
+        if self.members.get(&request.member).is_some_and(|member| member.number != request.number) {
+            return;
+        }
+        for lease in self.out.remove(&request.member).unwrap_or_default() {
+            if receipts.contains(&lease.receipt) && group.check(&lease.receipt).is_ok() {
+                let lane = lease.receipt.lane;
+                self.give_back(lease);
+                self.wake(group, lane);
+            } else {
+                self.out.entry(request.member).or_default().push(lease);
+            }
+        }
     }
 
     /// Returns the receipt for an event that has failed, even if it pauses or is out. If it is not out, it goes to

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
-pub use dispatch::{Dispatch, Found, Request, is_suspect};
+pub use dispatch::{ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, Request, is_suspect};
 
 pub(crate) use record::SETTLED;
 pub use record::{

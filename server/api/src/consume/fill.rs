@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use anabranch_base::env::blocking;
 use anabranch_core::Dot;
-use anabranch_core::groups::{Outcome, Receipt, Settings};
+use anabranch_core::groups::{ANSWER_BYTES, Outcome, Receipt, Settings};
+use anabranch_core::refusal::Withheld;
 use anabranch_engine::gateway::Pass;
-use anabranch_engine::gateway::read::{Plain, leased, reveal};
+use anabranch_engine::gateway::read::{NotRead, Plain, leased, reveal};
 use anabranch_engine::shard::ShardState;
+use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{Place, recorded_event};
 use anabranch_proto::v1;
 use anabranch_proto::v1::delivery::Stored;
 use anabranch_views::read::groups::{AtHand, purged, visit};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tonic::Status;
 
 use crate::read::not_read;
@@ -20,8 +22,37 @@ use crate::read::not_read;
 /// Size of the buffers that the events of an answer share.
 const COPY_BYTES: usize = 8 * 1024;
 
-/// Deliveries with their events, and settlements for the events that are deleted or are not for the group.
-type Filled = (Vec<v1::Delivery>, Vec<(Receipt, Outcome)>);
+/// Answer to an event whose payload is withheld from this region.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfWithheld {
+    Refuse,
+    Placeholder,
+}
+
+/// Fate of the events that the leader has handed out.
+pub(super) struct Filled {
+    /// Deliveries with their events.
+    pub(super) deliveries: Vec<v1::Delivery>,
+    /// Settlements for the events that are deleted, or are not for the group.
+    pub(super) deleted: Vec<(Receipt, Outcome)>,
+    /// Receipts that go back to the leader.
+    pub(super) returned: Vec<Bytes>,
+    /// The first event that is refused. It goes back with all that follow it.
+    pub(super) withheld: Option<Withheld>,
+}
+
+/// Reason to read no further event.
+enum Stop {
+    /// A leader in an excluded region does not know the sizes of resident events, and hands out too many.
+    Full,
+    Failed(NotRead),
+}
+
+impl From<StoreError> for Stop {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error.into())
+    }
+}
 
 /// Facts that decide which events a member gets, and in which form.
 pub(super) struct Filling {
@@ -29,6 +60,7 @@ pub(super) struct Filling {
     pub(super) settings: Settings,
     pub(super) pass: Arc<Pass>,
     pub(super) takes_stored: bool,
+    pub(super) if_withheld: IfWithheld,
 }
 
 impl Filling {
@@ -50,7 +82,7 @@ impl Filling {
         receipts: &[Receipt],
         mut deliveries: Vec<v1::Delivery>,
     ) -> Result<Filled, Status> {
-        let Self { state, settings, pass, takes_stored } = self;
+        let Self { state, settings, pass, takes_stored, if_withheld } = self;
         let mut deleted = Vec::new();
         // Without a copy, each small event would keep its whole bundle in memory.
         let mut copies = BytesMut::new();
@@ -62,17 +94,39 @@ impl Filling {
             copies.split().freeze()
         };
         let mut missing = Vec::from_iter(receipts.iter().map(Some));
+        let mut resident_bytes = 0;
+        let mut withheld = None;
+        let mut end = deliveries.len();
         let visited = visit(state.store(), at_hand, dots(receipts), |nth, source, event| {
+            if resident_bytes >= ANSWER_BYTES {
+                return Err(Stop::Full);
+            }
             missing[nth] = None;
             let bundle = source.bundle();
-            let payload =
-                if settings.has(event.stream) { leased(state, pass, bundle, event)? } else { None };
+            let payload = if settings.has(event.stream) {
+                leased(state, pass, bundle, event).map_err(Stop::Failed)?
+            } else {
+                None
+            };
             let Some(payload) = payload else {
                 deleted.push((receipts[nth].clone(), Outcome::Done));
                 return Ok(());
             };
+            if let (Plain::Withheld(holders), IfWithheld::Refuse) = (&payload, if_withheld) {
+                if nth < end {
+                    end = nth;
+                    withheld = Some(Withheld {
+                        stream: event.stream.to_owned(),
+                        holders: holders.clone(),
+                    });
+                }
+                return Ok(());
+            }
             let (position, revision) = source.numbers(event);
-            if *takes_stored && matches!(payload, Plain::AsStored) {
+            // Clients cannot decode the label of a resident event.
+            if event.is_resident() {
+                resident_bytes += event.payload.len();
+            } else if *takes_stored && matches!(payload, Plain::AsStored) {
                 let (event, stamp) = (copy(event.encoded), bundle.stamp().0);
                 deliveries[nth].stored = Some(Stored { event, stamp, revision, position });
                 return Ok(());
@@ -84,13 +138,24 @@ impl Filling {
             reveal(payload, deliveries[nth].event.insert(Box::new(recorded)));
             Ok(())
         });
-        visited.map_err(not_read)?;
+        match visited {
+            Ok(()) => {}
+            Err(Stop::Full) => missing.clear(),
+            Err(Stop::Failed(error)) => return Err(not_read(error)),
+        }
         let missing = missing.into_iter().flatten();
         let gone = purged(state.store(), missing.clone().map(|receipt| receipt.dot.clone()));
         let gone = gone.map_err(|error| not_read(error.into()))?;
         let gone = missing.filter(|receipt| gone.contains(&receipt.dot));
         deleted.extend(gone.map(|receipt| (receipt.clone(), Outcome::Done)));
-        Ok((deliveries, deleted))
+        let later = deliveries.split_off(end);
+        let empty = deliveries.extract_if(.., |one| one.event.is_none() && one.stored.is_none());
+        let mut returned: Vec<_> = empty.chain(later).map(|one| one.receipt).collect();
+        if returned.len() == deleted.len() {
+            // Their settlement ends these leases.
+            returned.clear();
+        }
+        Ok(Filled { deliveries, deleted, returned, withheld })
     }
 }
 

@@ -15,7 +15,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::{WAIT, check_credits};
+use super::{IfWithheld, WAIT, check_credits};
 use crate::Api;
 use crate::read::session_token;
 
@@ -50,7 +50,7 @@ impl Api {
                             at_once: true,
                             ..request.clone()
                         };
-                        Some(self.fetch_from(shard, Arc::clone(&pass), request))
+                        Some(self.fetch_from(shard, Arc::clone(&pass), request, IfWithheld::Refuse))
                     });
                 for answer in join_all(asked.collect::<Vec<_>>()).await {
                     answers.add(answer)?;

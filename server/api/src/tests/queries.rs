@@ -135,7 +135,7 @@ impl Caller {
     }
 }
 
-async fn finalize(cluster: &Cluster) {
+pub(super) async fn finalize(cluster: &Cluster) {
     let is_old =
         || cluster.shards.iter().any(|one| one.state().region(Region::format) < Format::NEWEST);
     let finalizing = async {

@@ -159,6 +159,21 @@ impl Gateway {
         }
     }
 
+    /// Frees events that [`claim`](Self::claim) has returned for this request, but that its member does not get.
+    ///
+    /// # Errors
+    /// This node does not hand out the events of the group.
+    pub fn take_back(
+        &self,
+        shard: &Shard,
+        name: &str,
+        request: &Request,
+        receipts: &[Receipt],
+    ) -> Result<(), Refusal> {
+        let claim = Claim { shard, name, running: self.dispatch_for(shard, name)? };
+        claim.with(|dispatch, _, group| dispatch.take_back(group, request, receipts))
+    }
+
     fn hear<'a>(
         &self,
         shard: &'a Shard,
@@ -246,6 +261,7 @@ impl Gateway {
             if batch.is_empty() {
                 continue;
             }
+            failures::hide_reasons(shard, &mut batch).await?;
             let record = Submission::from(Record::Settled(batch.clone()).event(name));
             match self
                 .append(call.clone().to(shard), Append { seen: seen.clone(), ..record.into() })

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
-use anabranch_core::groups::{Group, Outcome, PARKED_MAX, Receipt, Why};
+use anabranch_core::groups::{CLIENT_GONE, Group, Outcome, PARKED_MAX, Receipt, Why};
 use anabranch_core::{Context, Dot, Refusal};
+use anabranch_log::store::StoreError;
 use anabranch_views::read::groups::by_dots;
 
 use crate::shard::Shard;
 
 /// Largest number of events that have failed and will come again. A dispatch holds fewer events than this.
 const FAILING_MAX: usize = 100_000;
+/// Reason that is recorded for the failure of a resident event.
+const NOT_KEPT: &str = "it is resident, so the reason is not kept";
 
 /// Returns the failures that must not be recorded: [`Why::NotOwner`] for an event that is not for the group, and
 /// [`Why::Full`] for one that the group has no room for.
@@ -44,7 +47,7 @@ pub(in crate::gateway) async fn refused_failures(
         })
     })
     .await
-    .map_err(|error| Refusal::no_leader(format!("this node cannot read the events: {error}")))?;
+    .map_err(|error| unreadable(&error))?;
     let mut refused: BTreeMap<_, _> = failures
         .extract_if(.., |(receipt, _)| is_for_group.get(&receipt.dot) != Some(&true))
         .map(|(receipt, _)| (receipt.dot.clone(), Why::NotOwner))
@@ -53,6 +56,37 @@ pub(in crate::gateway) async fn refused_failures(
         .region(|region| region.groups().named(name).map(|group| beyond_room(group, &failures)))?;
     refused.extend(beyond.into_iter().map(|dot| (dot, Why::Full)));
     Ok(refused)
+}
+
+/// Replaces the reasons for which resident events have failed. A reason may quote the payload, and goes to all regions.
+pub(super) async fn hide_reasons(
+    shard: &Shard,
+    settled: &mut [(Receipt, Outcome)],
+) -> Result<(), Refusal> {
+    let failures = settled.iter().filter(|(_, outcome)| *outcome != Outcome::Done);
+    let dots: Vec<_> = failures.map(|(receipt, _)| receipt.dot.clone()).collect();
+    if dots.is_empty() || shard.state().region(|region| region.residency().is_empty()) {
+        return Ok(());
+    }
+    let store = shard.state().store().clone();
+    // A stub has lost its label.
+    let may_travel = blocking(move || {
+        by_dots(&store, dots, |one| !one.event.is_resident() && !one.event.is_stub())
+    });
+    let may_travel = may_travel.await.map_err(|error| unreadable(&error))?;
+    for (receipt, outcome) in settled {
+        if let Outcome::Retry(reason) | Outcome::Park(reason) = outcome
+            && may_travel.get(&receipt.dot) != Some(&true)
+            && reason != CLIENT_GONE
+        {
+            NOT_KEPT.clone_into(reason);
+        }
+    }
+    Ok(())
+}
+
+fn unreadable(error: &StoreError) -> Refusal {
+    Refusal::no_leader(format!("this node cannot read the events: {error}"))
 }
 
 fn beyond_room(group: &Group, failures: &[&(Receipt, Outcome)]) -> BTreeSet<Dot> {
