@@ -3,7 +3,7 @@ info:
   title: Anabranch
   version: "1"
   description: >-
-    Appends, reads, subscriptions, aggregates and consumer groups. Unknown fields and parameters are refused.
+    Appends, reads, subscriptions, aggregates, consumer groups and residency rules. Unknown fields and parameters are refused.
     Answers may gain fields, and errors may gain names.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers: [{url: /}]
@@ -45,6 +45,7 @@ paths:
         - $ref: "#/components/parameters/before"
         - $ref: "#/components/parameters/upcast"
         - $ref: "#/components/parameters/conflicts"
+        - $ref: "#/components/parameters/payloads_required"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
       responses:
@@ -74,6 +75,7 @@ paths:
         - $ref: "#/components/parameters/before"
         - $ref: "#/components/parameters/upcast"
         - $ref: "#/components/parameters/conflicts"
+        - $ref: "#/components/parameters/payloads_required"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
       responses:
@@ -268,6 +270,41 @@ paths:
         "414": {$ref: "#/components/responses/LongHead"}
         "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
+  /v1/residency:
+    get:
+      operationId: listResidency
+      summary: List the residency rules
+      parameters:
+        - $ref: "#/components/parameters/session_token"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyRules"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
+  /v1/residency/{category}:
+    parameters:
+      - {name: category, in: path, required: true, description: "Or a pattern that ends in *.", schema: {$ref: "#/components/schemas/Name"}, example: patient}
+    put:
+      operationId: setResidency
+      summary: Keep the payloads of new events in some regions
+      parameters:
+        - $ref: "#/components/parameters/session_token"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Residency"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
+    delete:
+      operationId: removeResidency
+      summary: Remove a residency rule
+      parameters:
+        - $ref: "#/components/parameters/session_token"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResidencyChanged"}}}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
 
 components:
   securitySchemes:
@@ -395,6 +432,11 @@ components:
       in: query
       description: Mark concurrent events.
       schema: {type: boolean, default: false}
+    payloads_required:
+      name: payloads_required
+      in: query
+      description: Fail with `withheld` at an event whose payload is not in this region, instead of returning a placeholder.
+      schema: {type: boolean, default: false}
     heartbeat_ms:
       name: heartbeat_ms
       in: query
@@ -485,6 +527,7 @@ components:
         repeated: {type: boolean}
         session_token: {$ref: "#/components/schemas/Hex"}
     Event:
+      description: If the payload is not in this region, the type is `$withheld`, and data has the original `type` and the `regions` that hold it.
       type: object
       required: [stream, type, metadata, tags, id, dot, region, revision, time, unix_ms]
       properties:
@@ -622,6 +665,32 @@ components:
       properties:
         refused: {type: array, items: {type: object, properties: {dot: {type: [string, "null"]}, why: {type: string}}}}
         session_token: {$ref: "#/components/schemas/Hex"}
+    Residency:
+      type: object
+      additionalProperties: false
+      required: [regions]
+      properties:
+        regions: {type: array, minItems: 1, maxItems: 128, items: {type: string}}
+        keep_existing: {type: boolean, default: false, description: "Accept that earlier payloads stay in other regions."}
+      examples: [{regions: [eu]}]
+    ResidencyChanged:
+      type: object
+      required: [session_token]
+      properties:
+        session_token: {$ref: "#/components/schemas/Hex"}
+    ResidencyRules:
+      type: object
+      required: [rules]
+      properties:
+        rules:
+          type: array
+          items:
+            type: object
+            required: [category, regions, waits_for]
+            properties:
+              category: {type: string}
+              regions: {type: array, items: {type: string}}
+              waits_for: {type: array, items: {type: string}, description: "Regions that have not confirmed the rule."}
     Error:
       type: object
       required: [error, message]
@@ -638,4 +707,5 @@ components:
         home: {type: string}
         held: {type: integer, minimum: 0}
         why: {type: string}
+        regions: {type: array, items: {type: string}, description: "Holders of a withheld payload."}
         appended: {$ref: "#/components/schemas/Appended"}

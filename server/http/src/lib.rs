@@ -14,6 +14,7 @@ mod follow;
 mod groups;
 mod query;
 mod read;
+mod residency;
 mod serve;
 mod show;
 mod sites;
@@ -66,6 +67,8 @@ fn router(node: Arc<Node>) -> Router {
         )
         .route("/v1/groups/{group}/fetch", post(groups::fetch))
         .route("/v1/groups/{group}/ack", post(groups::acknowledge))
+        .route("/v1/residency", get(residency::list))
+        .route("/v1/residency/{category}", put(residency::set).delete(residency::remove))
         .route_layer(from_fn_with_state(Arc::clone(&node), door::users_only))
         .route(CONTRACT_PATH, get(async || ([(CONTENT_TYPE, "application/yaml")], CONTRACT)));
     routes

@@ -56,6 +56,7 @@ pub(crate) fn request(call: &mut Call) -> Result<v1::ReadRequest, Failure> {
             end_unix_ms: query.time("before")?,
         }),
         upcast: query.flag("upcast")?,
+        payloads_required: query.flag("payloads_required")?,
         with_conflicts: query.flag("conflicts")?,
         session_deadline_ms: query.wait_ms()?,
         session_token: call.session_token.clone(),
@@ -78,7 +79,15 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     let mut events = Vec::new();
     let mut held = call.pass.account.count(0);
     let mut is_full = false;
-    while !is_full && let Some(frame) = frames.message().await? {
+    while !is_full && let Some(frame) = frames.message().await.transpose() {
+        let frame = match frame.map_err(Failure::from) {
+            // The events before a withheld one are a page. The next page has the refusal.
+            Err(failure) if failure.body["error"] == "withheld" && !events.is_empty() => {
+                is_full = true;
+                break;
+            }
+            frame => frame?,
+        };
         let response: v1::ReadResponse = decoded(frame)?;
         (cursor, token) = (response.cursor, response.session_token);
         if let Some(Frame::Batch(batch)) = response.frame {

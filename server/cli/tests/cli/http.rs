@@ -263,3 +263,32 @@ fn a_fetch_passes_over_events_that_were_deleted_while_they_waited() {
     http.post("groups/g/ack", &json!({ "receipts": [first["receipt"]] }).to_string()).json(200);
     assert_eq!((0..30).find_map(fetch).unwrap()["event"]["type"], "$stream-deleted");
 }
+
+#[test]
+fn a_page_ends_before_a_withheld_payload_and_the_next_one_names_the_holders() {
+    let (_dir, mut regions) = two_regions_down();
+    let [eu, us] = start(&mut regions, 2);
+    insist(&eu, "k", "patient-1", ONE);
+    let rule = r#"{"regions":["eu"],"keep_existing":true}"#;
+    eventually("the rule is set", || eu.send("PUT", "residency/patient", rule).status == 200);
+    let confirmed = json!([{ "category": "patient", "regions": ["eu"], "waits_for": [] }]);
+    eventually("it is confirmed", || us.get("residency").json(200)["rules"] == confirmed);
+    let named = r#"{"events":[{"type":"Named","data":"Ada"}]}"#;
+    insist(&eu, "k2", "patient-1", named);
+    agree(&regions[0]);
+
+    let placeholder = &us.get("categories/patient").json(200)["events"][1];
+    assert_eq!(placeholder["type"], "$withheld");
+    assert_eq!(placeholder["data"], json!({ "type": "Named", "regions": ["eu"] }));
+    let path = "categories/patient?payloads_required=true&wait_ms=60000";
+    let page = us.get(path).json(200);
+    assert_eq!((page["events"].as_array().unwrap().len(), &page["more"]), (1, &json!(true)));
+    let next = format!("{path}&cursor={}", page["cursor"].as_str().unwrap());
+    for refused in [us.get(&next).json(409), insist(&us, "k3", "patient-1", named)] {
+        assert_eq!((&refused["error"], &refused["regions"]), (&json!("withheld"), &json!(["eu"])));
+    }
+    assert_eq!(eu.get(&next).json(200)["events"][0]["data"], "Ada");
+
+    eventually("it is removed", || us.send("DELETE", "residency/patient", "").status == 200);
+    assert_eq!(insist(&us, "k3", "patient-1", named)["revision"], 2);
+}
