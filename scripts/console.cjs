@@ -162,6 +162,14 @@ async function findEvents(regions, page, open) {
   await open("/streams?category=payment");
   await page.getByText("Schema of payment").click();
   await page.getByText('"minimum"').waitFor({ timeout: SOON });
+  await run("residency", "set", "patient", "us", "--endpoint", regions.at("us"));
+  await append(regions, "us", "patient-1", "Admitted", { name: "Ada" });
+  await run("verify", "--wait", "60", "--endpoint", regions.at("eu"));
+  await open("/streams?category=patient");
+  await lists(["Admitted"]);
+  assert.match(await page.locator(".event").innerText(), /withheld from this region: read it in us/);
+  await page.getByText("1 residency rule").click();
+  await page.getByText("New payloads of patient stay in us").waitFor({ timeout: SOON });
 
   // Without `console-appends`, a node takes none.
   assert.equal(await page.getByText("Append an event").count(), 0);

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anabranch_core::Stamp;
 use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::residency::WITHHELD;
+use anabranch_engine::gateway::read::withheld_type;
 use anabranch_proto::convert::event_id;
 use anabranch_proto::v1::read_request::{All, End, From, Target};
 use anabranch_proto::v1::read_response::Frame;
@@ -128,11 +130,13 @@ pub(super) fn event(event: &RecordedEvent) -> Value {
         }
         Err(_) => None,
     };
+    let original = withheld_type(event);
     json!({
         "dot": event.dot.as_ref().map(dot),
         "id": event_id("id", &event.id).ok().flatten().map(|id| id.to_string()),
         "stream": event.stream,
-        "type": event.r#type,
+        "type": original.as_ref().unwrap_or(&event.r#type),
+        "holders": original.as_ref().and(event.metadata.get(WITHHELD)),
         "metadata": event.metadata,
         "payload": text,
         "bytes": event.payload.len(),

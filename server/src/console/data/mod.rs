@@ -10,6 +10,7 @@ mod groups;
 mod live;
 mod proof;
 mod regions;
+mod residency;
 mod schemas;
 mod sent;
 
@@ -86,6 +87,7 @@ pub(super) fn router(parts: super::Parts) -> Router {
         .route("/data/streams", get(events::streams))
         .route("/data/events", get(events::events))
         .route("/data/append", get(append::offer).post(append::append))
+        .route("/data/residency", get(residency::rules))
         .route("/data/schema", get(schemas::current))
         .route("/data/definitions", get(aggregates::definitions))
         .route("/data/aggregates", get(aggregates::list))

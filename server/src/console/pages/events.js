@@ -7,7 +7,8 @@ import { address, bytes, clock, colour, fact, list, number, region } from "./say
 const OUTCOMES = { kept: "counts", won: "counts", lost: "does not count", open: "not decided" };
 
 // Returns the text of a payload, with JSON indented.
-export function payload({ payload, bytes: length }, isLong = false) {
+export function payload({ payload, bytes: length, holders }, isLong = false) {
+  if (holders) return `withheld from this region: read it in ${holders.replaceAll(",", " or ")}`;
   if (payload == null) return `${bytes(length)} that are not text`;
   if (!payload) return "no payload";
   return isLong ? indented(payload) : payload;

@@ -30,6 +30,7 @@ export function page({ draw, asked, go, overview }) {
         filters(asked, { here, go }),
         state.schema && h("details", { class: "fold", "data-key": "schema" },
           h("summary", {}, `Schema of ${ownCategory}`), command(indented(state.schema))),
+        residency(state.rules),
         state.mayAppend && appendForm(state, stream, append),
         state.error ? failed(state.error, load) : events(state, { stream, before, here, order, isFiltered }))));
 
@@ -92,6 +93,7 @@ export function page({ draw, asked, go, overview }) {
   loadNames();
   // If these fail, the list of events shows the reason.
   ask("append").then(({ allowed }) => change({ mayAppend: allowed }), () => {});
+  ask("residency").then(change, () => {});
   if (ownCategory && !ownCategory.startsWith("$")) ask("schema", { category: ownCategory }).then(change, () => {});
   return ({ order: { events, final } }) => {
     const held = order === "global" ? final : events;
@@ -179,4 +181,11 @@ function events({ events, fresh }, { stream, before, here, order, isFiltered }) 
       before && h("a", { href: here({}) }, "Newest events"),
       events.older != null && h("a", { href: here({ before: String(events.older) }) }, "Older events")),
   ];
+}
+
+function residency(rules = []) {
+  const row = ({ category, regions, waits_for: waiting }) =>
+    h("li", {}, `New payloads of ${category} stay in ${regions.join(", ")}.`, waiting.length > 0 && ` Not confirmed yet by ${waiting.join(", ")}.`);
+  return rules.length > 0 && h("details", { class: "fold", "data-key": "residency" },
+    h("summary", {}, count(rules.length, "residency rule")), h("ul", {}, rules.map(row)));
 }
