@@ -50,7 +50,12 @@ async fn main() -> anyhow::Result<()> {
     let save_cursor = db.prepare(SAVE_CURSOR).await?;
 
     let filter = Filter::new().types(["Deposited"]);
-    let mut events = client.subscribe_category("account").filter(filter).from(from).start();
+    let mut events = client
+        .subscribe_category("account")
+        .filter(filter)
+        .from(from)
+        .payloads_required(true)
+        .start();
     while let Some(event) = events.next_event().await {
         let event = event?;
         let Deposited { amount } = event.json()?;

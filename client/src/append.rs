@@ -427,6 +427,8 @@ impl Sending {
             {
                 continue;
             }
+            let is_away = self.region != self.client.base().home();
+            let failure = if is_away { failure.in_fallback() } else { failure };
             let jitter = self.client.jitter();
             match self.retry.handle(Instant::now(), jitter, failure) {
                 Step::Stop(AppendError::RegionsShort { wanted, reached, appended }) => {

@@ -76,6 +76,10 @@ impl Route {
     pub(crate) fn region<'a>(&self, client: &'a Client) -> &'a str {
         &client.regions()[self.region].name
     }
+    /// Returns true if a fallback region is asked.
+    pub(crate) fn is_away(&self, client: &Client) -> bool {
+        self.region != client.base().home()
+    }
     /// Notes that the node has answered, so that other calls start there.
     pub(crate) fn settled(&mut self, client: &Client) {
         client.regions()[self.region].answered(self.at);
@@ -89,6 +93,7 @@ impl Route {
         failure: ReadFailure,
     ) -> Result<Duration, ReadError> {
         let now = Instant::now();
+        let failure = if self.is_away(client) { failure.in_fallback() } else { failure };
         match self.retry.handle(now, client.jitter(), self.region(client), failure) {
             Step::Stop(error) => Err(error),
             Step::Try { whom, after } => {

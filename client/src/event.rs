@@ -168,8 +168,15 @@ impl Event {
     /// Parses the payload as JSON.
     ///
     /// # Errors
-    /// If the payload is not valid JSON, or does not fit the type `T`.
+    /// If the payload is not valid JSON, does not fit the type `T`, or is [withheld](Self::is_withheld).
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
+        if let Some(placeholder) = self.withheld() {
+            return Err(serde::de::Error::custom(format!(
+                "this region does not hold the payloads of {}; ask one of their holders: {}",
+                self.stream,
+                placeholder.regions.join(",")
+            )));
+        }
         serde_json::from_slice(&self.payload)
     }
     /// Returns the id that the client gave to the event, or else an id made from its identity. It is the

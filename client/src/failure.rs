@@ -31,6 +31,8 @@ pub(crate) enum Failure {
     Homeless { error: AppendError },
     /// Nothing was written by this attempt: the region does not hold what the session has seen.
     Behind { error: AppendError },
+    /// Nothing was written by this attempt: a fallback region may not hold the payloads.
+    Excluded(AppendError),
     /// Nothing was written by this attempt: the node does not lead.
     NotLeader { leader: String },
     /// Nothing was written by this attempt: the node cannot serve now, and says why. Another one may.
@@ -51,6 +53,8 @@ pub(crate) enum ReadFailure {
     Final(ReadError),
     /// The node does not hold what the session holds.
     NotCaughtUp { missing: Context },
+    /// A fallback region does not hold a payload that the call needs.
+    Excluded(ReadError),
     /// The node asks for some time.
     Later { status: Status, after: Duration },
     /// The attempt never left: no connection.
@@ -133,6 +137,14 @@ fn rejected(status: &Status) -> AppendError {
 }
 
 impl Failure {
+    /// Returns the meaning of this failure in a fallback region. Residency is final only in the own region.
+    pub(crate) fn in_fallback(self) -> Self {
+        match self {
+            Self::Final(error) if error.withheld().is_some() => Self::Excluded(error),
+            other => other,
+        }
+    }
+
     /// Returns true if only the region's leader gives this answer.
     pub(crate) fn is_of_the_leader(&self) -> bool {
         use Failure::{Behind, Final, Homeless, Later};
@@ -218,6 +230,14 @@ impl Failure {
 }
 
 impl ReadFailure {
+    /// Does as [`Failure::in_fallback`].
+    pub(crate) fn in_fallback(self) -> Self {
+        match self {
+            Self::Final(error) if error.withheld().is_some() => Self::Excluded(error),
+            other => other,
+        }
+    }
+
     /// Reads what the server answered.
     pub(crate) fn of(status: Status) -> Self {
         match refusal_of(&status).and_then(|refusal| refusal.reason) {

@@ -54,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) with_conflicts: bool,
     pub(crate) with_sources: bool,
     pub(crate) upcast: bool,
+    /// With `None`, payloads are required in fallback regions only.
+    pub(crate) payloads_required: Option<bool>,
     /// Longest time without progress, or `None` for no limit.
     pub(crate) patience: Option<Duration>,
 }
@@ -72,6 +74,7 @@ impl Plan {
             with_conflicts: false,
             with_sources: false,
             upcast: false,
+            payloads_required: None,
             patience,
         }
     }
@@ -289,10 +292,12 @@ impl Feed {
 
     async fn connect(&mut self, silence: Duration) -> Result<Open, ReadFailure> {
         let portable = self.portable();
-        let request = self.request();
+        let mut request = self.request();
         let client = &self.client;
         let patience = self.plan.patience;
         let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));
+        // A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
+        request.payloads_required |= self.plan.payloads_required.is_none() && route.is_away(client);
         let open = |node| Open::at(client, node, request.clone(), silence);
         match client.options().hedge_after {
             Some(after) => route.hedge(client, after, open).await,
@@ -321,6 +326,7 @@ impl Feed {
             with_conflicts: self.plan.with_conflicts,
             with_sources: self.plan.with_sources,
             upcast: self.plan.upcast,
+            payloads_required: self.plan.payloads_required == Some(true),
             runs: true,
         }
     }

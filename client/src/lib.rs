@@ -32,6 +32,7 @@
 //!   counts.
 //! - **Homes** ([`Classes`]): categories that only one region writes, so that conditions hold everywhere.
 //! - **Dynamic consistency boundaries** ([`EventQuery`], [`Condition`]): rules over several streams, by tags.
+//! - **Data residency** ([`ResidencyRule`], [`Placeholder`]): payloads that stay in some regions.
 //! - **Back-pressure**: all queues are bounded. If too many appends are in progress, the next `await` waits,
 //!   or is refused ([`Append::fail_fast`]).
 //!
@@ -65,6 +66,7 @@ mod producer;
 mod progress;
 mod query;
 mod read;
+mod residency;
 mod retention;
 mod retry;
 mod session;
@@ -117,6 +119,7 @@ pub use login::{Channel, Login};
 pub use producer::Producer;
 pub use query::{Condition, EventQuery};
 pub use read::{Events, Filter, From, Read};
+pub use residency::{Placeholder, ResidencyError, ResidencyRule, SetResidency};
 pub use retention::Purged;
 pub use session::{BadToken, Session};
 pub use streams::{ListedStream, StreamPage, Streams};

@@ -137,6 +137,12 @@ impl Read {
         self.plan.upcast = upcast;
         self
     }
+    /// With true, fails at the first event whose payload the region does not hold: [`ReadError::withheld`]. With false,
+    /// returns a [placeholder](Event::withheld) for it. By default, only the client's own region may send placeholders.
+    pub fn payloads_required(mut self, required: bool) -> Self {
+        self.plan.payloads_required = Some(required);
+        self
+    }
     /// Sets the filter.
     pub fn filter(mut self, filter: Filter) -> Self {
         self.plan.filter = Some(filter.into_wire());

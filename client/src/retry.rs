@@ -30,6 +30,8 @@ pub(crate) const ATTEMPT_MIN: Duration = Duration::from_millis(10);
 /// Most redirects in a row that are followed at once. This stops a loop if two nodes name each other as
 /// leader.
 const REDIRECTS_MAX: u32 = 3;
+/// Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
+const EXCLUDED_PAUSE: Duration = Duration::from_millis(250);
 
 /// Target of the next attempt.
 #[derive(Debug, PartialEq, Eq)]
@@ -133,10 +135,9 @@ impl Tour {
     /// Returns the next node, or the next region. There is no wait as long as some nodes have not been
     /// asked.
     fn next(&mut self, now: Instant, jitter: f64, in_doubt: bool) -> (Whom, Duration) {
-        let allowed = self.policy.may_move && (!in_doubt || self.policy.move_in_doubt);
         let unreachable = self.not_sent_in_row >= self.nodes || self.is_hopeless();
         let failing = now.duration_since(self.region_since) >= self.policy.region_patience;
-        if allowed && (unreachable || failing) {
+        if self.may_move(in_doubt) && (unreachable || failing) {
             return (Whom::NextRegion, Duration::ZERO);
         }
         let after = self.backoff.next(jitter);
@@ -146,8 +147,11 @@ impl Tour {
 
     /// Returns another region if one may be tried, since it may reach what this one cannot.
     fn elsewhere(&self, after: Duration, in_doubt: bool) -> (Whom, Duration) {
-        let allowed = self.policy.may_move && (!in_doubt || self.policy.move_in_doubt);
-        (if allowed { Whom::NextRegion } else { Whom::Same }, after)
+        (if self.may_move(in_doubt) { Whom::NextRegion } else { Whom::Same }, after)
+    }
+
+    fn may_move(&self, in_doubt: bool) -> bool {
+        self.policy.may_move && (!in_doubt || self.policy.move_in_doubt)
     }
 
     fn entered(&mut self, now: Instant, nodes: usize) {
@@ -243,7 +247,13 @@ impl AppendRetry {
             self.homeless_since = None;
         }
         let (whom, after) = match failure {
-            Failure::Final(error) => return Step::Stop(self.believe(now, error)),
+            Failure::Excluded(error) if self.tour.may_move(in_doubt) => {
+                self.last = Some(self.unavailable(now, format!("in a fallback region: {error}")));
+                (Whom::NextRegion, EXCLUDED_PAUSE.mul_f64(1.0 + jitter))
+            }
+            Failure::Final(error) | Failure::Excluded(error) => {
+                return Step::Stop(self.believe(now, error));
+            }
             Failure::Later { error, after }
                 if !(self.tour.policy.waits_for_room || in_doubt || after.is_zero()) =>
             {
@@ -365,7 +375,11 @@ impl ReadRetry {
             matches!(failure, ReadFailure::Misfit(_) | ReadFailure::Damaged(_)),
         );
         let (status, (whom, after)) = match failure {
-            ReadFailure::Final(error) => return Step::Stop(error),
+            ReadFailure::Excluded(error) if self.tour.may_move(false) => {
+                let status = Status::unavailable(format!("in a fallback region: {error}"));
+                (status, (Whom::NextRegion, EXCLUDED_PAUSE.mul_f64(1.0 + jitter)))
+            }
+            ReadFailure::Final(error) | ReadFailure::Excluded(error) => return Step::Stop(error),
             ReadFailure::NotCaughtUp { missing } => {
                 self.missing = Some((region.to_owned(), missing));
                 let status = Status::failed_precondition(

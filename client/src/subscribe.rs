@@ -71,6 +71,11 @@ impl Subscribe {
         self.plan.upcast = upcast;
         self
     }
+    /// Does as [`Read::payloads_required`](crate::Read::payloads_required).
+    pub fn payloads_required(mut self, required: bool) -> Self {
+        self.plan.payloads_required = Some(required);
+        self
+    }
     /// Sets the filter.
     pub fn filter(mut self, filter: Filter) -> Self {
         self.plan.filter = Some(filter.into_wire());

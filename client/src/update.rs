@@ -50,7 +50,7 @@ impl Client {
     /// Reads a whole stream, and appends the events that `decide` returns for it, at the revision that was read.
     ///
     /// If another writer was faster, it begins again, so keep side effects out of `decide`. It never decides again
-    /// after an unknown outcome.
+    /// after an unknown outcome. It fails if a payload is [withheld](ReadError::withheld).
     pub fn update<'a>(
         &self,
         stream: impl Into<String>,
@@ -114,8 +114,8 @@ impl<'a> Update<'a> {
         let started = Instant::now();
         let mut backoff = Backoff::default();
         loop {
-            let read = self.client.read_query(query.clone()).upcast(self.upcast);
-            let (history, cursor) = read.timeout(self.timeout).collect_with_cursor().await?;
+            let read = self.whole(self.client.read_query(query.clone()));
+            let (history, cursor) = read.collect_with_cursor().await?;
             let events = (self.decide)(&history);
             if events.is_empty() {
                 return Ok(None);
@@ -160,8 +160,7 @@ impl<'a> Update<'a> {
 
     /// Returns the events, and true if the client's own region has sent them all.
     async fn read(&mut self) -> Result<(Vec<Event>, bool), ReadError> {
-        let read = self.client.read_stream(&self.stream).upcast(self.upcast);
-        let mut events = read.timeout(self.timeout).events();
+        let mut events = self.whole(self.client.read_stream(&self.stream)).events();
         let mut history = Vec::new();
         let mut is_of_own_region = true;
         while let Some(event) = events.next().await {
@@ -169,6 +168,11 @@ impl<'a> Update<'a> {
             is_of_own_region &= events.region() == Some(&self.client.home().name);
         }
         Ok((history, is_of_own_region))
+    }
+
+    /// Sets the options of a read. A decision on a placeholder would ignore its event.
+    fn whole(&self, read: crate::Read) -> crate::Read {
+        read.upcast(self.upcast).payloads_required(true).timeout(self.timeout)
     }
 
     fn append(&self, events: Vec<NewEvent>) -> crate::Append {

@@ -3,6 +3,7 @@
 mod support;
 
 use anabranch_client::{Client, From, Message, ReadError, event};
+use anabranch_core::refusal::Withheld;
 use anabranch_proto::convert::refused;
 use anabranch_proto::v1::read_request::From as WireFrom;
 use anabranch_proto::v1::refusal::{self, Reason};
@@ -193,4 +194,33 @@ async fn an_empty_name_is_refused() {
     ] {
         assert!(matches!(error, Some(ReadError::Invalid { .. })), "{error:?}");
     }
+}
+
+#[tokio::test]
+async fn a_read_leaves_an_excluded_fallback_region_but_not_its_own() {
+    let withheld = || {
+        let withheld = Withheld { stream: "cart-1".into(), holders: "eu".parse().unwrap() };
+        let field = "residency".into();
+        let wrong = refusal::Invalid { field, problem: withheld.to_string(), ..Default::default() };
+        End::Broken(refused(Code::FailedPrecondition, "", Reason::Invalid(wrong)))
+    };
+    let eu = Node::start().await;
+    let us = Node::start().await;
+    eu.on_read(vec![], broken());
+    us.on_read(vec![batch(&[("eu", 1)], &[("eu", 1)])], withheld());
+    eu.on_read(vec![batch(&[("eu", 2)], &[("eu", 2)])], End::Clean);
+    let client = Client::builder()
+        .region("eu", [eu.address.clone()])
+        .fallback_region("us", [us.address.clone()])
+        .region_patience(std::time::Duration::ZERO)
+        .build()
+        .unwrap();
+    assert_eq!(client.read_all().collect().await.unwrap().len(), 2);
+    assert!(us.asked()[0].payloads_required && !eu.asked()[1].payloads_required);
+    assert_eq!(eu.asked()[1].from, Some(WireFrom::Cursor(cursor(&[("eu", 1)]).encode())));
+
+    us.on_read(vec![], withheld());
+    let read = client.in_region("us").unwrap().read_all().payloads_required(true);
+    assert_eq!(read.collect().await.unwrap_err().withheld().unwrap(), ["eu"]);
+    assert_eq!(eu.asked().len(), 2);
 }

@@ -17,7 +17,8 @@ db.execute("CREATE TABLE IF NOT EXISTS balances (account TEXT PRIMARY KEY, balan
 db.execute("CREATE TABLE IF NOT EXISTS cursors (projection TEXT PRIMARY KEY, cursor BLOB NOT NULL)")
 saved = db.execute("SELECT cursor FROM cursors WHERE projection = 'balances'").fetchone()
 
-for batch in Client(endpoints).follow(category="account", types=["Deposited"], cursor=saved[0] if saved else None):
+cursor = saved[0] if saved else None
+for batch in Client(endpoints).follow(category="account", types=["Deposited"], cursor=cursor, payloads_required=True):
     with db:  # one transaction
         for event in batch.events:
             db.execute(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anabranch_core::EventId;
 use anabranch_core::event::category;
+use anabranch_core::refusal::Withheld;
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use bytes::Bytes;
@@ -175,7 +176,10 @@ impl IntoFuture for Operate {
 
 fn refusal(error: ReadError) -> AppendError {
     match error {
-        ReadError::Invalid { field, problem } => AppendError::invalid(field, problem),
+        ReadError::Invalid { field, problem } => match Withheld::read(&field, &problem) {
+            Some(withheld) => AppendError::Refused(withheld.into()),
+            None => AppendError::invalid(field, problem),
+        },
         ReadError::NoDefinition { category } => AppendError::NoDefinition { category },
         ReadError::NotCaughtUp { region, missing, waited } => {
             AppendError::NotCaughtUp { region, missing, waited }

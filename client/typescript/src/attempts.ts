@@ -6,7 +6,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client as Node, status as Code, type ServiceError } from "@grpc/grpc-js";
 import {
-  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
+  ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
+  WriteLost,
 } from "./errors.js";
 import { type Nodes, refusalOf } from "./nodes.js";
 import type { Regions } from "./regions.js";
@@ -23,6 +24,9 @@ const NEVER_SENT = /^(No connection established|Name resolution failed)/;
 const ASK_ELSEWHERE = ["inactive", "homeUnreachable", "notMember"];
 /** An old node does not see a query or a condition. */
 const TOO_OLD = /^(target|expectations\[\d+\]\.expected): is missing$/;
+const WITHHELD = /^residency: this region does not hold the payloads of .*; ask one of their holders: \S+$/s;
+/** Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down. */
+const EXCLUDED_PAUSE_MS = 250;
 const KINDS: Record<string, typeof Refused | undefined> = {
   wrongRevisions: Conflict, conditionFailed: ConditionFailed, invalid: Invalid, group: GroupRefused,
   writeLost: WriteLost,
@@ -74,6 +78,11 @@ export class Attempts {
     this.behind = this.unable = undefined;
   }
 
+  /** Returns true if a fallback region is asked. */
+  isAway(): boolean {
+    return this.region !== this.regions.own;
+  }
+
   /** Lets later calls begin in the region that this call has moved to. */
   answered(): void {
     if (this.region !== this.began) this.regions.present = this.began = this.region;
@@ -88,6 +97,7 @@ export class Attempts {
     const reason = refusal.reason ?? "";
     const neverSent = NEVER_SENT.test(details);
     if (refusal.forgotten) throw new Forgotten(details);
+    if (WITHHELD.test(details)) return this.excluded(new Withheld(details, refusal));
     if (refusal.unknown || (!reason && !REFUSING.includes(code))) {
       if (this.policy.writes && !neverSent && !this.inDoubt) {
         this.inDoubt = true;
@@ -121,8 +131,20 @@ export class Attempts {
     const failing = !overload && performance.now() - this.entered >= this.regions.patienceMs;
     if (this.mayMove && (failing || this.hopelessInRow >= nodes.length)) this.leaveRegion();
     const backoff = Math.min(5 * 2 ** Math.min(this.failures, 7), this.policy.pauseMsMax ?? Infinity);
-    const pause = Math.max(backoff, overload?.retryAfterMs ?? 0) * (1 + Math.random() / 2);
-    if (performance.now() + pause >= this.started + this.policy.timeoutMs) throw this.outcome(this.failure);
+    await this.wait(Math.max(backoff, overload?.retryAfterMs ?? 0), this.failure);
+  }
+
+  /** Leaves a fallback region that does not hold the payloads. The own region's refusal is final. */
+  private async excluded(refused: Withheld): Promise<void> {
+    if (!(this.isAway() && this.isFree())) throw this.outcome(refused);
+    this.failure = this.behind = new Unavailable(`in a fallback region: ${refused.message}`, refused.refusal);
+    this.leaveRegion();
+    await this.wait(EXCLUDED_PAUSE_MS, this.failure);
+  }
+
+  private async wait(atLeastMs: number, failure: Unavailable): Promise<void> {
+    const pause = atLeastMs * (1 + Math.random() / 2);
+    if (performance.now() + pause >= this.started + this.policy.timeoutMs) throw this.outcome(failure);
     await sleep(pause);
   }
 

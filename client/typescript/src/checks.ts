@@ -88,7 +88,7 @@ const query = selecting((name, value) => {
 });
 const selection: Fields<Selection> = {
   stream: text, category: text, query, types: texts, order: oneOf("regional", "global"), upcast: flag,
-  withConflicts: flag,
+  withConflicts: flag, payloadsRequired: flag,
 };
 
 export const clientOptions = shape<ClientOptions>({
@@ -122,6 +122,7 @@ export const dot = shape<Dot>(
   { region: text, incarnation: text, shard: count, seq: count }, ["region", "incarnation", "shard", "seq"],
 );
 export const retentionRule = scoped(shape({ stream: text, category: text, maxEvents: count, maxAgeMs: count }));
+export const residencyOptions = shape({ keepExisting: flag });
 export const devStoreOptions = shape({ regions: oneOf(1, 3), binary: text, port: count });
 export const handOver = scoped(shape({ stream: text, category: text, to: text, epoch: count }, ["to"]));
 
@@ -129,6 +130,7 @@ export const handOver = scoped(shape({ stream: text, category: text, to: text, e
 const event: Fields<Event> = {
   stream: text, type: text, payload: bytes, metadata, id: text, tags: texts,
   region: text, unixMs: count, revision: count, position: count, json: callable, dot, standing: text, isForgotten: flag,
+  withheld: object,
 };
 export const eventOptions = shape({ ...event, subject: text });
 export const events = each(array, shape<Event>(event, ["stream", "type"]));

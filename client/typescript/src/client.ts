@@ -6,7 +6,7 @@ import { Calls } from "./calls.js";
 import * as check from "./checks.js";
 import { Classes } from "./classes.js";
 import { Conflicts, STANDINGS, toDot } from "./conflicts.js";
-import { RegionsShort } from "./errors.js";
+import { RegionsShort, Withheld } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
 import type { Expectation } from "./generated/anabranch/v1/Expectation.js";
@@ -14,13 +14,13 @@ import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
 import { Health } from "./health.js";
 import { Member } from "./member.js";
-import { Aggregates, Events, Groups, refusalOf, Retention, Transactions, unary } from "./nodes.js";
+import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactions, unary } from "./nodes.js";
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
   Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide, Delivery,
   Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions,
-  RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
+  ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
 
@@ -121,6 +121,7 @@ export class Client {
   /**
    * Reads a stream, and appends the events that `decide` returns for it. Returns null if there are none.
    * If the stream has changed in between, this begins again. After the time-out it throws `Conflict`.
+   * It throws `Withheld` if the region lacks a payload.
    * A query in place of the stream is read, and becomes the `condition` of the append, with `strict`.
    */
   update(stream: string | EventQuery, decide: Decide, options: UpdateOptions = {}): Promise<Appended | null> {
@@ -188,8 +189,10 @@ export class Client {
     const { stream, category, types } = options;
     const described = toJson({ stream: stream ?? "", category: category ?? "", types: types ?? [] });
     let cursor = options.cursor ?? new Uint8Array();
-    const request = () => ({ ...selection, follow: true, cursor: cursor.length > 0 ? cursor : undefined });
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
+    const request = () => ({
+      ...selection, ...payloads(options, attempts), follow: true, cursor: cursor.length > 0 ? cursor : undefined,
+    });
     const health = new Health();
     const gap = options.withHealth ? null : undefined;
     for await (const frame of this.calls.stream(Events.Read, request, attempts, { endless: true, gap })) {
@@ -349,6 +352,28 @@ export class Client {
     return (await calls.ask(Retention.Erasure, { subject })).answer;
   }
 
+  /**
+   * Keeps the payloads of new events of a category in these regions.
+   * If other regions hold earlier events, this throws `Invalid`. With `keepExisting`, those events stay there.
+   */
+  async setResidency(category: string, regions: string[], options: { keepExisting?: boolean } = {}): Promise<void> {
+    check.text("category", category);
+    check.texts("regions", regions);
+    check.residencyOptions("options", options);
+    await this.calls.writeHere(Residency.Set, { category, regions, ...options });
+  }
+
+  /** Removes the rule of a category. Earlier events keep their holders. */
+  async removeResidency(category: string): Promise<void> {
+    check.text("category", category);
+    await this.calls.writeHere(Residency.Remove, { category });
+  }
+
+  /** Returns the residency rules. All regions follow a rule once its `waitsFor` is empty. */
+  async residency(): Promise<ResidencyRule[]> {
+    return (await this.calls.ask(Residency.List, {})).answer.rules;
+  }
+
   /** Returns the calls that list and resolve conflicts. */
   conflicts(): Conflicts {
     return new Conflicts(this.calls);
@@ -366,7 +391,8 @@ export class Client {
     let maxEvents = options.limit ?? 0;
     // Revisions and regional positions differ between regions. Cursors and global positions do not.
     const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
-    for await (const frame of this.calls.stream(Events.Read, () => ({ ...selection, ...place, maxEvents }), attempts)) {
+    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents });
+    for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
       const events = frame.batch?.events.map(toEvent) ?? [];
       yield { events, cursor: frame.cursor };
       if (options.limit) {
@@ -425,6 +451,11 @@ function regionOf({ region }: Attempts): { region?: string } {
   return region.name ? { region: region.name } : {};
 }
 
+function payloads({ payloadsRequired }: Selection, attempts: Attempts): ReadRequest {
+  // A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
+  return { payloadsRequired: payloadsRequired ?? attempts.isAway() };
+}
+
 function isCheckedHere({ expectations = [] }: RetryKey["request"]): boolean {
   return expectations.some((each) => !each.condition?.strict);
 }
@@ -472,6 +503,13 @@ function toEvent(wire: RecordedEvent__Output): Event {
   read.tags = tagKeys.map((key) => key.slice(TAG_PREFIX.length)).sort();
   if (wire.concurrency) read.standing = STANDINGS[wire.concurrency.standing];
   if ("$forgotten" in metadata) read.isForgotten = true;
+  if (type === "$withheld" && type in metadata) {
+    read.withheld = { type: json().type, regions: metadata.$withheld.split(",") };
+    read.json = () => {
+      const problem = `this region does not hold the payloads of ${stream}`;
+      throw new Withheld(`${problem}; ask one of their holders: ${metadata.$withheld}`, {});
+    };
+  }
   return read;
 }
 

@@ -31,6 +31,12 @@ export class ConditionFailed extends Conflict {}
 /** The request breaks a rule or a limit. */
 export class Invalid extends Refused {}
 
+/** A residency rule keeps the payloads out of this region. */
+export class Withheld extends Refused {
+  /** The holders of the payloads, sorted. */
+  readonly regions: string[] = this.message.split(" ").at(-1)!.split(",");
+}
+
 /** The category has no definition of aggregates. */
 export class NoDefinition extends Refused {}
 

@@ -8,6 +8,7 @@ import type { ClusterDefinition } from "./generated/anabranch/v1/Cluster.js";
 import type { ConflictsDefinition } from "./generated/anabranch/v1/Conflicts.js";
 import type { EventsDefinition } from "./generated/anabranch/v1/Events.js";
 import type { GroupsDefinition } from "./generated/anabranch/v1/Groups.js";
+import type { ResidencyDefinition } from "./generated/anabranch/v1/Residency.js";
 import type { RetentionDefinition } from "./generated/anabranch/v1/Retention.js";
 import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactions.js";
 import { schema } from "./generated/schema.js";
@@ -28,6 +29,7 @@ export const Transactions = proto["anabranch.v1.Transactions"] as unknown as Tra
 export const Cluster = proto["anabranch.v1.Cluster"] as unknown as ClusterDefinition;
 export const Classes = proto["anabranch.v1.Classes"] as unknown as ClassesDefinition;
 export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as ConflictsDefinition;
+export const Residency = proto["anabranch.v1.Residency"] as unknown as ResidencyDefinition;
 export const Retention = proto["anabranch.v1.Retention"] as unknown as RetentionDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
 

@@ -4,6 +4,7 @@ import type { AppendRequest } from "./generated/anabranch/v1/AppendRequest.js";
 
 export type { ErasureResponse__Output as Erasure } from "./generated/anabranch/v1/ErasureResponse.js";
 export type { HomedCategory__Output as HomedCategory } from "./generated/anabranch/v1/HomedCategory.js";
+export type { ResidencyRule__Output as ResidencyRule } from "./generated/anabranch/v1/ResidencyRule.js";
 export type { Transaction__Output as Transaction } from "./generated/anabranch/v1/Transaction.js";
 
 /** Condition on a stream. A number is the revision of its last event. */
@@ -104,6 +105,11 @@ export interface Selection {
   upcast?: boolean;
   /** True: each event that has concurrent events has a `standing`. */
   withConflicts?: boolean;
+  /**
+   * If the region does not hold a payload, true throws `Withheld` at that event, and false gives a placeholder.
+   * By default, only the client's own region may send placeholders.
+   */
+  payloadsRequired?: boolean;
 }
 
 export interface ReadOptions extends Selection {
@@ -164,6 +170,14 @@ export interface Dot {
 /** Outcome for an event that has concurrent events. */
 export type Standing = "kept" | "won" | "lost" | "open";
 
+/** Facts about an event whose payload the region that was read does not hold. */
+export interface Placeholder {
+  /** Original type of the event. */
+  type: string;
+  /** The holders of the payload, sorted. */
+  regions: string[];
+}
+
 /** Event that was read. */
 export interface Event extends Required<Omit<NewEvent, "tags">> {
   /** Sorted, and set in every event from the store. Each is also a key `$tag:NAME` of the metadata. */
@@ -181,7 +195,9 @@ export interface Event extends Required<Omit<NewEvent, "tags">> {
   standing?: Standing;
   /** True if the payload is empty because its subject is forgotten. */
   isForgotten?: boolean;
-  /** Parses the payload as JSON. */
+  /** Set if the event is a placeholder. */
+  withheld?: Placeholder;
+  /** Parses the payload as JSON. Throws `Withheld` if the event is a placeholder. */
   json(): unknown;
 }
 

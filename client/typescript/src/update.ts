@@ -37,7 +37,7 @@ export async function update(
 
 function queryReader(client: Client, query: EventQuery, { upcast, strict }: UpdateOptions): Reader {
   return async () => {
-    const { events, cursor } = await client.readWithCursor({ query, upcast });
+    const { events, cursor } = await client.readWithCursor({ query, upcast, payloadsRequired: true });
     return [events, { condition: { query, after: cursor, strict } }];
   };
 }
@@ -48,7 +48,7 @@ function streamReader(client: Client, calls: Calls, stream: string, { upcast, ex
   return async () => {
     const began = regions.present;
     const history: Event[] = [];
-    for await (const each of client.read({ stream, upcast })) history.push(each);
+    for await (const each of client.read({ stream, upcast, payloadsRequired: true })) history.push(each);
     const seen = (history.at(-1)?.revision ?? -1) + 1;
     let count = seen;
     // Reads hide the stream's last revisions if they are deleted. Revisions differ between regions.

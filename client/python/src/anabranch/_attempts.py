@@ -16,7 +16,8 @@ from grpc import StatusCode as Code
 
 from . import _cancel
 from ._errors import (
-    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, WriteLost,
+    ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
+    WriteLost,
 )
 from ._nodes import Nodes
 from ._regions import Regions
@@ -34,6 +35,9 @@ NEVER_SENT = ("failed to connect to all addresses", "errors resolving")
 TOO_OLD = re.compile(r"(target|expectations\[\d+\]\.expected): is missing")
 # Reasons that a short wait at the same node does not mend.
 ASK_ELSEWHERE = {"inactive", "home_unreachable", "not_member"}
+WITHHELD = re.compile(r"residency: this region does not hold the payloads of .*; ask one of their holders: \S+")
+# Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
+EXCLUDED_PAUSE = 0.25
 KINDS = {
     "wrong_revisions": Conflict, "condition_failed": ConditionFailed, "invalid": Invalid, "group": GroupRefused,
     "write_lost": WriteLost,
@@ -78,6 +82,10 @@ class Attempts:
         self._behind: Unavailable | None = None
         self._unable: Unavailable | None = None
 
+    def is_away(self) -> bool:
+        """Returns true if a fallback region is asked."""
+        return self.region is not self._regions.own
+
     def answered(self) -> None:
         """Lets later calls begin in the region that this call has moved to."""
         if self.region is not self._began:
@@ -92,6 +100,9 @@ class Attempts:
         never_sent = message.startswith(NEVER_SENT)
         if reason == "forgotten":
             raise Forgotten(message) from None
+        if WITHHELD.fullmatch(message):
+            self._excluded(Withheld(message, refusal))
+            return
         if reason == "unknown" or (reason is None and error.code() not in REFUSING):
             if self._writes and not never_sent and not self.in_doubt:
                 self.in_doubt = True
@@ -123,7 +134,18 @@ class Attempts:
         if self.may_move and (failing or self._hopeless_in_row >= len(nodes)):
             self._leave_region()
         backoff = min(0.005 * 2 ** min(self._failures, 7), self.pause_max)
-        pause = max(backoff, failure.refusal.overload.retry_after_ms / 1000) * random.uniform(1, 1.5)
+        self._wait(max(backoff, failure.refusal.overload.retry_after_ms / 1000))
+
+    def _excluded(self, refused: Withheld) -> None:
+        """Leaves a fallback region that does not hold the payloads. The own region's refusal is final."""
+        if not (self.is_away() and self._is_free()):
+            raise self._outcome(refused) from None
+        self.failure = self._behind = Unavailable(f"in a fallback region: {refused}", refused.refusal)
+        self._leave_region()
+        self._wait(EXCLUDED_PAUSE)
+
+    def _wait(self, at_least: float) -> None:
+        pause = at_least * random.uniform(1, 1.5)
         if time.monotonic() + pause >= self._deadline:
             raise self._outcome(self.failure) from None
         time.sleep(pause)

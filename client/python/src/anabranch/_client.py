@@ -16,21 +16,21 @@ import grpc
 
 from . import _cursors, _regions
 from ._attempts import Attempts, refusal_of
-from ._calls import Calls
+from ._calls import Calls, Method
 from ._classes import Classes
 from ._conflicts import STANDINGS, Conflicts, dot_of
 from ._errors import RegionsShort
 from ._health import Health
 from ._member import HELD_MAX, Member
-from ._nodes import Nodes
+from ._nodes import Node, Nodes
 from ._process import PerProcess
-from ._query import TAG_PREFIX, Condition, EventQuery, wire_condition, wire_query
+from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wire_query
 from ._session import Session
 from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
 )
 from ._update import Update
-from .v1 import aggregates_pb2, events_pb2, groups_pb2, retention_pb2, transactions_pb2, types_pb2
+from .v1 import aggregates_pb2, events_pb2, groups_pb2, residency_pb2, retention_pb2, transactions_pb2, types_pb2
 
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
 _OMITTED: Any = object()
@@ -173,7 +173,7 @@ class Client:
         """Reads a stream, and appends the events that `decide` returns for it. Returns None if there are none.
 
         If the stream has changed in between, this begins again. After the time-out it raises `Conflict`.
-        `options` are those of `append`.
+        It raises `Withheld` if the region lacks a payload. `options` are those of `append`.
 
         A query in place of the stream is read, and becomes the `Condition` of the append, with `strict`.
         """
@@ -222,11 +222,15 @@ class Client:
         limit: int = 0,
         upcast: bool = False,
         with_conflicts: bool = False,
+        payloads_required: bool | None = None,
     ) -> Generator[Event, None, None]:
         """Yields the existing events of a stream, a query, a category, or else of all streams. Limit 0 means all.
 
         With `upcast`, old events come in the newest form of their schema. `types` matches old and new types.
         With `with_conflicts`, each event that has concurrent events has a `standing`.
+
+        If the region does not hold a payload, `payloads_required=True` raises `Withheld` at that event, and False gives
+        a placeholder. By default, only the client's own region may send placeholders.
         """
         request = _selection(stream, category, types, order)
         request.max_events = limit
@@ -236,11 +240,11 @@ class Client:
             request.direction = events_pb2.DIRECTION_BACKWARDS
         if from_revision is not None:
             request.revision = from_revision
-        yield from self._read(request)
+        yield from self._read(request, payloads_required)
 
     def read_with_cursor(
         self, stream: str | EventQuery, *, cursor: bytes | None = None, from_revision: int | None = None,
-        limit: int = 0, upcast: bool = False,
+        limit: int = 0, upcast: bool = False, payloads_required: bool | None = None,
     ) -> tuple[list[Event], bytes]:
         """Returns the events of a stream or a query, and the cursor after them, even if there are none.
 
@@ -252,7 +256,7 @@ class Client:
         request.MergeFrom(
             events_pb2.ReadRequest(cursor=cursor or None, revision=from_revision, max_events=limit, upcast=upcast)
         )
-        events = list(self._read(request))
+        events = list(self._read(request, payloads_required))
         return events, request.cursor
 
     def follow(
@@ -266,6 +270,7 @@ class Client:
         upcast: bool = False,
         with_conflicts: bool = False,
         with_health: bool = False,
+        payloads_required: bool | None = None,
     ) -> Generator[Batch, None, None]:
         """Yields existing and new events, from the start or after `cursor`. Reconnects without a time limit.
 
@@ -282,7 +287,8 @@ class Client:
             request.cursor = cursor
         attempts = self._calls.attempts(timeout=math.inf)
         health = Health()
-        frames = self._calls.stream(lambda node: node.events.Read, request, attempts, endless=True, gaps=with_health)
+        method = _reading(request, attempts, payloads_required)
+        frames = self._calls.stream(method, request, attempts, endless=True, gaps=with_health)
         for frame in frames:
             if frame is None:
                 health.lost(str(attempts.failure))
@@ -448,6 +454,26 @@ class Client:
         request = retention_pb2.ErasureRequest(subject=subject)
         return calls.ask(lambda node: node.retention.Erasure, request, attempts)[0]
 
+    def set_residency(self, category: str, regions: Sequence[str], *, keep_existing: bool = False) -> None:
+        """Keeps the payloads of new events of a category in these regions.
+
+        If other regions hold earlier events, this raises `Invalid`. With `keep_existing`, those events stay there.
+        """
+        request = residency_pb2.SetResidencyRequest(
+            category=category, regions=texts("regions", regions), keep_existing=keep_existing
+        )
+        self._calls.write_here(lambda node: node.residency.Set, request)
+
+    def remove_residency(self, category: str) -> None:
+        """Removes the rule of a category. Earlier events keep their holders."""
+        request = residency_pb2.RemoveResidencyRequest(category=category)
+        self._calls.write_here(lambda node: node.residency.Remove, request)
+
+    def residency(self) -> list[residency_pb2.ResidencyRule]:
+        """Returns the residency rules. All regions follow a rule once its `waits_for` is empty."""
+        answer, _ = self._calls.ask(lambda node: node.residency.List, residency_pb2.ListResidencyRequest())
+        return list(answer.rules)
+
     def conflicts(self) -> Conflicts:
         """Returns the calls that list and resolve conflicts."""
         return Conflicts(self._calls)
@@ -456,11 +482,11 @@ class Client:
         """Returns the calls that manage the homes of categories."""
         return Classes(self._calls)
 
-    def _read(self, request: events_pb2.ReadRequest) -> Generator[Event, None, None]:
+    def _read(self, request: events_pb2.ReadRequest, payloads_required: bool | None) -> Generator[Event, None, None]:
         """Yields the events of a request, and keeps the place after them in it."""
         # Revisions and regional positions differ between regions. Cursors and global positions do not.
         attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
-        for frame in self._calls.stream(lambda node: node.events.Read, request, attempts):
+        for frame in self._calls.stream(_reading(request, attempts, payloads_required), request, attempts):
             events = [_event(each) for each in frame.batch.events]
             yield from events
             if frame.cursor:
@@ -503,6 +529,15 @@ class Client:
         self._calls.session.add(answer.session_token, tokens)
         revisions = {each.stream: each.last_revision for each in answer.revisions}
         return Appended(revisions, answer.position, answer.regions, answer.repeated, attempts.region.name)
+
+
+def _reading(request: events_pb2.ReadRequest, attempts: Attempts, payloads_required: bool | None) -> Method:
+    def method(node: Node) -> Any:
+        # A placeholder from a fallback region would move the cursor past a payload that the own region may hold.
+        request.payloads_required = attempts.is_away() if payloads_required is None else payloads_required
+        return node.events.Read
+
+    return method
 
 
 def _is_checked_here(request: events_pb2.AppendRequest) -> bool:

@@ -1,6 +1,12 @@
 """Errors of the client. No error is both `Refused` and `Unknown`."""
-from ._types import Appended, RetryKey
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 from .v1.events_pb2 import Refusal
+
+if TYPE_CHECKING:
+    from ._types import Appended, RetryKey
 
 
 class AnabranchError(Exception):
@@ -32,6 +38,15 @@ class ConditionFailed(Conflict):
 
 class Invalid(Refused):
     """The request breaks a rule or a limit."""
+
+
+class Withheld(Refused):
+    """A residency rule keeps the payloads out of this region."""
+
+    @property
+    def regions(self) -> list[str]:
+        """The holders of the payloads, sorted."""
+        return str(self).rpartition(" ")[2].split(",")
 
 
 class NoDefinition(Refused):

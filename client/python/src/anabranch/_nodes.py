@@ -14,6 +14,7 @@ from .v1.cluster_pb2_grpc import ClusterStub
 from .v1.conflicts_pb2_grpc import ConflictsStub
 from .v1.events_pb2_grpc import EventsStub
 from .v1.groups_pb2_grpc import GroupsStub
+from .v1.residency_pb2_grpc import ResidencyStub
 from .v1.retention_pb2_grpc import RetentionStub
 from .v1.transactions_pb2_grpc import TransactionsStub
 
@@ -50,6 +51,7 @@ class Node:
         self.cluster = ClusterStub(self.channel)
         self.classes = ClassesStub(self.channel)
         self.conflicts = ConflictsStub(self.channel)
+        self.residency = ResidencyStub(self.channel)
         self.retention = RetentionStub(self.channel)
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.

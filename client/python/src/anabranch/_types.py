@@ -8,6 +8,7 @@ from types import EllipsisType
 from typing import Any, Literal
 from uuid import UUID
 
+from ._errors import Withheld
 from ._query import TAG_PREFIX, texts
 from .v1 import events_pb2
 
@@ -87,6 +88,14 @@ class Dot:
 
 
 @dataclass(frozen=True)
+class Placeholder:
+    """Facts about an event whose payload the region that was read does not hold."""
+
+    type: str  # original type of the event
+    regions: list[str]  # the holders of the payload, sorted
+
+
+@dataclass(frozen=True)
 class Event:
     """Event that was read."""
 
@@ -113,8 +122,18 @@ class Event:
         """True if the payload is empty because its subject is forgotten."""
         return "$forgotten" in self.metadata
 
+    @property
+    def withheld(self) -> Placeholder | None:
+        """The original type and the holders, if the event is a placeholder."""
+        if self.type != "$withheld" or "$withheld" not in self.metadata:
+            return None
+        return Placeholder(json.loads(self.payload)["type"], self.metadata["$withheld"].split(","))
+
     def json(self) -> Any:
-        """Parses the payload as JSON."""
+        """Parses the payload as JSON. Raises `Withheld` if the event is a placeholder."""
+        if placeholder := self.withheld:
+            problem = f"this region does not hold the payloads of {self.stream}"
+            raise Withheld(f"{problem}; ask one of their holders: {','.join(placeholder.regions)}")
         return json.loads(self.payload)
 
 

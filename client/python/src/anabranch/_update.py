@@ -39,12 +39,12 @@ class Update:
 
     def read(self) -> list[Event]:
         if isinstance(self._stream, EventQuery):
-            history, cursor = self._client.read_with_cursor(self._stream, upcast=self._upcast)
+            history, cursor = self._client.read_with_cursor(self._stream, upcast=self._upcast, payloads_required=True)
             self._unchanged = {"condition": Condition(self._stream, cursor, self._strict)}
             return history
         regions = self._client._calls.regions
         began = regions.present
-        history = list(self._client.read(self._stream, upcast=self._upcast))
+        history = list(self._client.read(self._stream, upcast=self._upcast, payloads_required=True))
         seen = history[-1].revision + 1 if history else 0
         may_move = self._options.get("expect_elsewhere")
         count = seen

@@ -7,6 +7,7 @@ import json
 from asyncio import CancelledError
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -44,8 +45,10 @@ class Recorder(api.DCBRecorder):
         events: list[api.DCBSequencedEvent] = []
         if limit != 0:
             # A marker counts towards the store's limit.
-            read = self.client.read(self._query(query), from_revision=after or None, limit=limit + 1 if limit else 0)
-            events = [_sequenced(each) for each in read if each.type not in _MARKERS][:limit]
+            read = self.client.read(
+                self._query(query), from_revision=after or None, limit=limit + 1 if limit else 0, payloads_required=True
+            )
+            events = list(islice((_sequenced(each) for each in read if each.type not in _MARKERS), limit))
         positions = [each.revision + 1 for each in newest] + [each.position for each in events[-1:]]
         return SimpleDCBReadResponse(iter(events), max(positions, default=None))
 
@@ -81,7 +84,7 @@ class _Subscription(api.DCBSubscription[Recorder]):
     def __init__(self, recorder: Recorder, query: api.DCBQuery | None, after: int | None) -> None:
         super().__init__(recorder, query, after)
         self._cancellation = _cancel.Cancellation()
-        batches = recorder.client.follow(recorder._query(query), cursor=recorder._cursor(after))
+        batches = recorder.client.follow(recorder._query(query), cursor=recorder._cursor(after), payloads_required=True)
         self._events: Iterator[Event] = (
             each for batch in batches for each in batch.events
             if each.revision >= (after or 0) and each.type not in _MARKERS
