@@ -1,22 +1,28 @@
 //! The service `anabranch.v1.Transactions`. A ticket is the dot of the prepare.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
-use anabranch_core::{Dot, SessionToken, prepared};
-use anabranch_engine::gateway::{Decision, Failed, Pass, Prepare, wire};
+use anabranch_core::{Dot, RegionName, SessionToken, prepared};
+use anabranch_engine::gateway::route::decoded;
+use anabranch_engine::gateway::{Decided, Decision, Failed, Pass, Prepare, wire};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status, required};
 use anabranch_proto::v1::transactions_server::Transactions;
-use anabranch_proto::{Message, v1};
+use anabranch_proto::{Message, internal, v1};
 use bytes::Bytes;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::Api;
 use super::refusal::of_read;
 
 /// Number of names that are looked at for one page.
 const PAGE: usize = 1_000;
+/// Path of the call by which a decision reaches the region that holds its events.
+pub(super) const DECIDE: &str = "/anabranch.v1.Transactions/Decide";
+/// Time that such a region has for the decision.
+const DECIDE_WITHIN: Duration = Duration::from_secs(2);
 
 #[tonic::async_trait]
 impl Transactions for Api {
@@ -45,7 +51,8 @@ impl Transactions for Api {
         request: Request<v1::DecideTransactionRequest>,
     ) -> Result<Response<v1::DecideTransactionResponse>, Status> {
         let call = self.call_of(&request);
-        let v1::DecideTransactionRequest { ticket, commit, session_token } = request.into_inner();
+        let asked = request.into_inner();
+        let v1::DecideTransactionRequest { ticket, commit, session_token } = asked.clone();
         let decision = if required("commit", commit)? { Decision::Commit } else { Decision::Abort };
         let ticket = v1::Dot::decode(ticket)
             .ok()
@@ -57,9 +64,12 @@ impl Transactions for Api {
         seen.context.advance(&ticket.origin, ticket.seq);
         let shard = self.gateway.shards().get(ticket.origin.shard)?;
         let seen = self.await_session(shard, seen.encode(), 0).await?;
-        let context = self.gateway.decide(shard, call, ticket, decision, seen).await?;
-        Ok(Response::new(v1::DecideTransactionResponse {
-            session_token: SessionToken { context }.encode(),
+        let pass = Arc::clone(&call.pass);
+        Ok(Response::new(match self.gateway.decide(shard, call, ticket, decision, seen).await? {
+            Decided::Made(context) => {
+                v1::DecideTransactionResponse { session_token: SessionToken { context }.encode() }
+            }
+            Decided::Ask(region) => self.decide_in(&region, pass, &asked).await?,
         }))
     }
 
@@ -78,6 +88,29 @@ impl Transactions for Api {
         let page =
             pass.account.long_work(move |_| in_doubt(&caller, &shards, &prefix, &after)).await;
         page.map(Response::new)
+    }
+}
+
+impl Api {
+    /// Passes a decision on. It has no payload, and may arrive twice.
+    async fn decide_in(
+        &self,
+        region: &RegionName,
+        pass: Arc<Pass>,
+        asked: &v1::DecideTransactionRequest,
+    ) -> Result<v1::DecideTransactionResponse, Status> {
+        let call = internal::Call {
+            method: DECIDE.to_owned(),
+            message: asked.encode_to_vec().into(),
+            user: pass.on_behalf(),
+            ..Default::default()
+        };
+        let answer = self.ask(region, pass, call, self.gateway.way_to(region, DECIDE_WITHIN)).await;
+        decoded(answer.map_err(|status| match status.code() {
+            // The details could send the client to a node of that region.
+            Code::Unavailable => Status::unavailable(status.message()),
+            _ => status,
+        })?)
     }
 }
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anabranch_base::keys::{Plain, plain};
 use anabranch_core::atlas::access::{Rule, Streams, Verb};
 use anabranch_core::prepared::{self, ABORTED, COMMITTED, PREPARED};
-use anabranch_core::refusal::Invalid;
+use anabranch_core::refusal::{Invalid, Withheld};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::subject::SUBJECT;
-use anabranch_core::{Context, Dot, Event, EventId, Refusal, Request, Stamp};
+use anabranch_core::{Context, Dot, Event, EventId, Refusal, RegionName, Request, Stamp};
 use anabranch_log::store::{BundleSlice, PlacedEvent, StoreError};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
@@ -43,6 +43,15 @@ pub enum Decision {
     Commit,
     /// They never are.
     Abort,
+}
+
+/// Result of a decision that was not refused.
+#[derive(Debug)]
+pub enum Decided {
+    /// It is made. The context has what the caller had seen, and the decision.
+    Made(Context),
+    /// This region may not hold or send the events. The caller must pass the decision on to the region that decides.
+    Ask(RegionName),
 }
 
 impl Gateway {
@@ -92,7 +101,7 @@ impl Gateway {
         self.append(call.checked(), Append { seen, ..submission.into() }).await
     }
 
-    /// Ends a transaction whose prepare this node holds. Returns `seen` with events that include the decision.
+    /// Ends a transaction whose prepare this node holds.
     ///
     /// # Errors
     /// As [`append`](Self::append). [`Refusal::NotNow`] if the other decision was made before.
@@ -103,18 +112,55 @@ impl Gateway {
         call: Call,
         ticket: Dot,
         decision: Decision,
-        mut seen: Context,
-    ) -> Result<Context, Failed> {
+        seen: Context,
+    ) -> Result<Decided, Failed> {
         let state = Arc::clone(shard.state());
         let (prepare, before) =
             call.pass.account.append_work(move |_| find(&state, ticket)).await?;
+        let failed = match self.decide_here(shard, call, (&prepare, before), decision, seen).await {
+            Ok(seen) => return Ok(Decided::Made(seen)),
+            Err(failed) => failed,
+        };
+        let why = match &*failed.error {
+            AppendError::Refused(Refusal::NotNow(why)) if why.field == "home" => {
+                Some(why.to_string())
+            }
+            AppendError::Refused(refusal) => {
+                refusal.withheld().map(|by| format!("its events stay in {}", by.holders))
+            }
+            _ => None,
+        };
+        let Some((why, (_, writer))) = why.zip(prepared::parts(&prepare.event.stream)) else {
+            return Err(failed);
+        };
+        let heir = shard.state().region(|region| region.membership().heir(&writer).cloned());
+        let decider = heir.unwrap_or(writer);
+        if decider != *self.identity().region() {
+            return Ok(Decided::Ask(decider));
+        }
+        // Callers take a final refusal for the opposite decision.
+        Err(Refusal::no_leader(format!(
+            "the transaction stays in doubt: {decider} decides it, but {why}; see docs/transactions.md"
+        ))
+        .into())
+    }
+
+    async fn decide_here(
+        &self,
+        shard: &Shard,
+        call: Call,
+        (prepare, before): (&PlacedEvent, Option<PlacedEvent>),
+        decision: Decision,
+        mut seen: Context,
+    ) -> Result<Context, Failed> {
+        let has_events = !prepare.event.is_stub() && !prepare.event.is_withheld();
         // Operators clear up after writers that are gone.
         let may_end_any = call.pass.may(&Verb::Append.on(Streams::ALL))
             || (decision == Decision::Abort && call.pass.may(&Rule::OPERATE));
         if !may_end_any {
             let events = match &before {
-                Some(before) if prepare.event.is_stub() => written_with(before),
-                _ => events_of(shard, &prepare)?,
+                Some(before) if !has_events => written_with(before),
+                _ => events_of(shard, prepare)?,
             };
             // This refusal names no stream of another user's transaction.
             if events.iter().any(|event| !call.pass.may_on(Verb::Append, &event.stream)) {
@@ -131,16 +177,15 @@ impl Gateway {
         if let Some(before) = before {
             // After compaction, nothing tells who may know of an aborted transaction.
             let name = prepared::parts(&stream).map_or("", |(name, _)| name);
-            let is_named = may_end_any
-                || !prepare.event.is_stub()
-                || call.pass.sees_transaction(shard, name, &prepare)?;
+            let is_named =
+                may_end_any || has_events || call.pass.sees_transaction(shard, name, prepare)?;
             let of = if is_named { format!(" of {stream}") } else { String::new() };
             let problem = format!("this transaction{of} is {opposite}");
             let refusal = || Refusal::NotNow(Invalid::new("ticket", problem, 0, 0));
             return if *before.event.kind == *kind { Ok(seen) } else { Err(refusal().into()) };
         }
         let events = match decision {
-            Decision::Commit => wire::unpack(packed(shard, &prepare)?)?,
+            Decision::Commit => wire::unpack(packed(shard, prepare)?)?,
             Decision::Abort => Vec::new(),
         };
         // Such a prepare was not made by this gateway, and nobody has checked these events.
@@ -188,7 +233,7 @@ fn events_of(shard: &Shard, prepare: &PlacedEvent) -> Result<Vec<Event>, Refusal
     }
     match packed(shard, prepare) {
         // The events are erased with their subject, and can never be committed.
-        Err(Refusal::NotNow(_)) => Ok(Vec::new()),
+        Err(Refusal::NotNow(_)) if !prepare.event.is_withheld() => Ok(Vec::new()),
         packed => Ok(wire::unpack(packed?)?),
     }
 }
@@ -214,6 +259,9 @@ fn packed(shard: &Shard, prepare: &PlacedEvent) -> Result<Bytes, Refusal> {
     match plain(shard.state().keys(), &prepare.event).map_err(unreadable)? {
         Plain::AsStored => Ok(prepare.event.payload.clone()),
         Plain::Decrypted(payload) => Ok(payload),
+        Plain::Withheld(holders) => {
+            Err(Withheld { stream: prepare.event.stream.to_string(), holders }.into())
+        }
         Plain::Forgotten => {
             Err(subjects::refusal("is forgotten, so the transaction can only be aborted"))
         }

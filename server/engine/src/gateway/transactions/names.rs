@@ -37,8 +37,11 @@ impl Pass {
 }
 
 fn may_commit(pass: &Pass, shard: &Shard, prepare: &PlacedEvent) -> Result<bool, Refusal> {
-    Ok(pass.may(&Verb::Append.on(Streams::ALL))
-        || events_of(shard, prepare)?.iter().all(|event| pass.may_on(Verb::Append, &event.stream)))
+    if pass.may(&Verb::Append.on(Streams::ALL)) {
+        return Ok(true);
+    }
+    Ok(!prepare.event.is_withheld()
+        && events_of(shard, prepare)?.iter().all(|event| pass.may_on(Verb::Append, &event.stream)))
 }
 
 /// Returns the stream for a caller's prepare. A shared transaction in doubt may be the caller's own, and then still
