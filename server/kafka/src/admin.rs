@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::configs::{edited, entries, read_set};
 use super::connection::Session;
+use super::residency::home_for;
 use super::topics::permitted;
 use super::wire::{Fault, In, Out, Read};
 
@@ -192,7 +193,7 @@ impl Session {
         let is_homed = |region: &Region| region.homes().of_category(name).is_some();
         let was_homed = state.region(is_homed);
         let declare = |region: &Region| {
-            let home = gateway.identity().region().clone();
+            let home = home_for(region, name, gateway.identity().region());
             let epoch = region.homes().next_epoch(name);
             let declared = Change::Declared { category: name.clone(), home, epoch };
             Ok((!is_homed(region)).then(|| declared.event().into()))

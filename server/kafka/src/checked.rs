@@ -153,6 +153,7 @@ impl Session {
         }
         let as_append = async {
             let stream = &events[0].stream;
+            self.kafka.check_residency(stream)?;
             if self
                 .kafka
                 .state()

@@ -8,6 +8,7 @@ use anabranch_core::topic::{Configs, KNOWN, Settings, Values};
 
 use super::Kafka;
 use super::connection::Session;
+use super::residency::HOLDERS_SETTING;
 use super::wire::{Fault, In, Out, Read};
 
 /// Kinds of resources that have settings.
@@ -121,7 +122,8 @@ impl Kafka {
 
     fn entries_of_topic(&self, topic: &str) -> Vec<Entry> {
         let name = category_of(topic).unwrap_or_default();
-        entries(&self.state().region(|region| {
+        let holders = self.state().region(|region| region.residency().holders(&name).cloned());
+        let mut all = entries(&self.state().region(|region| {
             let own = log_partitions(region, &name).map(|_| region.retention().topic(&name));
             let mut configs = own.map(|own| own.configs.clone()).unwrap_or_default();
             // A rule of the category applies too.
@@ -131,7 +133,9 @@ impl Kafka {
                 configs.insert("retention.ms".to_owned(), age.to_string());
             }
             configs
-        }))
+        }));
+        all.extend(holders.map(|holders| (HOLDERS_SETTING, holders.to_string(), OF_BROKER)));
+        all
     }
 
     fn entries_of_broker(&self) -> Vec<Entry> {

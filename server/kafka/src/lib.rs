@@ -32,6 +32,7 @@ mod produce;
 mod progress;
 mod reading;
 mod record;
+mod residency;
 mod restores;
 mod sequences;
 mod stranded;
@@ -83,6 +84,8 @@ struct Kafka {
     holes: Memo<(Partition, u64), u64>,
     times: Memo<Partition, list_offsets::Times>,
     searches: once::Searches,
+    /// Times of the last warnings about withheld records.
+    warned: Memo<Partition, tokio::time::Instant>,
 }
 
 impl Kafka {
@@ -130,6 +133,7 @@ async fn serve_until(
         holes: Memo::default(),
         times: Memo::default(),
         searches: Arc::default(),
+        warned: Memo::default(),
     });
     kafka.gateway().show_kafka_groups(Arc::<Kafka>::downgrade(&kafka));
     let accepting = async {

@@ -17,7 +17,7 @@ use anabranch_core::event::{ContentHash, ProducerTag};
 use anabranch_core::happened::SKEW_MS;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::{Known, RequestKey};
-use anabranch_core::sequencer::{Expectation, Expected};
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{Event, Refusal, Stamp};
 use anabranch_engine::gateway::read::has_other_payload;
@@ -29,7 +29,6 @@ use anabranch_views::read::revisions;
 use tokio::time::{Instant, timeout_at};
 
 use super::memo::Memo;
-use super::produce::submission;
 
 /// Random bits of a producer's id. The bits above them hold the time of its birth, in steps of [`BIRTH_STEP_MS`].
 const RANDOM_BITS: u32 = 36;
@@ -151,9 +150,10 @@ impl Writer<'_> {
     pub(super) async fn append_once(
         &self,
         retry: Retry,
-        events: Vec<Event>,
+        mut submission: Submission,
     ) -> Result<Written, AppendError> {
-        let batch = Append::from(submission(Some(retry.tag), events));
+        submission.request.producer = Some(retry.tag);
+        let batch = Append::from(submission);
         let stream = &batch.submission.request.events[0].stream;
         let mut since = retry.since;
         loop {
@@ -191,9 +191,12 @@ impl Writer<'_> {
         }
     }
 
-    /// Returns true if the records from `offset` on have other values. The content hash leaves out those with a subject.
+    /// Returns true if the records from `offset` on have other values. A content hash leaves out those that are resident or
+    /// have a subject.
     async fn differs(&self, offset: u64, events: &[Event]) -> Result<bool, AppendError> {
-        if self.state().keys().is_none() {
+        if self.state().keys().is_none()
+            && self.state().region(|region| region.residency().is_empty())
+        {
             return Ok(false);
         }
         let state = Arc::clone(self.state());
@@ -208,8 +211,11 @@ impl Writer<'_> {
                 usize::MAX,
             )?;
             for one in stored {
-                if let Some(sent) = events.get((one.revision - offset) as usize)
-                    && has_other_payload(&state, &one.event, sent)?
+                let Some(sent) = events.get((one.revision - offset) as usize) else { continue };
+                let is_plain =
+                    sent.subject().is_none() && !one.event.is_stub() && !one.event.is_withheld();
+                if (is_plain && one.event.payload != sent.payload)
+                    || has_other_payload(&state, &one.event, sent)?
                 {
                     return Ok(true);
                 }
@@ -253,7 +259,8 @@ impl Writer<'_> {
         });
         match searching.await {
             Ok(Searched::At(offset, stamp, found))
-                if found == content && !self.differs(offset, &request.events).await? =>
+                if (found == content || found == request.blind_hash())
+                    && !self.differs(offset, &request.events).await? =>
             {
                 Ok(Ok(Written { offset, stamp, is_new: false }))
             }

@@ -21,6 +21,7 @@ use super::checked::Checked;
 use super::connection::Session;
 use super::once::{Retry, Writer, Written, birth_of};
 use super::record::{events_with_subjects, produced_ms, timed};
+use super::residency::NOT_HELD;
 use super::sequences::Numbered;
 use super::topics::Partition;
 use super::wire::{Broken, Fault, In, Out, Read};
@@ -315,7 +316,7 @@ impl Session {
                     {
                         return Ok(written);
                     }
-                    writer.append_once(retry, events).await
+                    writer.append_once(retry, submission(None, events)).await
                 } else {
                     writer.append(submission(None, events).into()).await
                 };
@@ -389,6 +390,8 @@ impl From<AppendError> for Fault {
     fn from(error: AppendError) -> Self {
         let code = match &error {
             AppendError::Refused(refusal) => match refusal {
+                _ if refusal.withheld().is_some() => NOT_HELD,
+                Refusal::NotNow(why) if why.field == "home" => NOT_HELD,
                 Refusal::Invalid(invalid) if invalid.actual > invalid.limit => {
                     Code::MessageTooLarge
                 }

@@ -11,7 +11,7 @@ use anabranch_core::Dot;
 use anabranch_core::bundle::Outline;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::kind::adds_partition;
-use anabranch_engine::gateway::read::payload;
+use anabranch_engine::gateway::read::{Plain, payload};
 use anabranch_log::store::{BundleRef, BundleSlice};
 
 use super::Kafka;
@@ -53,6 +53,8 @@ enum Stop {
     Full,
     /// The event at the next offset is not where it seemed to be.
     OtherStream,
+    /// The next record is withheld. The fetch that begins there is refused.
+    Withheld,
 }
 
 /// Reads of one fetch.
@@ -108,6 +110,7 @@ impl<'a> Reading<'a> {
                         break 'look_ups;
                     }
                     Some(Stop::OtherStream) => continue 'look_ups,
+                    Some(Stop::Withheld) => break 'look_ups,
                     None => {}
                 }
             }
@@ -209,6 +212,15 @@ impl<'a> Reading<'a> {
             if is_record
                 && let Some(plain) = payload(kafka.state(), bundle, &event).map_err(unreadable)?
             {
+                let value = match &plain {
+                    Plain::AsStored => Some(event.payload),
+                    Plain::Decrypted(payload) => Some(&**payload),
+                    Plain::Forgotten => None,
+                    Plain::Withheld(_) if batches.records > 0 => return Ok(Some(Stop::Withheld)),
+                    Plain::Withheld(holders) => {
+                        return Err(kafka.refuse_fetch(partition, offset, holders));
+                    }
+                };
                 let epoch = *epoch.get_or_insert_with(|| match partition {
                     Partition::Log(_) => kafka.epoch_of(&source.keep(&event)),
                     Partition::Category(..) => {
@@ -218,7 +230,7 @@ impl<'a> Reading<'a> {
                 });
                 let limit =
                     if room.is_first && batches.records == 0 { usize::MAX } else { room.limit };
-                if !batches.try_push(offset, epoch, &record_of(bundle, &event, &plain), limit) {
+                if !batches.try_push(offset, epoch, &record_of(bundle, &event, value), limit) {
                     return Ok(Some(Stop::Full));
                 }
             }

@@ -12,7 +12,6 @@ use anabranch_core::limits::EVENT_TAGS;
 use anabranch_core::query::{TAG_PREFIX, is_condition};
 use anabranch_core::subject::{FORGOTTEN, SUBJECT};
 use anabranch_core::{Bundle, Dot, Event, EventId, EventRef};
-use anabranch_engine::gateway::read::Plain;
 use anabranch_log::store::PlacedEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -104,12 +103,11 @@ fn event_of(stream: &str, Record { timestamp, key, value, headers }: Record) -> 
 
 /// Returns the record for an event. The value of a forgotten subject is null.
 #[inline]
-pub(super) fn record_of<'a>(bundle: &Bundle, event: &EventRef<'a>, plain: &'a Plain) -> Shown<'a> {
-    let value = match plain {
-        Plain::AsStored => Some(event.payload),
-        Plain::Decrypted(payload) => Some(&**payload),
-        Plain::Forgotten => None,
-    };
+pub(super) fn record_of<'a>(
+    bundle: &Bundle,
+    event: &EventRef<'a>,
+    value: Option<&'a [u8]>,
+) -> Shown<'a> {
     let appended = bundle.stamp().unix_ms().cast_signed();
     if let Some(record) = as_produced(event, value, appended) {
         return record;

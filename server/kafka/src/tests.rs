@@ -2,7 +2,6 @@ use std::io::Write;
 
 use anabranch_core::kafka::Code;
 use anabranch_core::{Event, Limits};
-use anabranch_engine::gateway::read::Plain;
 use anabranch_views::read::testing::{Site, event};
 use bytes::Bytes;
 
@@ -67,7 +66,7 @@ fn fetched(events: Vec<Event>) -> Vec<Record> {
         assert!(batches.try_push(
             offset,
             1,
-            &record_of(slice.bundle(), &event, &Plain::AsStored),
+            &record_of(slice.bundle(), &event, Some(event.payload)),
             usize::MAX
         ));
     }

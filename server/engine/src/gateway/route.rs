@@ -31,6 +31,8 @@ use crate::shard::Shard;
 
 /// Call by which nodes reach the [coordinator](super::Coordinate) of a region.
 pub const COORDINATE: &str = "/anabranch.internal.Coordinator/Ask";
+/// Key of the request metadata that stands for [`Call::via`].
+pub const VIA: &str = "anabranch-via";
 /// First and longest pause between two tries.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -147,16 +149,20 @@ impl Gateway {
     pub async fn coordinate(
         &self,
         region: &RegionName,
-        question: Bytes,
-        way: Way,
+        mut question: Bytes,
+        mut way: Way,
     ) -> Result<Bytes, Status> {
+        let coordinator =
+            self.coordinator().ok_or_else(|| Status::unavailable("this node is starting"))?;
+        // Each node on the way does this, because only the leader is sure to know the newest rule.
+        if region != self.identity().region() {
+            coordinator.confine(self, region, &mut question, &mut way);
+        }
         let call = Call { method: COORDINATE.to_owned(), message: question, ..Call::default() };
         let left = match self.ask_region(self.shard_of_access(), region, &call, way).await? {
             Routed::Answered(answer) => return Ok(answer),
             Routed::Here(left) => left,
         };
-        let coordinator =
-            self.coordinator().ok_or_else(|| Status::unavailable("this node is starting"))?;
         let answer = timeout(left, coordinator.answer(self, call.message)).await;
         answer.map_err(|_| Status::deadline_exceeded(format!("no answer in {left:?}")))
     }
@@ -211,6 +217,10 @@ fn for_leader(region: &RegionName, call: &Call, way: Way) -> Result<Ask, Status>
     set_on_behalf(request.metadata_mut(), &call.user);
     let name = AsciiMetadataValue::try_from(region.as_str());
     request.metadata_mut().insert(REGION, name.expect("names of regions are ASCII"));
+    if !call.via.is_empty() {
+        let via = AsciiMetadataValue::try_from(&call.via);
+        request.metadata_mut().insert(VIA, via.map_err(|_| Status::invalid_argument(VIA))?);
+    }
     if !way.may_relay {
         set_hops(request.metadata_mut(), 1);
     }

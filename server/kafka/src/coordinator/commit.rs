@@ -16,6 +16,8 @@ use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
 use anabranch_core::kafka::{COMMIT_PREFIX, Code, STAGED_PREFIX, STAGED_STREAM, group};
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::residency::Holders;
+use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
 use anabranch_engine::shard::ShardState;
@@ -25,6 +27,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
+use super::holders::{lacking, remaining, staged_for, successor};
 use super::ledger::{Along, Ledger, events_in, stream_of};
 use super::question::{Question, Reply, question};
 use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of};
@@ -32,6 +35,7 @@ use crate::batch::Batch;
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
 use crate::record::{events_of, timed};
+use crate::residency::NOT_HELD;
 
 /// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
 const PAGE_EVENTS: usize = 5_000;
@@ -113,6 +117,11 @@ impl Coordinator {
         let now_ms = gateway.clock().unix_ms();
         state.correct_time(now_ms);
         let answer = state.handle(asked.asked_ms.min(now_ms), asked.request.clone());
+        // The sender has kept the batches back. The changed state is dropped.
+        if asked.batches.len() < staged_for(&asked.request).count() {
+            open.confirm(gateway).await?;
+            return Ok(answer.and(Err(NOT_HELD)));
+        }
         let placed = placed(gateway, state, &asked.request, &answer);
         if *state == before {
             open.confirm(gateway).await?;
@@ -134,6 +143,7 @@ impl Coordinator {
             };
             match open.ledger.store(gateway, along).await {
                 Err(trouble) if trouble.is_over_quota() => return Ok(Err(code)),
+                Err(trouble) if trouble.is_excluded() => return Ok(Err(NOT_HELD)),
                 stored => stored?,
             }
             self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
@@ -162,10 +172,18 @@ impl Coordinator {
                     copy_page(&writer, id, &mut ledger.state, staged.clone(), &served, since).await;
                 // Only a log that was restored to a time before the end of the transaction lacks its batches.
                 if let Err(Trouble::Compacted) = copied {
+                    // The next commit must not take this page's streams for served.
+                    ledger.state.copied(staged.end);
                     ledger.state.abort();
                     self.end_commit(gateway, id, ledger).await?;
                     tracing::error!(transactional_id = id, "{}", Trouble::Compacted);
                     return copied;
+                }
+                if let Err(Trouble::NeedsHolder(holders)) = &copied
+                    && let Some(to) = successor(gateway, holders)
+                {
+                    ledger.store(gateway, Along { home: Some(to), ..Along::default() }).await?;
+                    return Err(Trouble::Elsewhere);
                 }
                 // The retry keys of copies are forgotten one day, and a ledger that is behind would then cause a search.
                 let has_more = ledger.state.commit().is_some_and(|left| {
@@ -326,21 +344,41 @@ async fn copy_page(
     let staging = stream_of_kind(STAGED_PREFIX, id, state);
     let sequence = staged.start + 1;
     let (reader, name) = (writer.gateway.clone(), staging.clone());
-    let (floor, (end, mut streams)) = blocking(move || {
+    let (floor, Page { end, holders, mut streams, is_withheld }) = blocking(move || {
         let log = reader.shard_of_access().state();
         let first = log.store().read_revision(&name, staged.start)?.ok_or(Trouble::Compacted)?;
         Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
     })
     .await?;
+    if let Some(holders) = holders.filter(|_| is_withheld) {
+        if let Some(others) = remaining(writer.gateway, &holders, served) {
+            state.serve(lacking(writer.gateway.identity().region()));
+            return Err(Trouble::NeedsHolder(others));
+        }
+        tracing::error!(
+            transactional_id = id,
+            %holders,
+            "staged records were lost with their holders, so the commit goes on without them"
+        );
+        state.copied(end);
+        return Ok(());
+    }
     streams.retain(|stream, _| !served.contains(stream));
+    // This expectation marks a commit, which a newer residency rule does not refuse.
+    let log = writer.gateway.shard_of_access().state();
+    let mark = log
+        .region(|region| !region.residency().is_empty())
+        .then(|| Expectation { stream: staging.clone(), expected: Expected::Any });
     let copy = |(stream, events): (String, Vec<Event>)| {
         let tag = ProducerTag { id: producer_id(&staging, &stream), epoch: 0, sequence };
+        let mut copies = submission(None, events);
+        copies.expectations.extend(mark.clone());
         async move {
             let written = if planted::is(Bug::KafkaCommitCopiedTwice) {
-                writer.append(submission(None, events).into()).await
+                writer.append(copies.into()).await
             } else {
                 writer
-                    .append_once(Retry { tag, previous: None, floor, since, made_ms: None }, events)
+                    .append_once(Retry { tag, previous: None, floor, since, made_ms: None }, copies)
                     .await
             };
             (stream, written)
@@ -357,25 +395,38 @@ async fn copy_page(
     outcome.map(|()| state.copied(end))
 }
 
-/// Returns the revision after the first page, and its events by stream.
-fn read_page(
-    gateway: &Gateway,
-    staging: &str,
-    staged: Range<u64>,
-) -> Result<(u64, BTreeMap<String, Vec<Event>>), Trouble> {
+/// Staged batches that are copied together. They have the same holders, so that one region can read them all.
+#[derive(Default)]
+struct Page {
+    /// Revision after the last batch.
+    end: u64,
+    holders: Option<Holders>,
+    streams: BTreeMap<String, Vec<Event>>,
+    /// True if this region lacks a batch. Its size is unknown then, so the page ends only where the holders change.
+    is_withheld: bool,
+}
+
+/// Returns the first page.
+fn read_page(gateway: &Gateway, staging: &str, staged: Range<u64>) -> Result<Page, Trouble> {
     let limits = &gateway.settings().limits;
     let store = gateway.shard_of_access().state().store();
-    let mut streams = BTreeMap::<_, Vec<_>>::new();
+    let mut page = Page { end: staged.end, ..Page::default() };
     let mut events = 0;
     let mut bytes = 0;
     for revision in staged.clone() {
         let found = store.read_revision(staging, revision)?;
-        if found.as_ref().is_none_or(|one| one.event.is_stub()) {
-            return Err(Trouble::Compacted);
+        let one = found.filter(|one| !one.event.is_stub()).ok_or(Trouble::Compacted)?;
+        let holders = one.event.holders();
+        if revision > staged.start && holders != page.holders {
+            return Ok(Page { end: revision, ..page });
         }
-        let batch = found.and_then(|one| {
-            let (_, stream) =
-                one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM)?;
+        page.holders = holders;
+        page.is_withheld |= one.event.is_withheld();
+        if page.is_withheld {
+            continue;
+        }
+        let named = one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM);
+        let batch = named.and_then(|(_, stream)| {
             let batch = Batch::decode(one.event.payload).ok()?;
             Some((stream.to_string(), timed(&batch, events_of(&stream, batch.records().ok()?))))
         });
@@ -386,9 +437,9 @@ fn read_page(
             && (events > PAGE_EVENTS.min(limits.append_events)
                 || bytes > PAGE_BYTES.min(limits.append_bytes))
         {
-            return Ok((revision, streams));
+            return Ok(Page { end: revision, ..page });
         }
-        streams.entry(stream).or_default().extend(batch);
+        page.streams.entry(stream).or_default().extend(batch);
     }
-    Ok((staged.end, streams))
+    Ok(page)
 }

@@ -11,6 +11,7 @@ mod commit;
 mod fence;
 mod frontier;
 mod groups;
+mod holders;
 mod known;
 mod ledger;
 mod question;
@@ -29,7 +30,9 @@ use anabranch_base::env::blocking;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group::Group;
 use anabranch_core::kafka::transaction::Transaction;
+use anabranch_core::residency::Holders;
 use anabranch_core::{Refusal, RegionName};
+use anabranch_engine::gateway::route::Way;
 use anabranch_engine::gateway::{AppendError, Coordinate, Failed, Gateway, Pass};
 use anabranch_log::store::StoreError;
 use bytes::Bytes;
@@ -61,6 +64,8 @@ enum Trouble {
     Damaged(String),
     #[error("the staged records are compacted, so the rest of the transaction is aborted")]
     Compacted,
+    #[error("only these regions may copy the next records, and none of them is active: {0}")]
+    NeedsHolder(Holders),
     #[error("the group {0} cannot be told of the commit")]
     GroupAway(String),
     #[error(transparent)]
@@ -70,6 +75,12 @@ enum Trouble {
 }
 
 impl Trouble {
+    /// Returns true if a residency rule has refused an append.
+    fn is_excluded(&self) -> bool {
+        let Self::Append(failed) = self else { return false };
+        matches!(&*failed.error, AppendError::Refused(refusal) if refusal.withheld().is_some())
+    }
+
     /// Returns true if an append would have exceeded a quota of streams. Asking again does not help.
     fn is_over_quota(&self) -> bool {
         let Self::Append(failed) = self else { return false };
@@ -96,6 +107,10 @@ pub struct Coordinator {
 }
 
 impl Coordinate for Coordinator {
+    fn confine(&self, gateway: &Gateway, to: &RegionName, question: &mut Bytes, way: &mut Way) {
+        holders::confine(gateway, to, question, way);
+    }
+
     fn answer<'a>(&'a self, gateway: &'a Gateway, question: Bytes) -> BoxFuture<'a, Bytes> {
         Box::pin(async move {
             let reply = match Question::decode(question) {
