@@ -13,6 +13,7 @@ from uuid import uuid4
 from cluster import SOON, Cluster, eventually
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NotFoundError, WrongCurrentVersionError
+from residency import payloads_stay_with_their_holder
 
 RACES = 1_000
 HERE = Path(__file__).parent
@@ -202,6 +203,8 @@ def main(rust_suite=None):
         if rust_suite:
             step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
         step(run, "node", "doubles.mjs", cluster.address("us"), name="positions as doubles")
+
+        step(payloads_stay_with_their_holder, cluster, eu, us)
 
         cluster.start("asia")
         cluster.must("eu", "verify", f"--wait={SOON}")

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::residency::WITHHELD;
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::subject::FORGOTTEN;
@@ -21,7 +22,7 @@ use tonic::Status;
 use super::error::missing;
 use super::link::PIN;
 use super::marker::DELETES;
-use super::{subject, tags};
+use super::{subject, tags, withheld};
 
 /// Keys of the facts that KurrentDB keeps with each event. The content type is also a key of our metadata.
 const TYPE: &str = "type";
@@ -148,13 +149,13 @@ pub fn imported(recorded: wire::RecordedEvent) -> Result<Event, Status> {
 }
 
 /// Returns the type that KurrentDB's clients see. They know the store's own events by a `$` in front.
-pub(super) fn type_of(event: &v1::RecordedEvent) -> std::borrow::Cow<'_, str> {
-    if event.r#type == TOMBSTONED {
+pub(super) fn type_of<'a>(stream: &str, kind: &'a str) -> std::borrow::Cow<'a, str> {
+    if kind == TOMBSTONED {
         STREAM_DELETED.into()
-    } else if event.stream.starts_with('$') && !event.r#type.starts_with('$') {
-        format!("${}", event.r#type).into()
+    } else if stream.starts_with('$') && !kind.starts_with('$') {
+        format!("${kind}").into()
     } else {
-        (&event.r#type).into()
+        kind.into()
     }
 }
 
@@ -191,11 +192,16 @@ pub(super) fn recorded(
     uuids: Uuids,
 ) -> wire::RecordedEvent {
     let id = uuids.write(id_in(&event));
-    let kind = type_of(&event).into_owned();
+    let kind = type_of(&event.stream, &event.r#type).into_owned();
     let pairs = &mut event.metadata;
     if pairs.contains_key(FORGOTTEN) {
         subject::mark_forgotten(pairs);
         // Clients would fail to parse the empty payload as JSON.
+        pairs.remove(CONTENT_TYPE);
+    }
+    if kind == WITHHELD {
+        withheld::mark(pairs);
+        // It describes the original payload.
         pairs.remove(CONTENT_TYPE);
     }
     let unix_ms =

@@ -4,6 +4,7 @@ pub(super) use anabranch_views::read::names::{Filter, Wanted};
 
 use anabranch_core::event::category;
 use anabranch_core::retention::settings_of;
+use anabranch_engine::gateway::read::withheld_type;
 use anabranch_proto::{kurrentdb as wire, v1};
 use anabranch_views::read::names::FilterError;
 use tonic::Status;
@@ -47,7 +48,10 @@ impl<'a> Source<'a> {
                 let stream = deleted.unwrap_or(&event.stream);
                 category(stream) == name && stream != name
             }
-            Self::Type(name) => event.r#type == name && !event.stream.starts_with('$'),
+            Self::Type(name) => {
+                withheld_type(event).as_deref().unwrap_or(&event.r#type) == name
+                    && !event.stream.starts_with('$')
+            }
             Self::Stream(name) => event.stream == name,
         }
     }
@@ -67,7 +71,9 @@ pub(super) fn compile(wanted: Wanted) -> Result<Filter, Status> {
 
 /// Returns true if the event passes.
 pub(super) fn lets_pass(filter: &Filter, event: &v1::RecordedEvent) -> Result<bool, Status> {
-    filter.passes(&event.stream, &type_of(event)).map_err(invalid)
+    let original = withheld_type(event);
+    let kind = type_of(&event.stream, original.as_deref().unwrap_or(&event.r#type));
+    filter.passes(&event.stream, &kind).map_err(invalid)
 }
 
 fn invalid(error: FilterError) -> Status {

@@ -24,6 +24,7 @@ mod streams;
 pub mod subject;
 mod subscriptions;
 mod tags;
+mod withheld;
 mod write;
 
 use std::sync::Arc;

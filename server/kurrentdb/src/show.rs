@@ -60,7 +60,11 @@ impl Show {
                 (Some(link), None)
             }
         } else if self.resolves_links && event.r#type == LINK {
-            (self.target_of(&event).await?, Some(recorded(event, position, self.uuids)))
+            let target = self.door.target_of(&self.pass, &event).await?.map(|target| {
+                let position = self.position_of(&target);
+                recorded(target, position, self.uuids)
+            });
+            (target, Some(recorded(event, position, self.uuids)))
         } else {
             (Some(recorded(event, position, self.uuids)), None)
         };
@@ -82,12 +86,19 @@ impl Show {
             data: format!("{}@{}", event.revision, event.stream).into(),
         }
     }
+}
 
-    /// Returns the event that a link points to, if it is there and the reader may read it.
+/// Search for the targets of one reader's links.
+struct Links<'a> {
+    door: &'a KurrentDb,
+    pass: &'a Arc<Pass>,
+}
+
+impl Links<'_> {
     async fn target_of(
         &self,
         link: &v1::RecordedEvent,
-    ) -> Result<Option<wire::RecordedEvent>, Status> {
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
         let pin = link.metadata.get(PIN);
         let target =
             target_in(&link.r#type, &link.payload).filter(|_| pin.is_none_or(|pin| pin != GONE));
@@ -95,14 +106,10 @@ impl Show {
         if self.pass.check_on(Verb::Read, stream).is_err() {
             return Ok(None);
         }
-        let found = match pin {
-            Some(pin) => self.pinned(stream, revision, pin.clone()).await?,
-            None => self.unpinned(link, stream, revision).await?,
-        };
-        Ok(found.map(|event| {
-            let position = self.position_of(&event);
-            recorded(event, position, self.uuids)
-        }))
+        match pin {
+            Some(pin) => self.pinned(stream, revision, pin.clone()).await,
+            None => self.unpinned(link, stream, revision).await,
+        }
     }
 
     /// Finds the event of a link by its pin. It may have another revision in this region.
@@ -143,7 +150,7 @@ impl Show {
         stream: &str,
         revision: u64,
     ) -> Result<Option<v1::RecordedEvent>, Status> {
-        match self.door.event_at(&self.pass, stream, revision).await {
+        match self.door.event_at(self.pass, stream, revision).await {
             Err(status)
                 if matches!(status.code(), Code::PermissionDenied | Code::InvalidArgument) =>
             {
@@ -155,6 +162,15 @@ impl Show {
 }
 
 impl KurrentDb {
+    /// Returns the event that a link points to, if it is there and the reader may read it.
+    pub(super) async fn target_of(
+        &self,
+        pass: &Arc<Pass>,
+        link: &v1::RecordedEvent,
+    ) -> Result<Option<v1::RecordedEvent>, Status> {
+        Links { door: self, pass }.target_of(link).await
+    }
+
     /// Reads one event. Returns `None` if it is deleted, or not there yet.
     pub(super) async fn event_at(
         &self,

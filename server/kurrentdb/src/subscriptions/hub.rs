@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anabranch_base::admission::Account;
 use anabranch_core::groups::{HELD_MAX, Outcome};
+use anabranch_core::refusal::Withheld;
 use anabranch_engine::gateway::Pass;
 use anabranch_proto::kurrentdb::consume_request::Action;
 use anabranch_proto::v1::groups_server::Groups;
@@ -25,12 +26,12 @@ use tonic::{Code, Status, Streaming};
 use super::share::{Item, LOST, Share};
 use super::unsent::Unsent;
 use super::{Subscription, dropped, too_many_subscribers};
-use crate::error::plain;
-use crate::event::{dot_in, id_in, id_of};
+use crate::error::{plain, refused};
+use crate::event::{LINK, dot_in, id_in, id_of};
 use crate::filter::{Filter, Source};
 use crate::read::sift;
 use crate::show::link_id;
-use crate::{KurrentDb, on_behalf};
+use crate::{KurrentDb, on_behalf, withheld};
 
 /// Longest time without a word to the consumer group.
 const HEARD_EVERY: Duration = Duration::from_secs(1);
@@ -363,7 +364,27 @@ impl Member {
                 self.fetch(number, held, credits)
             };
             let deliveries = patiently(fetch).await?;
-            self.offer(deliveries).await?;
+            if let Some(withheld) = self.offer(deliveries).await? {
+                self.drain(number).await?;
+                return Err(refused(withheld));
+            }
+        }
+    }
+
+    /// Takes no more events, and waits until the connections have settled theirs. `number` is that of the last fetch.
+    async fn drain(&self, mut number: u64) -> Result<(), Status> {
+        let mut state = self.hub.state.subscribe();
+        let held = |state: &State| state.share.wants().0;
+        loop {
+            let fetch = || {
+                let held = held(&self.hub.state.borrow());
+                number += 1;
+                self.fetch(number, held, 0)
+            };
+            patiently(fetch).await?;
+            if timeout(HEARD_EVERY, state.wait_for(|state| held(state).is_empty())).await.is_ok() {
+                return Ok(());
+            }
         }
     }
 
@@ -383,10 +404,7 @@ impl Member {
             at_once: credits == 0,
             ..Default::default()
         };
-        Ok(Groups::fetch(&self.door.api, on_behalf(&self.pass, request))
-            .await?
-            .into_inner()
-            .deliveries)
+        Ok(self.door.api.fetch_with_placeholders(Arc::clone(&self.pass), request).await?.deliveries)
     }
 
     /// Returns true if the last failed attempt of an event ended with its connection.
@@ -399,7 +417,22 @@ impl Member {
         })
     }
 
-    async fn offer(&self, deliveries: Vec<v1::Delivery>) -> Result<(), Status> {
+    /// Returns the refusal for an event that connections would get as a placeholder, itself or through its link.
+    async fn withheld(&self, event: &v1::RecordedEvent) -> Result<Option<Withheld>, Status> {
+        let terms = &self.hub.subscription.terms;
+        if event.r#type == LINK
+            && terms.settings.resolves_links
+            && !Source::of(&terms.source).has_links()
+            && !self.door.state().region(|region| region.residency().is_empty())
+        {
+            let target = self.door.target_of(&self.pass, event).await?;
+            return Ok(target.as_ref().and_then(withheld::refusal));
+        }
+        Ok(withheld::refusal(event))
+    }
+
+    /// Offers the events before the first withheld one, and returns its refusal. The next fetch gives the others back.
+    async fn offer(&self, deliveries: Vec<v1::Delivery>) -> Result<Option<Withheld>, Status> {
         let terms = &self.hub.subscription.terms;
         let source = Source::of(&terms.source);
         let (attempts, events): (Vec<_>, _) = deliveries
@@ -410,11 +443,21 @@ impl Member {
                 Some(((one.receipt, one.attempt, was_lost), event))
             })
             .unzip();
-        let events = sift(&self.hub.filter, &self.account, events).await?;
+        let sifted = sift(&self.hub.filter, &self.account, events).await?;
+        let mut events = Vec::with_capacity(sifted.len());
+        let mut withheld = None;
+        for (event, passes) in sifted {
+            let passes = passes && source.has(&event) && event.revision >= terms.first_revision;
+            if passes && let Some(refusal) = self.withheld(&event).await? {
+                withheld = Some(refusal);
+                break;
+            }
+            events.push((event, passes));
+        }
         self.hub.change(|state| {
             for ((receipt, attempt, was_lost), (event, passes)) in attempts.into_iter().zip(events)
             {
-                if !passes || !source.has(&event) || event.revision < terms.first_revision {
+                if !passes {
                     state.share.pass_over(receipt);
                     continue;
                 }
@@ -425,7 +468,7 @@ impl Member {
                 state.share.offer(Item { receipt, attempt, was_lost, id, lane, bytes, event });
             }
         });
-        Ok(())
+        Ok(withheld)
     }
 }
 

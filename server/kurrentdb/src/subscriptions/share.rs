@@ -15,7 +15,7 @@ use super::terms::Strategy;
 /// Bytes of events that wait or are out, at which no more are fetched.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
 /// Reason of an attempt that ended with its connection.
-pub(super) const LOST: &str = "its client did not settle it, and is gone";
+pub(super) const LOST: &str = anabranch_core::groups::CLIENT_GONE;
 
 /// Event that the consumer group has handed to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
