@@ -59,7 +59,10 @@ impl From<Event> for Seen {
         let place = match event.place {
             Place::Regional(place) | Place::Global(place) => place,
         };
+        let placeholder = event.withheld();
         let Event { dot, stream, kind, revision, stamp, .. } = event;
+        // Filters see the original type.
+        let kind = placeholder.map_or(kind, |placeholder| placeholder.kind);
         Self { dot, id, stream, kind, revision, stamp, place, mark, intact, says }
     }
 }

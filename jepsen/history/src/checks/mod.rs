@@ -30,6 +30,7 @@ pub mod prefix;
 pub mod processes;
 pub mod purging;
 pub mod recovery;
+pub mod residency;
 pub mod selections;
 pub mod sessions;
 pub mod shards;

@@ -87,10 +87,7 @@ pub fn all(
     readings: &Readings,
     reference: &str,
 ) -> Vec<Verdict> {
-    let mut whole = evidence.clone();
-    whole.regions.retain(|region, _| region == reference);
-    // The aggregates of all nodes must follow from the events of the reference.
-    whole.served.iter_mut().for_each(|served| reference.clone_into(&mut served.region));
+    let whole = of_reference(evidence, reference);
     let mut verdicts = deletion::all(&whole, logs);
     let case = Case::new(&whole);
     let others: [Check; 3] = [groups::check, transactions::check, answers::check];
@@ -99,7 +96,16 @@ pub fn all(
     verdicts
 }
 
-fn check(readings: &Readings, listed: &[Listed], reference: &str) -> Verdict {
+/// Returns the evidence without the reads of the regions that purge.
+pub(super) fn of_reference(evidence: &Evidence, reference: &str) -> Evidence {
+    let mut whole = evidence.clone();
+    whole.regions.retain(|region, _| region == reference);
+    // The aggregates of all nodes must follow from the events of the reference.
+    whole.served.iter_mut().for_each(|served| reference.clone_into(&mut served.region));
+    whole
+}
+
+pub(super) fn check(readings: &Readings, listed: &[Listed], reference: &str) -> Verdict {
     let mut verdict = Verdict::new("purging", "every node reads like a region that never purges");
     readings.errors.iter().for_each(|error| verdict.check(false, || error.clone()));
     let first_of = |region: &str| readings.nodes.iter().find(|shown| shown.region == region);
