@@ -46,10 +46,13 @@ pub fn plant(names: &[String]) -> anyhow::Result<()> {
 pub fn all(seed: u64) -> Vec<String> {
     use anabranch_core::planted::Bug;
 
-    if seed >= crate::cluster::CONDITIONS_FROM {
+    let shape = crate::cluster::Shape::draw(seed);
+    if shape.has_residency {
+        return Bug::OF_RESIDENCY.iter().map(|bug| bug.name().to_owned()).collect();
+    }
+    if shape.has_conditions {
         return Bug::OF_CONDITIONS.iter().map(|bug| bug.name().to_owned()).collect();
     }
-    let shape = crate::cluster::Shape::draw(seed);
     if shape.reference.is_some() {
         return Bug::OF_PURGING.iter().map(|bug| bug.name().to_owned()).collect();
     }
@@ -59,6 +62,7 @@ pub fn all(seed: u64) -> Vec<String> {
         .filter(|bug| !Bug::OF_UPGRADES.contains(bug) && !Bug::OF_CONDITIONS.contains(bug))
         .filter(|bug| !Bug::OF_MEMBERS.contains(bug) && !Bug::OF_GROUPS.contains(bug))
         .filter(|bug| !Bug::OF_DISASTERS.contains(bug) && !Bug::OF_PURGING.contains(bug))
+        .filter(|bug| !Bug::OF_RESIDENCY.contains(bug))
         .filter(|bug| may_lie || !Bug::OF_SIGNATURES.contains(bug))
         .filter(|bug| Bug::OF_DELETION.contains(bug) == shape.deletes)
         .filter(|bug| Bug::OF_KAFKA.contains(bug) == shape.speaks_kafka)

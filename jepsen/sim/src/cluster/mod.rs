@@ -1,6 +1,7 @@
 //! Whole cluster in one thread: hosts, links, disks and clocks, and the faults that can be done to them.
 
 mod cramped;
+mod search;
 mod seat;
 mod shape;
 mod sites;
@@ -12,15 +13,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
+use anabranch_history::checks::residency::marks::Sightings;
 use anabranch_log::archive::MemoryArchive;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::MemoryDisk;
 use anabranch_server::config::{Access, Archive, Config, Listen, Log, Member, Peer, Size, Span};
 use anyhow::Context;
+use parking_lot::Mutex;
 use turmoil::{Builder, Sim};
 
 pub use seat::{Certificates, Order, Seat};
-pub use shape::{CONDITIONS_FROM, DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
+pub use shape::{DELETING_FROM, LEAN_FROM, NodeAt, Shape, region_name};
 pub use sites::SimSites;
 
 use crate::journal::Journal;
@@ -47,6 +50,7 @@ pub struct Cluster {
     hosts: BTreeSet<IpAddr>,
     weather: Weather,
     journal: Journal,
+    sightings: Arc<Mutex<Sightings>>,
 }
 
 impl Cluster {
@@ -73,6 +77,7 @@ impl Cluster {
             .build();
         let weather = Weather::new();
         let archive = Arc::default();
+        let sightings = Arc::default();
         let mut seats = Vec::new();
         for (region, nodes) in shape.nodes.iter().enumerate() {
             let seat = |node| {
@@ -92,6 +97,7 @@ impl Cluster {
                     encrypts,
                     is_cramped,
                     purges: shape.purges_in(region),
+                    sightings: shape.has_residency.then(|| Arc::clone(&sightings)),
                 }))
             };
             let spare = usize::from(with_spare && shape.spare() == Some(region));
@@ -100,8 +106,16 @@ impl Cluster {
             seats.push(of_region);
         }
         let clients = (0..shape.regions()).map(|region| sim.lookup(client_name(region))).collect();
-        let mut cluster =
-            Self { sim, shape, seats, clients, hosts: BTreeSet::new(), weather, journal };
+        let mut cluster = Self {
+            sim,
+            shape,
+            seats,
+            clients,
+            hosts: BTreeSet::new(),
+            weather,
+            journal,
+            sightings,
+        };
         cluster.configure()?;
         cluster.start();
         Ok(cluster)

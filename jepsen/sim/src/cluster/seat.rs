@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anabranch_core::signing::Insecure;
 use anabranch_core::{Format, RegionName};
+use anabranch_history::checks::residency::marks::{Medium, Sightings};
 use anabranch_server::config::ValidConfig;
 use anabranch_server::env::Ed25519;
 use anabranch_server::node::{Environment, Node, Scope, Survivor};
@@ -20,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::cramped;
-use super::shape::NodeAt;
+use super::shape::{NodeAt, region_name};
 use crate::journal::Journal;
 use crate::world::{Gate, SimClock, SimNet, SimSeeds, SimStorage, Weather, seeds, udp};
 
@@ -69,6 +70,7 @@ pub struct Seat {
     encrypts: bool,
     is_cramped: bool,
     purges: bool,
+    sightings: Option<Arc<Mutex<Sightings>>>,
     sitting: Mutex<Sitting>,
 }
 
@@ -106,13 +108,25 @@ pub struct SeatParts {
     pub is_cramped: bool,
     /// True if the node, which must be cramped, purges its log within seconds.
     pub purges: bool,
+    /// Place for the marks that come from other regions, if frames are searched.
+    pub sightings: Option<Arc<Mutex<Sightings>>>,
 }
 
 impl Seat {
     /// Creates a seat without a process.
     pub fn new(parts: SeatParts) -> Self {
-        let SeatParts { at, ip, storage, seed, weather, journal, encrypts, is_cramped, purges } =
-            parts;
+        let SeatParts {
+            at,
+            ip,
+            storage,
+            seed,
+            weather,
+            journal,
+            encrypts,
+            is_cramped,
+            purges,
+            sightings,
+        } = parts;
         let gate = storage.gate.clone();
         let clock = SimClock::new();
         let sitting = Mutex::default();
@@ -133,6 +147,7 @@ impl Seat {
             encrypts,
             is_cramped,
             purges,
+            sightings,
             sitting,
         }
     }
@@ -203,6 +218,10 @@ impl Seat {
                 return Ok(());
             }
         };
+        if let Some(sightings) = self.sightings.clone() {
+            let region = region_name(self.at.0);
+            node.gossip().tap(move |bytes| sightings.lock().search(&region, Medium::Frames, bytes));
+        }
         let (orders, mut told) = mpsc::unbounded_channel();
         {
             let mut sitting = self.sitting.lock();

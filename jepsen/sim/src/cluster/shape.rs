@@ -32,6 +32,10 @@ pub const PURGING_FROM: u64 = 6_000_000;
 const PURGING_NODES: [&[usize]; 5] = [&[3, 1, 1], &[3, 1, 1], &[1, 1, 1], &[3, 1], &[1, 1]];
 /// First seed of the runs with conditions. All are cramped and delete events, and one in four purges.
 pub const CONDITIONS_FROM: u64 = 7_000_000;
+/// First seed of the runs with residency rules. All are cramped and delete events, and the odd ones purge.
+pub const RESIDENCY_FROM: u64 = 8_000_000;
+/// Nodes of the regions in these runs.
+const RESIDENCY_NODES: [&[usize]; 4] = [&[3, 1, 1], &[3, 1, 1], &[1, 1, 1], &[1, 1, 1, 1]];
 /// Largest number of nodes in a lean cluster, unless that leaves no region with three.
 const LEAN_NODES_MAX: usize = 6;
 
@@ -69,6 +73,10 @@ pub struct Shape {
     pub is_guarded: bool,
     /// True if nodes and clients speak Kafka's protocol.
     pub speaks_kafka: bool,
+    /// True if clients race with conditions.
+    pub has_conditions: bool,
+    /// True if clients write marked payloads under residency rules.
+    pub has_residency: bool,
     /// Number of shards, in the runs that are about shards.
     pub shards: Option<u16>,
     /// True if nodes have tiny segments and caches, which change at each start.
@@ -83,8 +91,13 @@ impl Shape {
         let mut random = seeds::rng(seed, "shape");
         let regions = *[2, 2, 2, 2, 3, 3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
         let is_wide = (WIDE_FROM..PURGING_FROM).contains(&seed);
-        let has_conditions = seed >= CONDITIONS_FROM;
-        let purges = if has_conditions { seed % 4 == 3 } else { seed >= PURGING_FROM };
+        let has_conditions = (CONDITIONS_FROM..RESIDENCY_FROM).contains(&seed);
+        let has_residency = seed >= RESIDENCY_FROM;
+        let purges = match seed {
+            RESIDENCY_FROM.. => seed % 2 == 1,
+            CONDITIONS_FROM..RESIDENCY_FROM => seed % 4 == 3,
+            _ => seed >= PURGING_FROM,
+        };
         let regions = if is_wide { 5 } else { regions };
         let mut nodes: Vec<usize> = (0..regions).map(|_| draw_nodes(&mut random)).collect();
         let most = if seed < LEAN_FROM { NODES_MAX } else { LEAN_NODES_MAX.max(regions + 2) };
@@ -92,7 +105,9 @@ impl Shape {
             let largest = (0..regions).max_by_key(|at| nodes[*at]).expect("there are regions");
             nodes[largest] = if nodes[largest] > 3 { 3 } else { 1 };
         }
-        if purges {
+        if has_residency {
+            nodes = RESIDENCY_NODES.choose(&mut random).expect("not empty").to_vec();
+        } else if purges {
             nodes = PURGING_NODES.choose(&mut random).expect("not empty").to_vec();
         }
         let regions = nodes.len();
@@ -107,7 +122,8 @@ impl Shape {
         let speaks_kafka = (KAFKA_FROM..SHARDED_FROM).contains(&seed) || (purges && seed % 4 == 2);
         let deletes = (DELETING_FROM..GUARDED_FROM).contains(&seed)
             || (purges && !speaks_kafka)
-            || has_conditions;
+            || has_conditions
+            || has_residency;
         Self {
             nodes,
             guests: BTreeSet::new(),
@@ -115,13 +131,17 @@ impl Shape {
             archives: deletes && !purges && seed.is_multiple_of(2),
             deletes,
             forgets: deletes && !has_conditions && seed % 2 == 1,
-            encrypts: seed >= LEAN_FROM && seed % 7 == 3,
+            // An encrypted disk cannot be searched.
+            encrypts: seed >= LEAN_FROM && !has_residency && seed % 7 == 3,
             is_guarded: (GUARDED_FROM..KAFKA_FROM).contains(&seed),
             speaks_kafka,
+            has_conditions,
+            has_residency,
             shards: (SHARDED_FROM..WIDE_FROM).contains(&seed).then_some(1 + (seed % 4) as u16),
             is_cramped: is_wide
                 || purges
                 || has_conditions
+                || has_residency
                 || (seed >= LEAN_FROM && seeds::rng(seed, "cramped").random_bool(0.4)),
             throttle_after: [None, Some(0), Some(300)][(seed % 3) as usize]
                 .filter(|_| is_wide)

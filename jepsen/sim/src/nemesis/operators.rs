@@ -21,13 +21,14 @@ fn first_goal(cluster: &Cluster, kind: Kind, region: usize) -> Goal {
     let is_alone = cluster.shape().regions() == 2;
     let deciders =
         if is_alone { Deciders::Alone("it is gone".to_owned()) } else { Deciders::Majority };
-    let terms = Terms { deciders, why: "a fault".to_owned(), take_rights: true };
+    let terms =
+        Terms { deciders, why: "a fault".to_owned(), take_rights: true, lose_payloads: true };
     match kind {
         Kind::RenewedRegion => Goal::Renew(terms),
         Kind::JoinedRegion => Goal::Join(cluster.gossip_of(region)),
         Kind::SealedRegion => Goal::Seal(terms),
         Kind::StandbyRegion => Goal::SwitchOver,
-        Kind::LeftRegion => Goal::Leave,
+        Kind::LeftRegion => Goal::Leave(Terms { lose_payloads: true, ..Terms::default() }),
         _ => Goal::Park(terms),
     }
 }
@@ -99,7 +100,7 @@ fn is_so(cluster: &Cluster, by: usize, region: usize, goal: &Goal) -> bool {
     let region = name_of(region);
     let has_part = |members: &Members| match goal {
         Goal::Park(_) => members.status(&region) == Some(Status::Parked),
-        Goal::Seal(_) | Goal::Leave => members.status(&region) == Some(Status::Sealed),
+        Goal::Seal(_) | Goal::Leave(_) => members.status(&region) == Some(Status::Sealed),
         Goal::Renew(_) => members.was_renewed(&region) && members.has(&region),
         Goal::StandBy | Goal::SwitchOver => members.is_standby(&region),
         Goal::Return | Goal::Join(_) | Goal::Promote => members.is_active(&region),

@@ -107,6 +107,8 @@ impl Plan {
                 faults.retain(|fault| !is_for_good(fault.what.kind()));
                 faults.extend(newcomer);
             }
+            let lost = faults.iter().find(|fault| fault.what.gives_up().is_some()).map(|it| it.at);
+            faults.extend(scene::of_relays(seeds::rng(seed, "relays"), shape, lasts, lost));
         }
         // Lies are told between regions that stay, and to regions that begin a log. The other kinds of runs have laws of
         // their own.

@@ -201,6 +201,29 @@ pub(super) fn of_a_newcomer(mut random: SmallRng, shape: &Shape, lasts: Duration
     stage.faults
 }
 
+/// Cuts the first region from the second and from the third, in runs with residency rules. So a holder needs an excluded
+/// relay, and the other way round. If a region is `lost` at some time, the first cut begins shortly before.
+pub(super) fn of_relays(
+    random: SmallRng,
+    shape: &Shape,
+    lasts: Duration,
+    mut lost: Option<Duration>,
+) -> Vec<Fault> {
+    if !shape.has_residency || lasts < CALM_BEFORE * 4 {
+        return Vec::new();
+    }
+    let mut stage = Stage { random, shape, lasts, region: 0, faults: Vec::new() };
+    for other in [1, 2] {
+        let cut = stage.millis(3_000, 7_000);
+        let drawn = stage.millis(5_000, (lasts - cut).as_millis() as u64);
+        let at = lost.take().map_or(drawn, |lost| (lost - cut / 2).max(CALM_BEFORE));
+        let [one, other] = [0, other].map(|region| shape.nodes_of(region).collect::<Vec<_>>());
+        let pairs = pairs(&one, &other, true, false);
+        stage.put(at, cut.min(lasts - at), What::Cut { kind: Kind::RegionCut, pairs });
+    }
+    stage.faults
+}
+
 struct Stage<'a> {
     random: SmallRng,
     shape: &'a Shape,

@@ -10,6 +10,7 @@ use anabranch_history::checks::access::Met;
 use anabranch_history::checks::conditions::Decisions;
 use anabranch_history::checks::kafka::Told;
 use anabranch_history::checks::purging::Readings;
+use anabranch_history::checks::residency::Custody;
 use anabranch_history::checks::shards::Lived;
 use anabranch_history::evidence::{
     Blame, Listed, Print, RegionRead, Selection, Served, Subscribed,
@@ -69,7 +70,9 @@ pub struct Gathered {
     pub lived: Lived,
     /// Experiences of the clients, in runs with conditions.
     pub decisions: Decisions,
-    /// Results of the reads, in runs that purge.
+    /// Experiences of the clients, in runs with residency rules.
+    pub custody: Custody,
+    /// Results of the reads, in runs that purge or have residency rules.
     pub readings: Readings,
     /// Cursors that readers had during such a run.
     pub cursors: Vec<Cursor>,
@@ -84,8 +87,8 @@ pub struct Judging {
     pub sites: Arc<dyn Sites>,
     /// Regions that hold the global order back. If there are none, all events must become final.
     pub hold_back: BTreeSet<String>,
-    /// True if nodes have purged their logs.
-    pub purges: bool,
+    /// True if each node is read, and not only each region.
+    pub reads_nodes: bool,
 }
 
 /// Results so far, shared by all hosts.
@@ -147,7 +150,7 @@ pub async fn judge(
     shared: Shared,
 ) -> turmoil::Result {
     stages.wait_for(|stage| *stage == Stage::Agree).await?;
-    let Judging { sites, hold_back, purges } =
+    let Judging { sites, hold_back, reads_nodes } =
         shared.lock().judging.clone().expect("set before the stage `Agree`");
     let nodes = Nodes::all(&*sites);
     let agreed = nodes.converge(hold_back.is_empty(), patience).await;
@@ -169,7 +172,7 @@ pub async fn judge(
             Err(_) => shared.lock().unread.push(format!("reading region {name} took too long")),
         }
     }
-    if purges {
+    if reads_nodes {
         probes::read_nodes(&*sites, seed, &shared).await;
     }
     match nodes.prints().await {

@@ -7,28 +7,26 @@ mod hosts;
 mod kafka;
 mod observe;
 mod purging;
+mod residency;
 mod sharded;
+mod verdicts;
 mod wear;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::region::REMEMBERED_BYTES;
-use anabranch_history::checks::conditions::Decisions;
-use anabranch_history::checks::purging::Readings;
-use anabranch_history::checks::{self, Verdict};
-use anabranch_history::evidence::{Death, Evidence, Expectations, Recovery, RightClocks};
-use anabranch_history::{Case, Ledger};
+use anabranch_history::Ledger;
+use anabranch_history::checks::Verdict;
+use anabranch_history::evidence::{Evidence, Recovery};
 use anabranch_workload::{Mix, Plan as Work, Sites};
 use anyhow::bail;
 use tokio::sync::watch;
 
-use crate::cluster::{CONDITIONS_FROM, Cluster, LEAN_FROM, NodeAt, Shape, region_name};
+use crate::cluster::{Cluster, LEAN_FROM, NodeAt, Shape, region_name};
 use crate::journal::Journal;
-use crate::nemesis::{Choice, Kind, Nemesis, Plan, What};
+use crate::nemesis::{Choice, Kind, Nemesis, Plan};
 use crate::panics;
-use crate::world::EPOCH_MS;
 pub use fork::ForkWatch;
 use hosts::{Judging, Shared, Stage};
 use purging::crashes::Crashes;
@@ -150,7 +148,10 @@ fn run_to_the_end(settings: &Settings) -> anyhow::Result<Findings> {
     if run.cluster.shape().shards.is_some() {
         return run.judge_shards();
     }
-    let served = if settings.seed >= CONDITIONS_FROM {
+    let served = if run.cluster.shape().has_residency {
+        run.await_writers()?;
+        BTreeMap::new()
+    } else if run.cluster.shape().has_conditions {
         run.await_deciders()?;
         BTreeMap::new()
     } else {
@@ -176,7 +177,7 @@ fn draw_work(seed: u64, shape: &Shape) -> Work {
             work = work.purging(shape.regions());
         }
     }
-    if seed >= CONDITIONS_FROM {
+    if shape.has_conditions || shape.has_residency {
         work.mix = Mix { churners: work.mix.churners, ..Mix::default() };
     }
     work
@@ -232,7 +233,15 @@ impl Run {
                 continue;
             }
             let clients = hosts::Clients { sites, work: work.clone(), ledger, home, shared };
-            if settings.seed >= CONDITIONS_FROM {
+            if cluster.shape().has_residency {
+                let start = residency::clients(&cluster, &plan, &clients, stages.clone());
+                cluster.client_host(home, async move {
+                    start();
+                    clients.run(stages, pressed).await
+                });
+                continue;
+            }
+            if cluster.shape().has_conditions {
                 let shared = clients.shared.clone();
                 let deciders = conditions::clients(
                     &cluster,
@@ -298,6 +307,7 @@ impl Run {
             self.observed = self.cluster.elapsed();
             observe::all(&self.cluster, &self.ledger);
             self.wear.observe(&self.cluster);
+            self.search_if_due();
             if let Some(region) = self.nemesis.rolled_back() {
                 self.fork.compare(&self.cluster, region);
             }
@@ -410,8 +420,9 @@ impl Run {
         let regions = 0..self.cluster.shape().regions();
         self.shared.lock().left = regions.filter(|region| !given_up.contains(region)).collect();
         let hold_back = self.expectations().hold_back();
-        let purges = self.cluster.shape().reference.is_some();
-        self.shared.lock().judging = Some(Judging { sites, hold_back, purges });
+        let reads_nodes =
+            self.cluster.shape().reference.is_some() || self.cluster.shape().has_residency;
+        self.shared.lock().judging = Some(Judging { sites, hold_back, reads_nodes });
         self.stage.send_replace(Stage::Agree);
         let limit = self.cluster.elapsed() + self.settings.patience * 2;
         self.until(limit, "the judge compares the regions", |run| {
@@ -467,163 +478,5 @@ impl Run {
             }
         }
         Ok(())
-    }
-
-    fn judge(self, recovery: Recovery) -> Findings {
-        let mut gathered = std::mem::take(&mut *self.shared.lock());
-        let mut recovery = recovery;
-        recovery.not_converged.append(&mut gathered.unread);
-        let evidence = Evidence {
-            history: self.ledger.history(),
-            regions: gathered.regions,
-            selections: gathered.selections,
-            served: gathered.served,
-            listed: gathered.listed,
-            prints: gathered.prints,
-            blames: gathered.blames,
-            subscribed: gathered.subscribed,
-            deaths: self.deaths(),
-            recovery: Some(recovery),
-            expectations: self.expectations(),
-            ..Evidence::default()
-        };
-        let verdicts = if self.cluster.shape().deletes {
-            self.check_by_logs(&evidence, &gathered.readings, &gathered.decisions)
-        } else {
-            checks::all(&evidence)
-        };
-        self.findings(evidence, verdicts)
-    }
-
-    /// Checks a run that deletes. Only the logs still have every event.
-    fn check_by_logs(
-        &self,
-        evidence: &Evidence,
-        readings: &Readings,
-        decisions: &Decisions,
-    ) -> Vec<Verdict> {
-        let reference = self.cluster.shape().reference.map(region_name);
-        let logs = observe::logs(&self.cluster, |node| {
-            evidence.prints.contains_key(node)
-                && reference.as_ref().is_none_or(|region| node.starts_with(region))
-        });
-        let mut verdicts = match &reference {
-            Some(reference) => checks::purging::all(evidence, &logs, readings, reference),
-            None => checks::deletion::all(evidence, &logs),
-        };
-        if self.settings.seed >= CONDITIONS_FROM {
-            // The hash makes two runs of a seed comparable.
-            let hash = blake3::hash(format!("{decisions:?}").as_bytes()).to_hex();
-            let writes = decisions.attempts.len();
-            self.cluster.journal().note(format!("{writes} writes; history {hash:.16}"));
-            let log = logs.into_values().next().unwrap_or_default();
-            verdicts.push(checks::conditions::check(evidence, &log, decisions));
-        }
-        verdicts
-    }
-
-    fn findings(&self, evidence: Evidence, verdicts: Vec<Verdict>) -> Findings {
-        let mut reached = self.wear.reached(&self.cluster);
-        reached.extend(self.crashes.iter().flat_map(|crashes| &crashes.reached));
-        Findings {
-            shape: self.cluster.shape().clone(),
-            plan: self.nemesis.plan().clone(),
-            struck: self.nemesis.struck().clone(),
-            reached,
-            evidence,
-            healed: self.healed,
-            verdicts,
-            journal: self.cluster.journal().clone(),
-            simulated: self.cluster.elapsed(),
-        }
-    }
-
-    /// Returns the findings of a run that has a check of its own. Of the usual checks, only that of the processes is added.
-    fn findings_of(&self, verdict: Verdict) -> Findings {
-        let evidence = Evidence {
-            history: self.ledger.history(),
-            deaths: self.deaths(),
-            ..Evidence::default()
-        };
-        let verdicts = vec![checks::processes::check(&Case::new(&evidence)), verdict];
-        self.findings(evidence, verdicts)
-    }
-
-    /// Returns what the system still promises after the faults that cannot be undone.
-    fn expectations(&self) -> Expectations {
-        // A region that was rebuilt or restored from an old copy counts as lost for the others. They keep its
-        // events that they already have, and accept none from its new life unless it is renewed.
-        let lost: BTreeSet<String> =
-            self.nemesis.plan().lost().into_iter().map(region_name).collect();
-        let rebuilt = self.nemesis.plan().active().filter_map(|(_, fault)| match fault.what {
-            What::RebuiltRegion(region) => Some(region_name(region)),
-            _ => None,
-        });
-        let asked = |kinds: &[Kind]| {
-            let asked = self.nemesis.plan().operators().filter(|(kind, ..)| kinds.contains(kind));
-            asked.map(|(_, region, _)| region_name(region)).collect()
-        };
-        Expectations {
-            rebuilt: rebuilt.collect(),
-            parked: asked(&[
-                Kind::ParkedRegion,
-                Kind::SealedRegion,
-                Kind::LeftRegion,
-                Kind::RenewedRegion,
-            ]),
-            left: asked(&[Kind::LeftRegion]),
-            lost,
-            forgets_producers: self.cluster.shape().remembered < REMEMBERED_BYTES,
-            right_clocks: self.right_clocks(),
-        }
-    }
-
-    fn right_clocks(&self) -> Option<RightClocks> {
-        let wrong: BTreeSet<usize> = self
-            .nemesis
-            .plan()
-            .active()
-            .filter(|(_, fault)| matches!(fault.what, What::Jump { .. } | What::Drift(..)))
-            .flat_map(|(_, fault)| fault.what.nodes())
-            .map(|at| at.0)
-            .collect();
-        let all = self.cluster.shape().regions();
-        let right = (0..all).filter(|region| !wrong.contains(region)).map(region_name);
-        let regions: BTreeSet<String> = right.collect();
-        // If most clocks were wrong in the same way, the regions with right clocks could not know.
-        let most = regions.len() * 2 > all;
-        most.then_some(RightClocks { began_unix_ms: EPOCH_MS, regions })
-    }
-
-    fn deaths(&self) -> Vec<Death> {
-        let excuse = |at: NodeAt, why: &str| {
-            if self.wear.excuses(at, why) {
-                return Some("damaged heads of purged events".to_owned());
-            }
-            let mut faults = self.nemesis.plan().active();
-            faults.find_map(|(_, fault)| match fault.what {
-                What::FailedSync(node) if node == at && why.contains("injected sync failure") => {
-                    Some("a failed fsync".to_owned())
-                }
-                What::RottenBit(node, _) if node == at && why.contains("damaged") => {
-                    Some("a flipped bit".to_owned())
-                }
-                _ => None,
-            })
-        };
-        let ended = self.cluster.seats().flat_map(|seat| {
-            let at = seat.at;
-            seat.deaths().into_iter().map(move |why| (at, why))
-        });
-        let mut deaths: Vec<Death> = ended
-            .map(|(at, why)| Death { excuse: excuse(at, &why), node: at.to_string(), why })
-            .collect();
-        let panics = panics::take().into_iter();
-        deaths.extend(panics.map(|why| Death {
-            node: "a task of a node or a client".into(),
-            why,
-            excuse: None,
-        }));
-        deaths
     }
 }

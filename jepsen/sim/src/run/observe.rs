@@ -75,7 +75,7 @@ pub fn logs(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> BTreeMap<String
     seats.filter_map(|seat| Some((seat.at.to_string(), seat.with(log)??))).collect()
 }
 
-/// Panics unless the node can decrypt the event, or its subject is rightly forgotten.
+/// Panics unless the node can decrypt the event, its payload is withheld, or its subject is rightly forgotten.
 fn check_key(state: &ShardState, event: &EventView) {
     let Some((_, name)) =
         event.metadata().into_iter().find(|(key, _)| key.as_str() == subject::SUBJECT)
@@ -86,6 +86,9 @@ fn check_key(state: &ShardState, event: &EventView) {
         state.region(|region| region.stream(&[subject::STREAM_PREFIX, &name].concat()).is_some());
     match plain(state.keys(), event) {
         Ok(Plain::Decrypted(_)) if !is_forgotten => {}
+        Ok(Plain::Withheld(_)) => {}
+        // The stub of a prepare keeps its metadata.
+        Ok(Plain::AsStored) if event.is_stub() => {}
         // A grave can outlive the region whose event made it.
         Ok(Plain::Forgotten) if name.as_str() != "kept" => {}
         found => panic!("subject {name:?}, forgotten: {is_forgotten}, gives {found:?}"),

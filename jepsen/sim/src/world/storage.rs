@@ -104,6 +104,11 @@ impl SimStorage {
         self.below(Path::new(SNAPSHOT)).unwrap_or_default()
     }
 
+    /// Returns the content of each file.
+    pub fn contents(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.below(Path::new("")).into_iter().flatten().filter_map(|file| self.disk.content(&file))
+    }
+
     /// Returns all files in a folder and its subfolders, or `None` if it is no folder.
     fn below(&self, folder: &Path) -> Option<Vec<PathBuf>> {
         let paths = self.disk.list(folder).ok()?.into_iter().map(|name| folder.join(name));

@@ -1,5 +1,7 @@
 //! One region among three lacks events that the others have purged.
 
+mod payloads;
+
 use anabranch_core::ShardId;
 use anabranch_core::retention::DELETED;
 use anabranch_core::subject::SUBJECT;
@@ -90,7 +92,7 @@ impl Trial {
             life.is_some_and(|life| life.incarnation.is_of_guest())
                 && shard.state().region(|region| region.is_member())
         };
-        self.ask(Goal::Renew(Terms::default()));
+        self.ask(Goal::Renew(Terms { lose_payloads: true, ..Terms::default() }));
         self.until("the renewal", |trial| nodes.iter().all(|at| trial.shows(*at, is_new)));
         self.restart(&nodes);
         self.append_some(nodes[0]);

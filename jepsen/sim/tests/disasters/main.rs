@@ -8,6 +8,7 @@ mod forks;
 mod healing;
 mod purged;
 mod regions;
+mod residency;
 mod restores;
 
 use std::collections::BTreeSet;

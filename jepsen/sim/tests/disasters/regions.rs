@@ -24,7 +24,8 @@ impl Trial {
         self.set_isolated(false);
         self.cluster.restart(at);
         self.wait(4 * ELECTION);
-        let goal = (region_name(0).parse().unwrap(), Goal::Renew(Terms::default()));
+        let terms = Terms { lose_payloads: true, ..Terms::default() };
+        let goal = (region_name(0).parse().unwrap(), Goal::Renew(terms));
         self.cluster.seat(OTHERS[0]).regions.send_replace([goal].into());
         let is_renewed = (0..10).any(|_| {
             self.wait(ELECTION);

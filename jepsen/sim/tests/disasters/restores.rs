@@ -18,13 +18,13 @@ use super::*;
 const NEW_ID: u64 = 9;
 
 /// Copy of one shard.
-enum Backup {
+pub(super) enum Backup {
     Entries(Vec<Record>),
     Snapshot(Vec<Bytes>),
 }
 
 impl Trial {
-    fn back_up(&self, at: NodeAt) -> Vec<Backup> {
+    pub(super) fn back_up(&self, at: NodeAt) -> Vec<Backup> {
         let copy = |shard: &Shard| {
             if shard.state().store().snapshot().is_some() {
                 return Backup::Snapshot(shard.snapshot().unwrap().map(Result::unwrap).collect());
@@ -36,7 +36,7 @@ impl Trial {
     }
 
     /// Puts a restored node into the place of a stopped one. A restore needs a real folder, which is then copied.
-    fn restore(&mut self, at: NodeAt, backup: Vec<Backup>, scope: Scope) {
+    pub(super) fn restore(&mut self, at: NodeAt, backup: Vec<Backup>, scope: Scope) {
         let folder = tempfile::tempdir().unwrap();
         let mut config = self.cluster.config(at);
         config.nodes = vec![config.nodes.swap_remove(at.1)];

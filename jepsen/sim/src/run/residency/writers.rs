@@ -1,0 +1,186 @@
+//! Writers of marked payloads. They also try the categories from which their region is excluded.
+
+use std::ops::Range;
+
+use anabranch_client::{AppendError, Appended, NewEvent, Regions, event};
+use anabranch_core::event::category;
+use anabranch_core::subject::SUBJECT;
+use anabranch_history::checks::residency::marks::{self, Medium};
+use anabranch_history::checks::residency::{MARKED, NUMBER, Outcome, Sent};
+use rand::Rng;
+use rand::seq::IndexedRandom;
+
+use super::rules::{HOMED, HUB, MOVING, OPEN, PAIR, SOLO, ZONE};
+use super::{Actor, PAUSE};
+use crate::cluster::region_name;
+use crate::run::hosts::Stage;
+
+/// Categories that have no home, and whose rules never change.
+const STEADY: [&str; 4] = [PAIR, SOLO, ZONE, OPEN];
+const ALL: [&str; 9] = [PAIR, PAIR, SOLO, ZONE, OPEN, HOMED, HOMED, HUB, MOVING];
+
+impl Actor {
+    /// Appends and deletes until the faults are over. Then it appends until that succeeds.
+    pub(super) async fn write(mut self) {
+        self.custody().busy.insert(self.name.clone());
+        while self.stage() == Stage::Work {
+            if self.random.random_bool(0.15) {
+                self.delete().await;
+            } else if let Some(streams) = self.streams(&ALL).await {
+                self.append(&streams).await;
+            }
+            self.pause(PAUSE).await;
+        }
+        let own = STEADY.into_iter().find(|category| self.holds(category)).unwrap_or(OPEN);
+        while self.stays() {
+            if let Some(streams) = self.streams(&[own]).await
+                && self.append(&streams).await
+            {
+                break;
+            }
+            self.pause(PAUSE).await;
+            if self.stage() != Stage::Rest {
+                return;
+            }
+        }
+        self.custody().busy.remove(&self.name);
+    }
+
+    /// Prepares transactions, and decides them in any region. Some stay in doubt.
+    pub(super) async fn transact(mut self) {
+        self.custody().busy.insert(self.name.clone());
+        while self.stage() == Stage::Work {
+            self.pause(3 * PAUSE).await;
+            let Some(streams) = self.streams(&STEADY).await else { continue };
+            let (numbers, events) = self.mark(&streams);
+            let prepared = self.client.prepare(&format!("t{}", numbers.start), events).await;
+            self.pause(2 * PAUSE).await;
+            let region = self.any_region();
+            let decider = self.connect(region);
+            let outcome = match (prepared, self.random.random_range(0..6)) {
+                (Ok(ticket), 0..4) => match decider.commit(&ticket).await {
+                    Ok(()) => Outcome::Committed(region_name(self.home)),
+                    Err(_) => Outcome::Unknown,
+                },
+                (Ok(ticket), 4) => {
+                    let _ = decider.abort(&ticket).await;
+                    Outcome::Refused
+                }
+                _ => Outcome::Refused,
+            };
+            self.custody().sent[numbers].iter_mut().for_each(|sent| sent.outcome = outcome.clone());
+        }
+        self.custody().busy.remove(&self.name);
+    }
+
+    fn holds(&self, category: &str) -> bool {
+        let here = region_name(self.home);
+        self.cast.holders(category).is_none_or(|holders| holders.names().any(|name| name == here))
+    }
+
+    /// Draws the streams of an append, mostly those that this region holds. Returns `None` unless their rules are seen.
+    async fn streams(&mut self, categories: &[&str]) -> Option<Vec<String>> {
+        let tries_all = self.random.random_bool(0.2);
+        let fit: Vec<_> = categories.iter().filter(|it| tries_all || self.holds(it)).collect();
+        let mut streams = Vec::new();
+        for _ in 0..self.random.random_range(1..=3) {
+            let category = fit.choose(&mut self.random)?;
+            if !self.sees_rule(category).await {
+                // The session may have seen lost events.
+                self.client = self.connect(self.home);
+                return None;
+            }
+            streams.push(format!("{category}-{}", self.random.random_range(0..2)));
+        }
+        Some(streams)
+    }
+
+    /// Makes and records an event for each stream.
+    fn mark(&self, streams: &[String]) -> (Range<usize>, Vec<(String, NewEvent)>) {
+        let sent = &mut self.custody().sent;
+        let numbers = sent.len()..sent.len() + streams.len();
+        let mut events = Vec::new();
+        for (number, stream) in numbers.clone().zip(streams) {
+            let is_encrypted = self.has_subjects && number.is_multiple_of(7);
+            let new =
+                event(MARKED).metadata(NUMBER, number.to_string()).payload(marks::payload(number));
+            events.push((
+                stream.clone(),
+                if is_encrypted { new.metadata(SUBJECT, "kept") } else { new },
+            ));
+            sent.push(Sent {
+                stream: stream.clone(),
+                holders: self.cast.holders(category(stream)),
+                is_encrypted,
+                outcome: Outcome::Unknown,
+                copies: None,
+            });
+        }
+        (numbers, events)
+    }
+
+    /// Appends a marked event to each stream, and sometimes repeats that. Returns true if it is acknowledged.
+    pub(super) async fn append(&self, streams: &[String]) -> bool {
+        let (numbers, events) = self.mark(streams);
+        let wants_two = numbers.start.is_multiple_of(4);
+        let request = || {
+            let first = self.client.append(&events[0].0, events[0].1.clone()).timeout(5 * PAUSE);
+            let all =
+                events[1..].iter().fold(first, |all, (stream, new)| all.and(stream, new.clone()));
+            if wants_two { all.acknowledge(Regions(2), 3 * PAUSE) } else { all }
+        };
+        let result = request().await;
+        match &result {
+            Ok(appended) => self.acknowledged(numbers.start, appended, wants_two),
+            Err(AppendError::RegionsShort { appended, .. }) => {
+                self.acknowledged(numbers.start, appended, false)
+            }
+            Err(error) if error.is_refused() => {
+                let is_own = |name| STEADY.contains(&name) && self.holds(name);
+                if error.withheld().is_some() && streams.iter().all(|it| is_own(category(it))) {
+                    self.complain(error);
+                }
+                self.custody().sent[numbers.clone()]
+                    .iter_mut()
+                    .for_each(|sent| sent.outcome = Outcome::Refused);
+            }
+            Err(_) => {}
+        }
+        if let Ok(Appended { retry_key, .. }) | Err(AppendError::Unknown { retry_key, .. }) =
+            &result
+            && numbers.start.is_multiple_of(3)
+            && let Ok(appended) = request().retry_of(retry_key.clone()).await
+        {
+            self.acknowledged(numbers.start, &appended, wants_two);
+        }
+        result.is_ok()
+    }
+
+    fn acknowledged(&self, first: usize, appended: &Appended, by_two: bool) {
+        let sightings = self.sightings.lock();
+        for (number, dot) in (first..).zip(appended.dots()) {
+            let writer = dot.origin.region.as_str();
+            let others = sightings
+                .of(number)
+                .filter(|(region, medium)| *medium == Medium::Frames && *region != writer);
+            let sent = &mut self.custody().sent[number];
+            sent.copies = by_two.then_some(1 + others.count());
+            sent.outcome = Outcome::Written(dot);
+        }
+    }
+
+    /// Deletes a stream, which works from any region. The streams with the number 0 stay.
+    async fn delete(&mut self) {
+        let category = STEADY[self.random.random_range(0..STEADY.len())];
+        let deleted = self.client.delete(format!("{category}-1")).timeout(3 * PAUSE).await;
+        if let Err(error) = deleted
+            && error.withheld().is_some()
+        {
+            self.complain(&error);
+        }
+    }
+
+    fn complain(&self, error: &AppendError) {
+        self.custody().errors.push(format!("the {} is refused: {error}", self.name));
+    }
+}

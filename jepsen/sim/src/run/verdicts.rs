@@ -1,0 +1,175 @@
+//! Collects the evidence of a finished run, and checks it.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use anabranch_core::region::REMEMBERED_BYTES;
+use anabranch_history::Case;
+use anabranch_history::checks::{self, Verdict};
+use anabranch_history::evidence::{Death, Evidence, Expectations, Recovery, RightClocks};
+
+use super::hosts::Gathered;
+use super::{Findings, Run, observe};
+use crate::cluster::{NodeAt, region_name};
+use crate::nemesis::{Kind, What};
+use crate::panics;
+use crate::world::EPOCH_MS;
+
+impl Run {
+    pub(super) fn judge(self, recovery: Recovery) -> Findings {
+        let mut gathered = take(&mut *self.shared.lock());
+        let mut recovery = recovery;
+        recovery.not_converged.append(&mut gathered.unread);
+        let evidence = Evidence {
+            history: self.ledger.history(),
+            regions: take(&mut gathered.regions),
+            selections: take(&mut gathered.selections),
+            served: take(&mut gathered.served),
+            listed: take(&mut gathered.listed),
+            prints: take(&mut gathered.prints),
+            blames: take(&mut gathered.blames),
+            subscribed: take(&mut gathered.subscribed),
+            deaths: self.deaths(),
+            recovery: Some(recovery),
+            expectations: self.expectations(),
+            ..Evidence::default()
+        };
+        let verdicts = if self.cluster.shape().deletes {
+            self.check_by_logs(&evidence, &gathered)
+        } else {
+            checks::all(&evidence)
+        };
+        self.findings(evidence, verdicts)
+    }
+
+    /// Checks a run that deletes. Only the logs still have every event.
+    fn check_by_logs(&self, evidence: &Evidence, gathered: &Gathered) -> Vec<Verdict> {
+        let Gathered { readings, decisions, custody, .. } = gathered;
+        let reference = self.cluster.shape().reference.map(region_name);
+        let logs = observe::logs(&self.cluster, |node| {
+            evidence.prints.contains_key(node)
+                && reference.as_ref().is_none_or(|region| node.starts_with(region))
+        });
+        if self.cluster.shape().has_residency {
+            return self.check_residency(evidence, logs, readings, custody);
+        }
+        let mut verdicts = match &reference {
+            Some(reference) => checks::purging::all(evidence, &logs, readings, reference),
+            None => checks::deletion::all(evidence, &logs),
+        };
+        if self.cluster.shape().has_conditions {
+            // The hash makes two runs of a seed comparable.
+            let hash = blake3::hash(format!("{decisions:?}").as_bytes()).to_hex();
+            let writes = decisions.attempts.len();
+            self.cluster.journal().note(format!("{writes} writes; history {hash:.16}"));
+            let log = logs.into_values().next().unwrap_or_default();
+            verdicts.push(checks::conditions::check(evidence, &log, decisions));
+        }
+        verdicts
+    }
+
+    pub(super) fn findings(&self, evidence: Evidence, verdicts: Vec<Verdict>) -> Findings {
+        let mut reached = self.wear.reached(&self.cluster);
+        reached.extend(self.crashes.iter().flat_map(|crashes| &crashes.reached));
+        Findings {
+            shape: self.cluster.shape().clone(),
+            plan: self.nemesis.plan().clone(),
+            struck: self.nemesis.struck().clone(),
+            reached,
+            evidence,
+            healed: self.healed,
+            verdicts,
+            journal: self.cluster.journal().clone(),
+            simulated: self.cluster.elapsed(),
+        }
+    }
+
+    /// Returns the findings of a run that has a check of its own. Of the usual checks, only that of the processes is added.
+    pub(super) fn findings_of(&self, verdict: Verdict) -> Findings {
+        let evidence = Evidence {
+            history: self.ledger.history(),
+            deaths: self.deaths(),
+            ..Evidence::default()
+        };
+        let verdicts = vec![checks::processes::check(&Case::new(&evidence)), verdict];
+        self.findings(evidence, verdicts)
+    }
+
+    /// Returns what the system still promises after the faults that cannot be undone.
+    pub(super) fn expectations(&self) -> Expectations {
+        // A region that was rebuilt or restored from an old copy counts as lost for the others. They keep its
+        // events that they already have, and accept none from its new life unless it is renewed.
+        let lost: BTreeSet<String> =
+            self.nemesis.plan().lost().into_iter().map(region_name).collect();
+        let rebuilt = self.nemesis.plan().active().filter_map(|(_, fault)| match fault.what {
+            What::RebuiltRegion(region) => Some(region_name(region)),
+            _ => None,
+        });
+        let asked = |kinds: &[Kind]| {
+            let asked = self.nemesis.plan().operators().filter(|(kind, ..)| kinds.contains(kind));
+            asked.map(|(_, region, _)| region_name(region)).collect()
+        };
+        Expectations {
+            rebuilt: rebuilt.collect(),
+            parked: asked(&[
+                Kind::ParkedRegion,
+                Kind::SealedRegion,
+                Kind::LeftRegion,
+                Kind::RenewedRegion,
+            ]),
+            left: asked(&[Kind::LeftRegion]),
+            lost,
+            forgets_producers: self.cluster.shape().remembered < REMEMBERED_BYTES,
+            right_clocks: self.right_clocks(),
+        }
+    }
+
+    fn right_clocks(&self) -> Option<RightClocks> {
+        let wrong: BTreeSet<usize> = self
+            .nemesis
+            .plan()
+            .active()
+            .filter(|(_, fault)| matches!(fault.what, What::Jump { .. } | What::Drift(..)))
+            .flat_map(|(_, fault)| fault.what.nodes())
+            .map(|at| at.0)
+            .collect();
+        let all = self.cluster.shape().regions();
+        let right = (0..all).filter(|region| !wrong.contains(region)).map(region_name);
+        let regions: BTreeSet<String> = right.collect();
+        // If most clocks were wrong in the same way, the regions with right clocks could not know.
+        let most = regions.len() * 2 > all;
+        most.then_some(RightClocks { began_unix_ms: EPOCH_MS, regions })
+    }
+
+    pub(super) fn deaths(&self) -> Vec<Death> {
+        let excuse = |at: NodeAt, why: &str| {
+            if self.wear.excuses(at, why) {
+                return Some("damaged heads of purged events".to_owned());
+            }
+            let mut faults = self.nemesis.plan().active();
+            faults.find_map(|(_, fault)| match fault.what {
+                What::FailedSync(node) if node == at && why.contains("injected sync failure") => {
+                    Some("a failed fsync".to_owned())
+                }
+                What::RottenBit(node, _) if node == at && why.contains("damaged") => {
+                    Some("a flipped bit".to_owned())
+                }
+                _ => None,
+            })
+        };
+        let ended = self.cluster.seats().flat_map(|seat| {
+            let at = seat.at;
+            seat.deaths().into_iter().map(move |why| (at, why))
+        });
+        let mut deaths: Vec<Death> = ended
+            .map(|(at, why)| Death { excuse: excuse(at, &why), node: at.to_string(), why })
+            .collect();
+        let panics = panics::take().into_iter();
+        deaths.extend(panics.map(|why| Death {
+            node: "a task of a node or a client".into(),
+            why,
+            excuse: None,
+        }));
+        deaths
+    }
+}
