@@ -65,6 +65,8 @@ impl Feature {
     pub const PURGING: Self = Self::new(3, "a purged log");
     /// Appends with a condition by query.
     pub const CONDITIONS: Self = Self::new(3, "a condition by query");
+    /// Residency rules, and the labels of their events.
+    pub const RESIDENCY: Self = Self::new(3, "a residency rule");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -53,6 +53,7 @@ pub mod query;
 mod recorded;
 pub mod refusal;
 pub mod region;
+pub mod residency;
 pub mod retention;
 pub mod rights;
 #[cfg(test)]

@@ -6,8 +6,10 @@
 //! **Refused means that this append wrote nothing.** What may have been written is never a [`Refusal`].
 
 mod condition;
+mod withheld;
 
 pub use condition::ConditionFailed;
+pub use withheld::Withheld;
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -29,7 +31,7 @@ pub enum Refusal {
     #[error(transparent)]
     Invalid(#[from] Invalid),
     /// The request breaks a rule as things are now. The same request may be right at another time.
-    /// A [failed condition](Self::condition_failed) is one of these.
+    /// A [failed condition](Self::condition_failed) is one of these, and so are [withheld payloads](Self::withheld).
     #[error("{0}")]
     NotNow(Invalid),
     /// The caller has no valid password, token or certificate.

@@ -33,6 +33,7 @@ mod groups;
 mod membership;
 mod renewal;
 mod requests;
+mod residency;
 mod restore;
 mod signatures;
 mod streams;
@@ -66,6 +67,7 @@ use crate::format::Format;
 use crate::groups::{Groups, Record};
 use crate::id::{Dot, Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
+use crate::residency::{Rule, Rules};
 use crate::retention::{self, Retention};
 use crate::rights::{self, Rights};
 use crate::stamp::Stamp;
@@ -216,6 +218,7 @@ pub struct Region {
     members: Members,
     groups: Groups,
     retention: Retention,
+    residency: Rules,
     access: Access,
     signatures: Signatures,
     /// Place up to which the global order is known to be complete. It only rises.
@@ -451,7 +454,7 @@ impl Region {
                 let before = self.streams.record((revision, stream), self.position, print);
                 self.buckets.add(event.stream, print);
                 if event.is_of_the_store() {
-                    self.take_in_of_the_store(bundle, event);
+                    self.take_in_of_the_store(bundle, &event.as_applied());
                 }
                 last_revisions.note(stream, before, revision);
                 if let Some(id) = event.id
@@ -493,7 +496,7 @@ impl Region {
         }
     }
 
-    /// Applies an event that changes homes, rights, versions of declarations, members, access, groups or retention.
+    /// Applies an event that changes homes, rights, versions of declarations, members, access, groups, retention or residency.
     fn take_in_of_the_store(&mut self, bundle: &Bundle, event: &EventRef<'_>) {
         use SystemStream::*;
         let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
@@ -516,6 +519,11 @@ impl Region {
             Some(Access) => {
                 if let Ok(change) = access::Change::read(event.payload) {
                     self.access.take(bundle.stamp(), dot, change);
+                }
+            }
+            Some(Residency(_)) => {
+                if let Ok(rule) = Rule::read(event.stream, event.kind, event.payload) {
+                    self.residency.take(rule, bundle.stamp(), dot);
                 }
             }
             Some(Retention) => self.retention.take(bundle, event),
@@ -700,9 +708,13 @@ impl Region {
     /// counts too, because it still appends. Once there are none, every other region has stopped
     /// appending to the category, and this region holds everything they appended before.
     pub fn unconfirmed(&self, declared: &Declared) -> Vec<RegionName> {
-        let holds = |word: &Digest| word.frontier.covers_dot(&declared.by);
+        self.writers_without(&declared.by)
+    }
+    /// Returns the regions that may append, and are not known to hold an event.
+    fn writers_without(&self, event: &Dot) -> Vec<RegionName> {
+        let holds = |word: &Digest| word.frontier.covers_dot(event);
         let began_after =
-            |region| self.held_at_first(region).is_some_and(|held| held.covers_dot(&declared.by));
+            |region| self.held_at_first(region).is_some_and(|held| held.covers_dot(event));
         let regions = self.writers().filter(|region| !began_after(region));
         regions.filter(|region| !self.is_own_or_says(region, holds)).cloned().collect()
     }
@@ -753,16 +765,14 @@ impl Region {
     pub fn has_written(&self, tag: crate::event::ProducerTag) -> Option<bool> {
         self.requests.has_written(tag)
     }
-    /// Returns true if this very request is remembered as written.
+    /// Returns true if this very request is remembered as written. Encrypted and resident payloads are not compared.
     pub fn remembers(&self, request: &Request) -> bool {
         let ids: Vec<_> = request.ids().collect();
-        let key = RequestKey {
-            producer: request.producer,
-            ids: &ids,
-            content: request.content_hash(),
-            first_sent: Stamp::MAX,
-        };
-        matches!(self.known(&key), Known::Done(_))
+        [request.content_hash(), request.blind_hash()].into_iter().any(|content| {
+            let producer = request.producer;
+            let key = RequestKey { producer, ids: &ids, content, first_sent: Stamp::MAX };
+            matches!(self.known(&key), Known::Done(_))
+        })
     }
     /// Returns how far back retries are recognised.
     pub fn remembered(&self) -> Remembered {

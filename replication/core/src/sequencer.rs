@@ -16,6 +16,7 @@ mod groups;
 mod overlay;
 mod prepared;
 mod recent;
+mod residency;
 mod retention;
 mod revisions;
 mod terms;
@@ -33,7 +34,7 @@ pub use crate::class::ClassRefused;
 use crate::command::{Command, PlacedBundle};
 use crate::context::Context;
 use crate::digest::Digest;
-use crate::event::{ContentHash, Request};
+use crate::event::{ContentHash, Labels, Request, SaltSeed};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::query::Within;
@@ -118,6 +119,7 @@ pub struct Sequencer {
     recent: Recent,
     /// Other regions that this one does not hear from now.
     silent: Vec<RegionName>,
+    salt_seed: Option<SaltSeed>,
 }
 
 impl Sequencer {
@@ -145,6 +147,7 @@ impl Sequencer {
             overlay: Overlay::default(),
             recent: Recent::default(),
             silent: Vec::new(),
+            salt_seed: None,
         })
     }
 
@@ -202,6 +205,9 @@ impl Sequencer {
     ) -> Result<(Option<Ticketed>, Vec<Verdict>), ClockBehind> {
         let stamp = self.clock.propose(unix_ms, self.last_stamp.max(self.floor))?;
         let mut draft = Draft::new(self.next_ticket, stamp, self.head(&self.own).0.next());
+        if let Some(seed) = self.salt_seed {
+            draft.labels = Labels::new(seed);
+        }
         let verdicts = submissions
             .into_iter()
             .map(|submission| self.decide(region, submission, &mut draft))
@@ -217,8 +223,18 @@ impl Sequencer {
         let content = submission.request.content_hash();
         let first_sent = self.first_sent(&submission, draft.stamp);
         if let Some(verdict) = self.known(region, &submission.request, content, first_sent) {
-            return verdict;
+            if !matches!(verdict, Verdict::Refused(_)) {
+                return verdict;
+            }
+            // The first attempt may have been resident, whatever the rules are now. The caller compares its payloads.
+            let blind = submission.request.blind_hash();
+            return self.known(region, &submission.request, blind, first_sent).unwrap_or(verdict);
         }
+        // This comes before homes, so an excluded region does not carry the append.
+        let residents = match self.residents(region, &submission) {
+            Ok(residents) => residents,
+            Err(refusal) => return Verdict::Refused(refusal),
+        };
         let length = |stream: &str| self.next_revision(region, stream);
         let strays = || crate::kafka::kind::forbids(region, &submission, length);
         if let Some(refusal) = self.forbids(region, &submission).or_else(strays) {
@@ -238,7 +254,11 @@ impl Sequencer {
         if !found.is_empty() {
             return Verdict::Refused(Refusal::WrongRevision { found, more: 0 });
         }
+        let content = if residents.is_empty() { content } else { submission.request.blind_hash() };
         let receipt = Arc::new(self.place(region, &submission.request, content, draft));
+        for (nth, holders) in residents {
+            draft.labels.add(receipt.first.plus(nth), holders);
+        }
         let ticket = draft.ticket;
         if let Some(tag) = submission.request.producer {
             self.overlay.sequences.insert(tag, (ticket, Arc::clone(&receipt)));
@@ -366,8 +386,13 @@ impl Sequencer {
             context: self.frontier.without(&self.own),
             prev: self.head(&self.own).1,
         };
-        let (command, encoded) =
-            Command::local(self.position, draft.revisions, header, &draft.requests);
+        let (command, encoded) = Command::local_labelled(
+            self.position,
+            draft.revisions,
+            header,
+            &draft.requests,
+            &draft.labels,
+        );
         if let Some(terms) = &mut draft.terms {
             terms.catch_up(draft.first, &draft.requests);
         }
@@ -400,7 +425,7 @@ impl Sequencer {
                     for event in request.events.iter().filter(|event| event.is_of_the_store()) {
                         let dot = Dot { origin: bundle.origin().clone(), seq: event.seq };
                         way.votes |= event.stream == STREAM;
-                        let what = (event.stream, event.kind, event.payload);
+                        let what = (event.stream, event.kind, event.as_applied().payload);
                         self.overlay.note(region, &dot, bundle.stamp(), what, &mut way);
                     }
                     let streams = request.events.iter().map(|event| event.stream);
@@ -488,6 +513,7 @@ struct Draft {
     first: Seq,
     requests: Vec<Request>,
     revisions: Vec<u64>,
+    labels: Labels,
     way: OnItsWay,
     /// Index of the requests, once a condition has needed it.
     terms: Option<Terms>,
@@ -504,6 +530,7 @@ impl Draft {
             first,
             requests: Vec::new(),
             revisions: Vec::new(),
+            labels: Labels::default(),
             way,
             terms: None,
             at_home: None,

@@ -1,7 +1,7 @@
 //! The shard that a stream, or an append, belongs to.
 //!
 //! A shard has a log of its own, and decides by that log alone. So every shard needs its own copy of the *rules*
-//! of a category: its definition, policy, home, schema and retention, and the groups that read it.
+//! of a category: its definition, policy, home, residency, schema and retention, and the groups that read it.
 //!
 //! Source: docs/adr/0034-shards.md.
 
@@ -36,7 +36,9 @@ pub fn shard_of(stream: &str, shards: u16) -> ShardId {
 pub fn is_of_rules(stream: &str) -> bool {
     use SystemStream::*;
     SystemStream::of(stream).is_some_and(|system| match system {
-        Definition(_) | Policy(_) | Home(_) | Schema(_) | Retention | Group(_) => true,
+        Definition(_) | Policy(_) | Home(_) | Residency(_) | Schema(_) | Retention | Group(_) => {
+            true
+        }
         Regions | Access | Audit | Heartbeat | Topic(_) | Metadata | Forgotten | Savepoint
         | Prepared | ProtocolState | Partitions => false,
         // These declare nothing, but stored logs can have a copy in each shard.
@@ -78,6 +80,8 @@ pub fn destination(
     let follows = |stream: &str| {
         stream.starts_with('$') && (is_of_rules(stream) || stream.starts_with(prepared::PREFIX))
     };
+    // The commit of a Kafka transaction names its staged batches, and expects nothing of them.
+    let expected = expected.filter(|stream| !stream.starts_with(prepared::STAGED_PREFIX));
     for stream in written.chain(expected).filter(|stream| !follows(stream)) {
         add(shard_of(stream, shards), stream)?;
     }

@@ -20,6 +20,8 @@ pub enum SystemStream<'a> {
     Policy(&'a str),
     /// Homes of this category.
     Home(&'a str),
+    /// Residency rules of this category.
+    Residency(&'a str),
     /// Schemas of this category.
     Schema(&'a str),
     /// The kind of Kafka topic that this category is, and its state.
@@ -60,6 +62,7 @@ impl<'a> SystemStream<'a> {
             ("$definition", Some(category)) => Self::Definition(category),
             ("$conflicts", Some(category)) => Self::Policy(category),
             ("$class", Some(category)) => Self::Home(category),
+            ("$residency", Some(category)) => Self::Residency(category),
             ("$schema", Some(category)) => Self::Schema(category),
             ("$kafka.category" | "$kafka.homed" | "$kafka.topic", Some(category)) => {
                 Self::Topic(category)
@@ -84,7 +87,9 @@ impl<'a> SystemStream<'a> {
     pub fn declares(self) -> Option<&'a str> {
         use SystemStream::*;
         match self {
-            Definition(of) | Policy(of) | Home(of) | Schema(of) | Topic(of) => Some(of),
+            Definition(of) | Policy(of) | Home(of) | Residency(of) | Schema(of) | Topic(of) => {
+                Some(of)
+            }
             Regions | Access | Audit | Heartbeat | Retention | Metadata | Forgotten | Group(_)
             | Savepoint | Prepared | ProtocolState | Partitions | Unknown => None,
         }
@@ -108,6 +113,7 @@ mod tests {
             (aggregate::Definition::CATEGORY, "-cart", Definition("cart")),
             (conflict::Declaration::CATEGORY, "-cart", Policy("cart")),
             (class::CATEGORY, "-cart", Home("cart")),
+            (crate::residency::PREFIX, "cart", Residency("cart")),
             ("$schema", "-cart", Schema("cart")),
             (kafka::kind::DECLARED, "-cart", Topic("cart")),
             (kafka::kind::HOMED, "-cart", Topic("cart")),

@@ -25,6 +25,7 @@ use crate::groups::Groups;
 use crate::id::{Incarnation, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::prepared::holds_copies;
+use crate::residency::Rules;
 use crate::retention::Retention;
 use crate::rights::Rights;
 use crate::stamp::Stamp;
@@ -36,6 +37,10 @@ const VERSION: u8 = 11;
 const NUMBERED: u8 = 9;
 /// Version with the format of the log, and then all of [`NUMBERED`]. It is only read.
 const FINALIZED: u8 = 10;
+
+/// Flags of the optional parts, in [`VERSION`].
+const HAS_ACCESS: u8 = 1;
+const HAS_RESIDENCY: u8 = 2;
 
 /// Bytes of streams after which a new part begins.
 const PART_BYTES: usize = 1024 * 1024;
@@ -53,6 +58,7 @@ pub struct Snapshot {
     retention: Retention,
     /// Part that is there if the log has the stream of access. An older checkpoint of such a log lacks it, and is not read.
     access: Option<Access>,
+    residency: Option<Rules>,
     signatures: Signatures,
 }
 
@@ -85,9 +91,12 @@ impl Snapshot {
         }
         self.retention.encode(&mut self.after_streams);
         if self.numbered.is_none() {
-            self.after_streams.put_byte(self.access.is_some().into());
+            let access = self.access.as_ref().map_or(0, |_| HAS_ACCESS);
+            let residency = self.residency.as_ref().map_or(0, |_| HAS_RESIDENCY);
+            self.after_streams.put_byte(access | residency);
         }
         self.access.iter().for_each(|access| access.encode(&mut self.after_streams));
+        self.residency.iter().for_each(|rules| rules.encode(&mut self.after_streams));
         self.signatures.encode(&mut self.after_streams);
         parts.extend([part.into(), self.after_streams.into()]);
         parts
@@ -109,7 +118,9 @@ impl Region {
 
     fn snapshot_with(&self, streams: Listing, are_apart: bool) -> Snapshot {
         let mut before_streams = Vec::with_capacity(4096);
-        let is_numbered = self.format == Format::BASE && !are_apart;
+        // A rule can come from another region before this log is finalized.
+        let residency = (!self.residency.is_empty()).then(|| self.residency.clone());
+        let is_numbered = self.format == Format::BASE && !are_apart && residency.is_none();
         if is_numbered {
             before_streams.put_byte(NUMBERED);
         } else {
@@ -156,6 +167,7 @@ impl Region {
             numbered: is_numbered.then_some(keys),
             retention: self.retention.clone(),
             access: has_access.then(|| self.access.clone()),
+            residency,
             signatures: self.signatures.clone(),
         }
     }
@@ -219,12 +231,18 @@ impl Region {
                 value: version.into(),
             });
         }
-        let has_access = match version {
-            VERSION => reader.byte("access")? > 0,
-            _ => region.stream(access::STREAM).is_some(),
+        let parts = match version {
+            VERSION => reader.byte("optional parts")?,
+            _ => region.stream(access::STREAM).map_or(0, |_| HAS_ACCESS),
         };
-        if has_access {
+        if parts & HAS_ACCESS != 0 {
             region.access = Access::decode(&mut reader)?;
+        }
+        if parts & HAS_RESIDENCY != 0 {
+            region.residency = Rules::decode(&mut reader)?;
+        }
+        if planted::is(Bug::ResidencyNotInCheckpoint) {
+            region.residency = Rules::default();
         }
         region.signatures = Signatures::decode(&mut reader)?;
         if planted::is(Bug::ProducersNotInCheckpoint) {

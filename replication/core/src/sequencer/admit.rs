@@ -15,6 +15,7 @@ use crate::kafka;
 use crate::planted::{self, Bug};
 use crate::refusal::{Inactive, Refusal, listed};
 use crate::region::{Region, Versions};
+use crate::residency::Rule;
 use crate::retention::TOMBSTONED;
 use crate::rights::{self, Share};
 use crate::stamp::Stamp;
@@ -114,7 +115,7 @@ impl Overlay {
         }
     }
 
-    /// Records what an event on its way does to homes and rights.
+    /// Records what an event on its way does to homes, rights and residency rules.
     pub(super) fn note(
         &mut self,
         region: &Region,
@@ -130,6 +131,14 @@ impl Overlay {
                 let homes = Predicted { overlay: self, region };
                 let entry = change.and_then(|change| homes.effect(&change, dot, stamp));
                 entry.into_iter().for_each(|entry| self.put_home(entry, way));
+            }
+            Some(Residency(_)) => {
+                if let Ok(rule) = Rule::read(stream, kind, payload) {
+                    let applied = || region.residency().clone();
+                    let mut rules = self.residency.take().map_or_else(applied, |(rules, _)| rules);
+                    rules.take(rule, stamp, dot.clone());
+                    self.residency = Some((rules, way.ticket));
+                }
             }
             Some(Group(name)) => {
                 if let Ok(record) = Record::read(kind, payload) {
@@ -180,7 +189,9 @@ impl Sequencer {
             let change = Change::read(&event.stream, &event.kind, &event.payload);
             return match change {
                 _ if events.len() > 1 => Some(Refusal::Class(ClassRefused::NotAlone)),
-                Ok(change) => self.forbids_change(region, &change),
+                Ok(change) => self
+                    .forbids_change(region, &change)
+                    .or_else(|| self.excluded_home(region, &change)),
                 Err(bad) => Some(Refusal::Class(bad.into())),
             };
         }
@@ -206,7 +217,7 @@ impl Sequencer {
             | Some(
                 Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_)
                 | Topic(_) | Partitions | Retention | Metadata | Forgotten | Savepoint | Prepared
-                | ProtocolState | Unknown,
+                | ProtocolState | Residency(_) | Unknown,
             ) => self.passes_rights(event),
         }
     }

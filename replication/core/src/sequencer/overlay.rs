@@ -13,6 +13,7 @@ use crate::groups::Attempts;
 use crate::id::ProducerId;
 use crate::refusal::Refusal;
 use crate::region::{Known, Receipt, Region, RequestKey};
+use crate::residency::Rules;
 use crate::rights::Share;
 use crate::stamp::Stamp;
 
@@ -34,6 +35,8 @@ pub(super) struct Overlay {
     pub(super) changing: HashMap<Box<str>, ((), Ticket)>,
     pub(super) settling: Attempts,
     pub(super) tombstones: HashMap<Box<str>, ((), Ticket)>,
+    /// All residency rules, while a change of them is on its way.
+    pub(super) residency: Option<(Rules, Ticket)>,
     pub(super) on_their_way: VecDeque<OnItsWay>,
 }
 
@@ -152,6 +155,7 @@ impl Overlay {
         land(&mut self.rights, &way.shares, way.ticket);
         land(&mut self.changing, &way.groups, way.ticket);
         land(&mut self.tombstones, &way.tombstones, way.ticket);
+        self.residency.take_if(|(_, ticket)| *ticket == way.ticket);
         // Once an attempt has ended, the region refuses it.
         self.settling.remove(&way.attempts);
     }

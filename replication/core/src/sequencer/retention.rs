@@ -26,6 +26,9 @@ impl Sequencer {
         for event in &submission.request.events {
             let stream = event.stream.as_str();
             if let Some(system) = SystemStream::of(stream) {
+                if matches!(system, SystemStream::Residency(_)) {
+                    self.check_rule(region, submission)?;
+                }
                 check_own(region, system, event)?;
                 // The expectations of a prepare name the streams of its events. It could never be committed.
                 let mut targets =
@@ -71,8 +74,8 @@ fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result
         Topic(of) if event.stream.starts_with(topic::PREFIX) => check_topic(region, of, event),
         Retention => check_record(region, event),
         Regions | Access | Audit | Heartbeat | Definition(_) | Policy(_) | Schema(_) | Topic(_)
-        | Partitions | Home(_) | Group(_) | Metadata | Forgotten | Savepoint | Prepared
-        | ProtocolState | Unknown => {
+        | Partitions | Home(_) | Residency(_) | Group(_) | Metadata | Forgotten | Savepoint
+        | Prepared | ProtocolState | Unknown => {
             if is_marker(&event.kind) {
                 check_record(region, event)
             } else {

@@ -6,6 +6,7 @@ use super::{Change, Rule, Streams, Verb};
 use crate::event::Event;
 use crate::groups::{self, FILTER_BYTES, Groups, Settings, Why};
 use crate::refusal::{Invalid, Refusal};
+use crate::residency;
 use crate::retention::{self, Scope};
 use crate::system::SystemStream;
 
@@ -39,6 +40,13 @@ impl Need {
             Access => Self {
                 rules: vec![Rule::ADMINISTER],
                 audit: Some(Change::read(payload)?.to_string()),
+            },
+            Residency(of) => Self {
+                rules: vec![Rule::ADMINISTER],
+                audit: Some(match residency::Rule::read(stream, kind, payload)?.holders {
+                    Some(holders) => format!("keep the payloads of {of} in {holders}"),
+                    None => format!("remove the residency rule of {of}"),
+                }),
             },
             // Settings can delete records.
             Topic(of) if stream.starts_with(crate::topic::PREFIX) => {

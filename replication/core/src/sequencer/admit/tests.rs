@@ -1,4 +1,5 @@
 mod conditions;
+mod residency;
 
 use std::time::Duration;
 

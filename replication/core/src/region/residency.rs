@@ -1,0 +1,36 @@
+//! Residency rules together with the members: confirmations, and the next homes.
+
+use super::Region;
+use crate::class::Change;
+use crate::id::RegionName;
+use crate::residency::Rules;
+
+impl Region {
+    /// Returns the residency rules.
+    #[inline]
+    pub fn residency(&self) -> &Rules {
+        &self.residency
+    }
+
+    /// Returns the regions that may still append without the present rule of this name.
+    pub fn residency_waits_for(&self, name: &str) -> Vec<RegionName> {
+        self.residency.changed_by(name).map_or_else(Vec::new, |dot| self.writers_without(dot))
+    }
+
+    /// Returns the changes by which this region moves every home of `from` to `to`. A home whose payloads `to` may
+    /// not hold goes to a holder instead, if one accepts appends.
+    pub fn releases(&self, from: &RegionName, to: &RegionName) -> Vec<Change> {
+        let Some(own) = self.origin() else { return Vec::new() };
+        let mut releases = self.homes.releases(from, to, &own.region);
+        for release in &mut releases {
+            let Change::Released { category, to: next, .. } = release else { continue };
+            let others = self.members().iter();
+            let others = others.filter(|name| *name != from && !self.members.is_standby(name));
+            let holder = std::iter::once(to)
+                .chain(others)
+                .find(|name| self.residency.against_home(&self.homes, category, name).is_none());
+            *next = holder.unwrap_or(to).clone();
+        }
+        releases
+    }
+}
