@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
 use super::first_release::later_feature;
+use super::residency::check_holders;
 use super::retry::Sent;
 use super::rights::may_ask;
 use super::validate::check;
@@ -278,6 +279,7 @@ impl Gateway {
             append.seen.merge(&condition.after);
         }
         self.await_seen(&append, deadline).await?;
+        check_holders(shard, &append)?;
         self.check_schemas(shard, account, &mut append.submission).await?;
         self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, &mut append, deadline).await?;
@@ -360,7 +362,7 @@ impl Gateway {
         let place =
             place.ok_or_else(|| Refusal::queue_full("of this caller waiting", BUSY_RETRY))?;
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
-        let sent = Sent::of(&submission.request, plain);
+        let sent = Sent::of(shard, &submission, plain);
         self.await_users(shard, call, deadline).await?;
         // After all waits: the caller chooses how long some of them take.
         self.check_current(shard, call)?;
@@ -387,7 +389,7 @@ impl Gateway {
             } else {
                 shard.append_searched(Some(deadline), submission, None).await?
             };
-            if let Some(sent) = sent.filter(|_| appended.repeated) {
+            if appended.repeated {
                 Box::pin(sent.check(shard, account, &appended)).await?;
             }
             // The log has it: an append that waits for other regions takes no room from new ones.
@@ -446,7 +448,13 @@ fn trace_outcome(span: &Span, result: &Result<Appended, Failed>) {
             span.set("anabranch.events", i64::from(appended.events));
             span.set("anabranch.first", appended.first.to_string());
         }
-        Err(failed) => span.fail(&failed.error),
+        Err(failed) => match &*failed.error {
+            // The refusal of a schema quotes the payload, and traces may leave the region.
+            AppendError::Refused(Refusal::Invalid(wrong)) if wrong.field.ends_with(".payload") => {
+                span.fail(&format!("{}: is not valid", wrong.field));
+            }
+            error => span.fail(error),
+        },
     }
 }
 

@@ -30,6 +30,8 @@ use tonic::Status;
 
 #[cfg(doc)]
 use super::forward;
+use super::residency::check_receiver;
+use super::route::Way;
 use super::{Append, AppendError, Appended, Call, Failed, Gateway, WeakGateway, wire};
 use crate::shard::{Shard, founders_as_answer};
 
@@ -42,6 +44,9 @@ pub type AnswerCall =
 pub trait Coordinate: Send + Sync {
     /// Answers a question. Only that protocol knows what the bytes mean.
     fn answer<'a>(&'a self, gateway: &'a Gateway, question: Bytes) -> BoxFuture<'a, Bytes>;
+
+    /// Changes a question for another region, and its way, so that no resident payload reaches an excluded region.
+    fn confine(&self, gateway: &Gateway, to: &RegionName, question: &mut Bytes, way: &mut Way);
 }
 
 /// Largest number of regions that an append is carried to: the home, and the next home if the stream has
@@ -110,6 +115,7 @@ impl Gateway {
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
         let own = self.identity().region();
+        check_receiver(shard, &append, &home.region)?;
         let Some(gossip) = self.gossip() else {
             return Err(Refusal::no_leader("this node is starting").into());
         };
@@ -249,6 +255,9 @@ impl Answer for Answerer {
                 }
                 (Ok(Carried::Snapshot(asked)), Ok(shard)) => {
                     carried::answered(shard.give_snapshot(from, asked).await)
+                }
+                (Ok(Carried::Payloads(asked)), Ok(shard)) => {
+                    carried::answered(shard.give_payloads(from, asked).await)
                 }
                 (Ok(Carried::Founders), Ok(shard)) => {
                     shard.state().region(|region| founders_as_answer(region.founders()))

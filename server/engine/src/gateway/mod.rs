@@ -40,6 +40,7 @@ mod health;
 mod kafka_groups;
 mod neighbours;
 pub mod read;
+mod residency;
 mod retry;
 mod rights;
 pub mod route;
@@ -64,7 +65,7 @@ pub use kafka_groups::KafkaGroups;
 pub use neighbours::{Leader, Neighbour};
 pub use settings::{Settings, Tls};
 pub use shards::{NoShard, Shards, seen_in};
-pub use transactions::{Decision, Prepare};
+pub use transactions::{Decided, Decision, Prepare};
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,77 +1,110 @@
-//! Compares a retry with its first attempt, in the parts that the content hash leaves out: tags and encrypted payloads.
+//! Compares a retry with its first attempt, in the parts that the content hash leaves out: tags, encrypted payloads,
+//! and all payloads of a request with a resident event.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_core::{Dot, EventId, Refusal, Request};
+use anabranch_core::refusal::Withheld;
+use anabranch_core::sequencer::Submission;
+use anabranch_core::subject::SUBJECT;
+use anabranch_core::{Dot, Event, EventId, EventView, Refusal, Request};
 use anabranch_log::store::StoreError;
 use anabranch_views::read::groups::by_dots;
 
 use super::read::has_other_payload;
-use crate::shard::{AppendError, Appended, Shard};
+use crate::shard::{AppendError, Appended, Shard, ShardState};
 
 /// The parts of a request that the sequencer cannot compare.
 pub(super) struct Sent {
-    /// Hash of the tags of each event.
+    /// Hash of the tags of each event. Empty if no event has any.
     tags: Vec<u64>,
-    /// The request before its encryption.
+    /// The request before its encryption, if its payloads may have to be compared.
     plain: Option<Request>,
+    /// True if its payloads come from a stored copy, so that they cannot differ.
+    is_commit: bool,
     id: Option<EventId>,
     sequence: u64,
 }
 
 impl Sent {
-    /// Returns `None` if the request has no such parts.
-    pub(super) fn of(request: &Request, plain: Option<Request>) -> Option<Self> {
+    pub(super) fn of(shard: &Shard, submission: &Submission, plain: Option<Request>) -> Self {
+        let request = &submission.request;
         let events = &request.events;
         let has_tags = events.iter().any(|event| event.tags().next().is_some());
-        (has_tags || plain.is_some()).then(|| Self {
-            tags: events.iter().map(|event| hash(event.tags())).collect(),
-            plain,
+        let has_rules = shard.state().region(|region| !region.residency().is_empty());
+        Self {
+            tags: events.iter().take_while(|_| has_tags).map(|event| hash(event.tags())).collect(),
+            plain: plain.or_else(|| has_rules.then(|| request.clone())),
+            is_commit: has_rules && submission.is_commit(),
             id: events.iter().find_map(|event| event.id),
             sequence: request.producer.map_or(0, |tag| tag.sequence),
-        })
+        }
     }
 
-    /// Refuses a request that the sequencer took for a retry, if it differs from the first attempt. Events that are
-    /// forgotten, compacted or purged by now count as equal.
+    /// Refuses a request that the sequencer took for a retry, if it differs from the first attempt, or if only another
+    /// region can tell. Payloads that are forgotten, compacted, purged or lost by now count as equal.
     pub(super) async fn check(
         self,
         shard: &Shard,
         account: &Account,
         first: &Appended,
     ) -> Result<(), AppendError> {
-        let Self { tags, plain, id, sequence } = self;
         let receipt = &first.receipt;
         let dot =
             |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
         let dots: Vec<_> = (0..receipt.events).map(dot).collect();
         let state = Arc::clone(shard.state());
-        let differs = account.append_work(move |_| -> Result<bool, StoreError> {
-            let stored = by_dots(state.store(), dots.clone(), |one| one.event)?;
-            for (nth, (dot, tags)) in dots.iter().zip(tags).enumerate() {
-                let Some(stored) = stored.get(dot) else { continue };
-                if !stored.is_stub() && hash(stored.tags()) != tags {
-                    return Ok(true);
-                }
-                if let Some(plain) = &plain
-                    && has_other_payload(&state, stored, &plain.events[nth])?
-                {
-                    return Ok(true);
-                }
-            }
-            Ok(false)
-        });
-        match (differs.await, id) {
-            (Ok(false), _) => Ok(()),
-            (Ok(true), Some(id)) => Err(Refusal::IdReused { id }.into()),
-            (Ok(true), None) => Err(Refusal::SequenceReused { sequence }.into()),
-            (Err(error), _) => Err(AppendError::Unknown {
-                reason: format!("the first attempt cannot be read: {error}"),
-            }),
-        }
+        account.append_work(move |_| self.compare(&state, &dots)).await
     }
+
+    fn compare(&self, state: &ShardState, dots: &[Dot]) -> Result<(), AppendError> {
+        let stored = by_dots(state.store(), dots.to_vec(), |one| one.event).map_err(unreadable)?;
+        let own = state.region(|region| region.origin().map(|own| own.region.clone()));
+        let no_tags = hash(std::iter::empty());
+        for (nth, dot) in dots.iter().enumerate() {
+            let Some(stored) = stored.get(dot).filter(|one| !one.is_stub()) else { continue };
+            if hash(stored.tags()) != self.tags.get(nth).copied().unwrap_or(no_tags) {
+                return Err(self.reused());
+            }
+            if let Some(holders) = stored.withheld() {
+                if !self.is_commit && own.as_ref().is_none_or(|own| !holders.contains(own)) {
+                    let stream = stored.stream.to_string();
+                    return Err(Refusal::from(Withheld { stream, holders }).into());
+                }
+            } else if let Some(sent) = self.plain.as_ref().and_then(|plain| plain.events.get(nth)) {
+                if differs(state, stored, sent).map_err(unreadable)? {
+                    return Err(self.reused());
+                }
+            } else if stored.is_resident() {
+                let reason = "the first attempt has just arrived; send the append again".to_owned();
+                return Err(AppendError::Unknown { reason });
+            }
+        }
+        Ok(())
+    }
+
+    fn reused(&self) -> AppendError {
+        AppendError::Refused(match self.id {
+            Some(id) => Refusal::IdReused { id },
+            None => Refusal::SequenceReused { sequence: self.sequence },
+        })
+    }
+}
+
+/// Returns true if the events have different subjects or payloads.
+fn differs(state: &ShardState, stored: &EventView, sent: &Event) -> Result<bool, StoreError> {
+    let metadata = stored.metadata();
+    match metadata.iter().find(|(key, _)| key.as_str() == SUBJECT) {
+        Some((_, subject)) if Some(subject.as_str()) == sent.subject() => {
+            has_other_payload(state, stored, sent)
+        }
+        _ => Ok(stored.payload != sent.payload),
+    }
+}
+
+fn unreadable(error: StoreError) -> AppendError {
+    AppendError::Unknown { reason: format!("the first attempt cannot be read: {error}") }
 }
 
 fn hash<'a>(tags: impl Iterator<Item = &'a str>) -> u64 {

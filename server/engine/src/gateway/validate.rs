@@ -13,6 +13,7 @@ use anabranch_core::limits::{
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::query::{CONDITION_KEY, Condition, Query, Within, drop_condition};
 use anabranch_core::refusal::Invalid;
+use anabranch_core::residency::WITHHELD;
 use anabranch_core::sequencer::{Expectation, Submission};
 use anabranch_core::{Limits, groups, kafka};
 
@@ -222,6 +223,11 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
         return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
     }
     subjects::check(nth, event)?;
+    if event.kind == WITHHELD || event.metadata.contains_key(WITHHELD) {
+        let part = if event.kind == WITHHELD { "type" } else { "metadata" };
+        let problem = "has `$withheld`, which marks a placeholder; read the event in a region that holds its payload";
+        return Err(Invalid::new(format!("events[{nth}].{part}"), problem, 0, 0));
+    }
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
 }
 

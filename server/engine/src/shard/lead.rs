@@ -29,6 +29,7 @@ use anabranch_core::import::Importer;
 use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
 use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::region::{Receipt, Region};
+use anabranch_core::residency::{Holders, SaltSeed};
 use anabranch_core::sequencer::{Searched, Sequencer, Submission, Ticket, Ticketed};
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Origin, RegionName};
@@ -433,12 +434,18 @@ impl Reign {
     /// Makes one command of all appends that wait.
     fn sequence(&mut self, lead: &mut Lead, first: Job) {
         self.turns.handle(Instant::now(), Fact::Took(Turn::Append));
-        let mut bytes = weight(&first.submission);
+        let mut has_rules = lead.state.region(|region| self.sequencer.has_residency(region));
+        let mut weigh = |Job { submission, .. }: &Job| {
+            has_rules |= submission.changes_residency();
+            let labelled = if has_rules { submission.request.events.len() } else { 0 };
+            weight(submission) + labelled * Holders::LABEL_BYTES_MAX
+        };
+        let mut bytes = weigh(&first);
         let mut jobs = vec![first];
         while bytes < BUNDLE_BYTES
             && let Ok(job) = lead.jobs.try_recv()
         {
-            bytes += weight(&job.submission);
+            bytes += weigh(&job);
             jobs.push(job);
         }
         self.turns.handle(Instant::now(), Fact::Sequenced { appends: jobs.len(), bytes });
@@ -460,6 +467,9 @@ impl Reign {
         }
         self.sequencer.set_floor(lead.state.siblings().newest());
         let state = Arc::clone(&lead.state);
+        if has_rules && !self.sequencer.has_salt_seed() {
+            self.sequencer.set_salt_seed(SaltSeed(lead.secret().0));
+        }
         let sequenced =
             state.region(|region| self.sequencer.sequence_searched(unix_ms, region, submissions));
         match sequenced {

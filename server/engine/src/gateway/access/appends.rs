@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anabranch_core::atlas::access::{AUDIT, Change, Need, SETTINGS_MAX, STREAM, Streams, Verb};
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::prepared::STAGED_PREFIX;
 use anabranch_core::query::Within;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::Submission;
@@ -28,6 +29,11 @@ impl Gateway {
     ) -> Result<Vec<String>, Failed> {
         let Submission { request, expectations, condition, .. } = &append.submission;
         call.pass.check_appends(&request.events)?;
+        // It would mark the append as a commit, which no residency rule refuses.
+        if expectations.iter().any(|on| on.stream.starts_with(STAGED_PREFIX)) {
+            let problem = "name staged batches, which only their coordinator may do";
+            return Err(Invalid::new("expectations", problem, 0, 0).into());
+        }
         // A wrong expectation tells the revision of its stream.
         let may_change = |stream| {
             let stream = retention::settings_of(stream).unwrap_or(stream);
@@ -38,6 +44,10 @@ impl Gateway {
         }
         if let Some(condition) = condition {
             call.pass.check_within(&condition.within)?;
+            if !condition.fits_permissions() {
+                let problem = "is the cursor of a read with fewer permissions, which may have passed over matching events; read the streams of the condition again from the start";
+                return Err(Invalid::new("condition.after", problem, 0, 0).into());
+            }
         }
         let mut actions = Vec::new();
         for event in request.events.iter().filter(|event| event.is_of_the_store()) {

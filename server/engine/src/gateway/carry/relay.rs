@@ -1,7 +1,7 @@
 //! Reaches a home through a third region while the direct link is down.
 //!
 //! The third region gets the append as a home would. It waits for the events of the asking region, so it knows
-//! the home too, and carries the append there. That uses both hops.
+//! the home too, and carries the append there. That uses both hops. A region that may not hold its payloads is not asked.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use anabranch_core::{Refusal, RegionName};
 use tokio::time::Instant;
 
 use super::Leg;
+use crate::gateway::residency::check_receiver;
 use crate::gateway::{Append, AppendError, Appended, Failed, Gateway};
 use crate::shard::Shard;
 
@@ -31,6 +32,9 @@ impl Gateway {
     ) -> Result<Appended, Failed> {
         let relays = if hops == 0 { self.relays(shard, &home.region) } else { Vec::new() };
         for to in &relays {
+            if check_receiver(shard, &append, to).is_err() {
+                continue;
+            }
             let began = Instant::now();
             let leg = Leg { to, hops };
             match self.carry(shard, stream, home, append.clone(), leg, deadline).await {

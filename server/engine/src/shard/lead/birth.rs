@@ -63,7 +63,7 @@ impl Lead {
         Incarnation::of_guest(self.seeds.next_u64()).with_rising_positions()
     }
 
-    fn secret(&self) -> Secret {
+    pub(super) fn secret(&self) -> Secret {
         let mut bytes = [0; 32];
         bytes
             .chunks_mut(8)

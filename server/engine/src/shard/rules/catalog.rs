@@ -52,7 +52,7 @@ impl Setting {
                 };
                 (Some(scope), 0)
             }
-            Schema(_) => (None, 0),
+            Schema(_) | Residency(_) => (None, 0),
             Regions | Access | Audit | Heartbeat | Topic(_) | Partitions | Metadata | Forgotten
             | Group(_) | Savepoint | Prepared | ProtocolState | Unknown => return None,
         };
@@ -71,7 +71,7 @@ impl Ranked for Setting {
 fn is_document(system: SystemStream<'_>) -> bool {
     use SystemStream::*;
     match system {
-        Definition(_) | Policy(_) | Schema(_) => true,
+        Definition(_) | Policy(_) | Schema(_) | Residency(_) => true,
         Regions | Access | Audit | Heartbeat | Home(_) | Topic(_) | Partitions | Retention
         | Metadata | Forgotten | Group(_) | Savepoint | Prepared | ProtocolState | Unknown => false,
     }
@@ -109,7 +109,7 @@ impl Catalog {
         }
     }
 
-    /// Returns the streams of definitions, policies and schemas. The applied state does not hold their content.
+    /// Returns the streams of definitions, policies, schemas and residency rules. Their last event replaces all others.
     pub(super) fn documents(&mut self) -> &[String] {
         let listing = self.state.region(|region| region.listing());
         let new = listing.begun_since("$", self.listed);
