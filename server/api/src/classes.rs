@@ -240,7 +240,7 @@ impl Api {
     }
 
     /// Returns all shards, or the one that another node has passed the question on for.
-    fn shards_asked<T>(&self, request: &Request<T>) -> Result<Vec<&Shard>, Status> {
+    pub(super) fn shards_asked<T>(&self, request: &Request<T>) -> Result<Vec<&Shard>, Status> {
         Ok(match forwarded_for(request.metadata()) {
             Some(shard) => vec![self.gateway.shards().get(shard)?],
             None => self.gateway.shards().iter().collect(),
@@ -350,7 +350,7 @@ impl Api {
     }
 
     /// Returns a question as it is passed on to the leader, and its deadline.
-    fn for_leader(
+    pub(super) fn for_leader(
         &self,
         shard: &Shard,
         method: &'static str,

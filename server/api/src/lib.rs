@@ -34,6 +34,7 @@ mod page;
 mod read;
 mod reflection;
 mod refusal;
+mod residency;
 mod retention;
 mod rules;
 mod savepoints;

@@ -15,6 +15,7 @@ use anabranch_proto::v1::cluster_server::ClusterServer;
 use anabranch_proto::v1::conflicts_server::ConflictsServer;
 use anabranch_proto::v1::events_server::EventsServer;
 use anabranch_proto::v1::groups_server::GroupsServer;
+use anabranch_proto::v1::residency_server::ResidencyServer;
 use anabranch_proto::v1::retention_server::RetentionServer;
 use anabranch_proto::v1::transactions_server::TransactionsServer;
 use futures_util::future::select_all;
@@ -45,13 +46,14 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Time between two looks at the health, which can also change because nothing is heard.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Names that callers ask about health: the empty one for the server, and its services.
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 11] = [
     "",
     "anabranch.v1.Events",
     "anabranch.v1.Aggregates",
     "anabranch.v1.Conflicts",
     "anabranch.v1.Classes",
     "anabranch.v1.Groups",
+    "anabranch.v1.Residency",
     "anabranch.v1.Retention",
     "anabranch.v1.Transactions",
     "anabranch.v1.Access",
@@ -120,6 +122,7 @@ async fn serve_until(
         .add_service(of_members.layer(conflicts))
         .add_service(of_members.layer(classes))
         .add_service(of_members.layer(GroupsServer::new(api.clone())))
+        .add_service(of_members.layer(ResidencyServer::new(api.clone())))
         .add_service(of_members.layer(RetentionServer::new(api.clone())))
         .add_service(of_members.layer(TransactionsServer::new(api.clone())))
         .add_service(of_members.layer(ExternalScalerServer::new(api.clone())))

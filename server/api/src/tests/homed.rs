@@ -20,7 +20,7 @@ const REGIONS: [usize; 3] = [ASIA, EU, US];
 
 impl World {
     /// Appends as a client of a region does.
-    async fn append(
+    pub(super) async fn append(
         &self,
         nth: usize,
         message: v1::AppendRequest,
@@ -44,7 +44,7 @@ impl World {
         .await;
     }
 
-    async fn until(&self, what: &str, is: impl Fn() -> bool) {
+    pub(super) async fn until(&self, what: &str, is: impl Fn() -> bool) {
         let until = Instant::now() + SOON;
         while !is() {
             assert!(Instant::now() < until, "{what}");

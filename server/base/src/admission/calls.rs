@@ -26,7 +26,7 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 51] = [
+const METHODS: [(&str, &str); 55] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
@@ -55,6 +55,10 @@ const METHODS: [(&str, &str); 51] = [
     ("Retention", "ListRules"),
     ("Retention", "Erasure"),
     ("Retention", "DeletedIds"),
+    ("Residency", "Set"),
+    ("Residency", "Remove"),
+    ("Residency", "List"),
+    ("Residency", "Waive"),
     ("Classes", "Get"),
     ("Classes", "List"),
     ("Classes", "Declare"),

@@ -1,9 +1,9 @@
 //! Changes of rules that reach only some shards. No caller repeats them.
 
 use anabranch_client::Policy;
-use anabranch_core::RegionName;
 use anabranch_core::class::Change;
 use anabranch_core::conflict::Declaration;
+use anabranch_core::{Region, RegionName, residency};
 
 use super::*;
 
@@ -121,6 +121,21 @@ async fn rules_of_retention_are_set_and_cleared_in_every_shard() {
     })
     .await;
     assert_eq!(client.retention().await.unwrap(), wanted);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_residency_rule_is_set_and_removed_in_every_shard() {
+    let (_dir, node, client) = after([]).await;
+    let all_have = |wanted: &str| {
+        let has = |region: &Region| region.residency().iter().map(|(name, _)| name).eq([wanted]);
+        node.shards().values().all(|shard| shard.state().region(has))
+    };
+    until("the rule is set", async || client.set_residency("bed", ["eu"]).await.is_ok()).await;
+    assert!(all_have("bed"));
+    for rule in [residency::Rule::removed("bed"), residency::Rule::set("ward", &["eu".into()])] {
+        append_to(&node, 0, rule.unwrap().event()).await;
+    }
+    until("all shards follow the first", async || all_have("ward")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,6 +9,7 @@ use anabranch_client::wire::cluster_client::ClusterClient as Cluster;
 use anabranch_client::wire::conflicts_client::ConflictsClient as Conflicts;
 use anabranch_client::wire::events_client::EventsClient as Events;
 use anabranch_client::wire::groups_client::GroupsClient as Groups;
+use anabranch_client::wire::residency_client::ResidencyClient as Residency;
 use anabranch_client::wire::retention_client::RetentionClient as Retention;
 use anabranch_client::wire::transactions_client::TransactionsClient as Transactions;
 use anabranch_client::wire::*;
@@ -100,6 +101,10 @@ fn forbidden(channel: &Channel, ticket: &[u8]) -> Vec<Asked> {
         Groups.fetch FetchRequest { group: "payers", number: 1_u64 };
         Groups.claim FetchRequest { group: "payers", number: 1_u64 };
         Groups.settle SettleRequest { group: "payers" };
+        Residency.set SetResidencyRequest { category: "orders", regions: ["eu".to_owned()] };
+        Residency.remove RemoveResidencyRequest { category: "orders" };
+        Residency.waive WaiveRequest { region: "us" };
+        Events.append AppendRequest { events: new("$residency-orders", "ResidencyRemoved") };
         Retention.set_rule SetRuleRequest { rule: of_wages };
         Retention.truncate TruncateRequest { stream: "wages-1", before: 99_u64 };
         Retention.erasure ErasureRequest { subject: "ann" };
@@ -121,6 +126,7 @@ fn of_writers(channel: &Channel) -> Vec<Asked> {
 /// Calls whose answers name wages only to those who may know of them.
 fn lists(channel: &Channel, region: Option<&str>) -> Vec<Asked> {
     let mut all: Vec<Asked> = calls! { channel, None;
+        Residency.list ListResidencyRequest {};
         Retention.list_rules ListRulesRequest {};
         Retention.deleted_ids DeletedIdsRequest { streams: ["wageslips-9".to_owned()] };
     };
@@ -167,6 +173,7 @@ async fn with_wages([eu, us]: [crate::region::Region; 2]) -> [Node; 2] {
     eu.done("groups create payers --category wages");
     eu.done("retention set --category wageslips --max-events 5");
     eu.await_done("classes declare wages eu");
+    eu.await_done("residency set wagesheets eu");
     [eu, us]
 }
 
