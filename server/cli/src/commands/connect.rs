@@ -324,6 +324,11 @@ pub fn answered(endpoint: &str, status: tonic::Status) -> anyhow::Error {
 
 /// Returns a reader's error, with a hint if no node could be reached.
 pub fn explain(error: ReadError) -> anyhow::Error {
+    if let ReadError::Refused { code: tonic::Code::Unimplemented, message } = &error
+        && message.is_empty()
+    {
+        return anyhow::anyhow!("the node does not know this call; upgrade it (docs/upgrading.md)");
+    }
     let unreachable = error.is_unreachable();
     let error = anyhow::Error::new(error);
     if unreachable { error.context("no node could be reached; check --endpoint") } else { error }

@@ -97,6 +97,9 @@ pub struct Args {
     /// Decide about lines that may be events which were deleted here, and are purged or spelled differently
     #[arg(long, value_name = "CHOICE", conflicts_with = "from")]
     purged: Option<purged::Choice>,
+    /// Leave out the categories whose payloads this region may not hold, instead of failing
+    #[arg(long, conflicts_with = "from")]
+    skip_withheld: bool,
     /// Accept lines without an id under a residency rule. All regions then get a hash of their data
     #[arg(long, conflicts_with = "from")]
     hashed_ids: bool,
@@ -232,7 +235,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     remarks.count(earlier.purged_lines.len() as u64, "lines count as events that were deleted");
     foresee::check(&args, &client, &file, &earlier, &remarks).await?;
     let plan = residency::Plan::new(&client, here.parse()?, &held, &rules, &remarks).await?;
-    if plan.check(&args, &file, &own, &earlier)? {
+    if plan.check(&args, &file, &mut own, &earlier)? {
         // All regions see the producer. A repeated import then finds the events by their ids.
         fingerprint =
             blake3::hash([(); 2].map(|()| OsSeeds.next_u64().to_le_bytes()).as_flattened());
@@ -265,10 +268,11 @@ async fn import(
     sender: &mut Sender,
 ) -> Result<()> {
     let unsure = append_events(args, file, own, links, earlier, sender).await?;
-    for schema in own.schemas().filter(|schema| args.wants_region(schema)) {
+    let is_wanted = |line: &&Entry| args.wants_region(line) && !own.is_excluded(line);
+    for schema in own.schemas().filter(is_wanted) {
         sender.send_alone(Step::alone(schema.clone())).await?;
     }
-    for line in own.partitions.iter().filter(|line| args.wants_region(line)) {
+    for line in own.partitions.iter().filter(is_wanted) {
         super::kafka::partitions::complete(client, line).await?;
     }
     aggregates::correct(client, file, own, &unsure, &mut sender.remarks).await?;
@@ -318,7 +322,8 @@ async fn append_events(
     while let Some(mut step) = replay.step()? {
         let fate = Fate::of(&step.entry);
         earlier.recall(&mut step);
-        let is_left_out = earlier.is_left_out(&step.entry);
+        let is_excluded = own.is_excluded(&step.entry);
+        let is_left_out = is_excluded || earlier.is_left_out(&step.entry);
         let may_differ = !is_left_out && (own::carry(&mut step.entry) || step.is_concurrent);
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();
@@ -335,7 +340,9 @@ async fn append_events(
             | Fate::Partitions
             | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
-            Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
+            Fate::Appended if is_excluded || !args.wants_region(entry) => {
+                sender.tally.passed_over += 1
+            }
             Fate::Appended if is_left_out => sender.tally.known += 1,
             Fate::Appended if step.is_retry => retries += 1,
             Fate::Appended => {

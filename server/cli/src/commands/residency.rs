@@ -61,10 +61,13 @@ pub struct Set {
     /// Accept that earlier payloads stay in the regions that the rule excludes
     #[arg(long)]
     keep_existing: bool,
-    /// Wait until all regions have confirmed the rule, for at most this many seconds (30 if no number is given)
+    /// Longest wait until all regions have confirmed the rule; the command fails after it
     #[arg(long, value_name = "SECONDS", value_parser = super::times::seconds::<u32>, num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "30")]
-    wait: Option<u32>,
+    #[arg(default_missing_value = "30", default_value = "30")]
+    wait: u32,
+    /// Do not wait. A region sends its payloads everywhere until it has the rule
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -94,21 +97,21 @@ async fn set(args: &Set) -> Result<()> {
     let client = args.connect.client().await?;
     let regions = args.regions.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     client.set_residency(&args.category, regions).keep_existing(args.keep_existing).await?;
-    let deadline = Instant::now() + Duration::from_secs(args.wait.unwrap_or(0).into());
+    let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let rule = loop {
         let rules = client.residency().await.context("the rule is set, but cannot be shown")?;
         let rule = rules.into_iter().find(|rule| rule.category == args.category);
         let rule =
             rule.context("the rule was set, but is removed again, or you may not read it")?;
-        if rule.is_confirmed() || Instant::now() >= deadline {
+        if rule.is_confirmed() || args.no_wait || Instant::now() >= deadline {
             break rule;
         }
         sleep(LOOK_EVERY).await;
     };
     println!("{}", if args.json { harmless(&as_json(&rule).to_string()) } else { as_text(&rule) });
     ensure!(
-        args.wait.is_none() || rule.is_confirmed(),
-        "the rule is set, but {} may still append without it",
+        args.no_wait || rule.is_confirmed(),
+        "the rule is set, but {} may still append without it; run the command again before clients write",
         rule.waits_for.join(", ")
     );
     Ok(())

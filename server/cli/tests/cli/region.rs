@@ -138,7 +138,7 @@ pub fn regions_down<const N: usize>(names: [&str; N]) -> (TempDir, [Region; N]) 
 }
 
 /// Starts the regions, and waits until each one has a direct link to all others.
-fn start_linked(regions: &mut [Region]) {
+pub fn start_linked(regions: &mut [Region]) {
     regions.iter_mut().for_each(Region::start);
     let others = regions.len() - 1;
     for region in regions {

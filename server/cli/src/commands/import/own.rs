@@ -14,6 +14,7 @@ use anabranch_client::{Classes, Client, Expect, HandOver, HomeError};
 use anabranch_core::aggregate::{self, Action, Definition, Operations};
 use anabranch_core::class::{Change, Homes};
 use anabranch_core::declared::{Declarations, Declare};
+use anabranch_core::event::category;
 use anabranch_core::shard::is_of_rules;
 use anabranch_core::system::SystemStream;
 use anabranch_core::{
@@ -90,6 +91,8 @@ pub struct Own {
     schemas: BTreeMap<String, Entry>,
     /// Lines with [`Fate::Partitions`].
     pub partitions: Vec<Entry>,
+    /// Categories that are left out, because this region may not hold them.
+    pub excluded: BTreeSet<String>,
     /// Number of events with [`Fate::Progress`].
     progress: u64,
     /// Number of events with [`Fate::Rule`].
@@ -152,6 +155,11 @@ impl Own {
 
     pub fn definition(&self, category: &str) -> Option<&Definition> {
         self.definitions.of(category).map(|declared| &*declared.declaration)
+    }
+
+    /// Returns true if a line is left to the holders of its category.
+    pub fn is_excluded(&self, entry: &Entry) -> bool {
+        !self.excluded.is_empty() && self.excluded.contains(category_of(entry))
     }
 
     pub fn schemas(&self) -> impl Iterator<Item = &Entry> {
@@ -235,6 +243,14 @@ impl Own {
             remarks.note(&format!("{stream} is homed in {home}"));
         }
         Ok(())
+    }
+}
+
+/// Returns the category of an event, or the one that a schema or a number of partitions is for.
+pub fn category_of(entry: &Entry) -> &str {
+    match Fate::of(entry) {
+        Fate::Schema | Fate::Partitions => entry.stream.split_once('-').unwrap_or_default().1,
+        _ => category(&entry.stream),
     }
 }
 

@@ -1,15 +1,17 @@
 //! Residency rules of an import. They are set before the first event, because they cover new events only.
 
 use anabranch_client::Client;
+use anabranch_client::ResidencyError::{Refused, Unknown};
 use anabranch_core::event::category;
 use anabranch_core::residency::{Holders, Rule};
 use anabranch_core::{Context, RegionName};
 use anyhow::{Context as _, Result, ensure};
 
 use super::earlier::Earlier;
-use super::own::{Fate, Own, written};
+use super::own::{Fate, Own, category_of, written};
 use super::replay::{Checked, Step};
 use super::{Args, Remarks};
+use crate::commands::connect::explain;
 use crate::commands::residency::rules::Rules;
 use crate::history::Entry;
 
@@ -70,7 +72,15 @@ impl Plan {
     }
 
     /// Fails for a new line that this region must not append. Returns true if the file has resident events.
-    pub fn check(&self, args: &Args, file: &Checked, own: &Own, earlier: &Earlier) -> Result<bool> {
+    ///
+    /// With `--skip-withheld`, tells `own` the categories that are left to their holders.
+    pub fn check(
+        &self,
+        args: &Args,
+        file: &Checked,
+        own: &mut Own,
+        earlier: &Earlier,
+    ) -> Result<bool> {
         let mut has_resident = false;
         let mut then = Rules::default();
         let mut entries = file.open();
@@ -78,7 +88,14 @@ impl Plan {
             && let Some(entry) = entries.next().transpose()?
         {
             note(&mut then, &entry, own).map_err(|problem| entries.bad_line(problem))?;
-            has_resident |= self.after.covering(&entry.stream).is_some();
+            let rule = self.after.covering(category_of(&entry));
+            has_resident |= rule.is_some();
+            if args.skip_withheld
+                && rule.is_some_and(|(_, holders)| !holders.contains(&self.region))
+            {
+                own.excluded.insert(category_of(&entry).to_owned());
+                continue;
+            }
             if !args.appends(&entry) || earlier.is_left_out(&entry) {
                 continue;
             }
@@ -109,7 +126,7 @@ impl Plan {
         let (_, holders) = self.after.covering(stream)?;
         if !holders.contains(&self.region) {
             return Some(format!(
-                "data: {name} is held in {holders}, not in {}; import the file there, or use --map-region",
+                "data: {name} is held in {holders}, not in {}; import the file there, or use --map-region or --skip-withheld",
                 self.region
             ));
         }
@@ -124,7 +141,8 @@ impl Plan {
     /// Sets the rules that are new here.
     pub async fn set(&self, client: &Client, remarks: &Remarks) -> Result<()> {
         for (name, holders, _) in self.after.iter().filter(|(name, ..)| !self.before.has(name)) {
-            client.set_residency(name, holders.names()).await.with_context(|| {
+            let set = client.set_residency(name, holders.names()).await;
+            set.map_err(|(Refused(error) | Unknown(error))| explain(error)).with_context(|| {
                 format!(
                     "no event was imported, because {name} cannot be held in {holders}; use --map-region, or {}",
                     choose(name)
