@@ -3,7 +3,7 @@ import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from anabranch import Client, Invalid
+from anabranch import Client, Invalid, Withheld
 from anabranch.eventsourcing import Recorder
 from eventsourcing.dcb.api import DCBAppendCondition, DCBEvent
 from eventsourcing.dcb.application import DCBApplication
@@ -59,6 +59,17 @@ class Own(unittest.TestCase):
             rest = threads.submit(list, subscription)
             self.assertRaises(TimeoutError, rest.result, 0.1)
         self.assertEqual(rest.result(), [])
+
+    def test_an_excluded_region_gives_no_placeholder(self):
+        Recorder(eu, "clinic-1").append([EVENT])
+        eu.set_residency("clinic", ["eu"], keep_existing=True)
+        Recorder(eu, "clinic-1").append([EVENT])
+        recorder = Recorder(us, "clinic-1")
+        self.assertEqual([each.event for each in recorder.read(limit=1)], [EVENT])
+        self.assertRaises(Withheld, recorder.read)
+        with recorder.subscribe() as subscription:
+            self.assertEqual(next(subscription).position, 1)
+            self.assertRaises(Withheld, next, subscription)
 
     def test_a_condition_needs_a_home(self):
         self.assertRaisesRegex(Invalid, "home", Recorder(eu, "loose-1").append, [EVENT], DCBAppendCondition())

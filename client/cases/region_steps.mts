@@ -52,6 +52,9 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     const events = names.map((type) => event(stream, type, {}, subject === undefined ? {} : { subject }));
     return client.append(events, { regionsWithinMs: 60_000, ...options });
   },
+  async data(_, options) {
+    return (await client.readWithCursor(options)).events.map((each) => each.json());
+  },
   retry: () => client.retry(key),
   follow(_, options) {
     batches = client.follow(options);
@@ -113,10 +116,11 @@ function plain(value: unknown): unknown {
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const result = await perform(JSON.parse(line)).then((value) => ({ value }), ({ name, message, refusal, retryKey }) => {
+  const result = await perform(JSON.parse(line)).then((value) => ({ value }), (failure) => {
+    const { name, message, refusal, retryKey, regions } = failure;
     key = retryKey ?? key;
     const error = message.includes("PATH") ? "NoStore" : name === "TypeError" ? "Slip" : name;
-    return { error, reason: snake(refusal?.reason ?? ""), message };
+    return { error, reason: snake(refusal?.reason ?? ""), message, regions };
   });
   console.log(JSON.stringify(plain(result)));
 }

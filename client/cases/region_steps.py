@@ -38,6 +38,9 @@ class Steps:
         events = [event(stream, type, {}, subject=subject) for type in types]
         return await self.client.append(events, regions_within=60, **options)
 
+    async def data(self, stream: str) -> list[Any]:
+        return [each.json() async for each in self.client.read(stream)]
+
     async def retry(self) -> Appended:
         return await self.client.retry(self.key)
 
@@ -117,7 +120,7 @@ def plain(value: Any) -> object:
     if isinstance(value, Message):
         return {field.name: list(each) if field.is_repeated else each for field, each in value.ListFields()}
     if isinstance(value, Event):
-        return vars(value) | {"id": str(value.id), "is_forgotten": value.is_forgotten}
+        return vars(value) | {"id": str(value.id), "is_forgotten": value.is_forgotten, "withheld": value.withheld}
     return vars(value)
 
 
@@ -129,6 +132,7 @@ async def main() -> None:
                 result = {"value": await steps.perform(json.loads(line))}
             except AnabranchError as error:
                 result = {"error": type(error).__name__, "reason": vars(error).get("reason"), "message": str(error)}
+                result["regions"] = getattr(error, "regions", None)
                 if isinstance(error, Unknown):
                     steps.key = error.retry_key
             except (TypeError, ValueError, FileNotFoundError) as error:

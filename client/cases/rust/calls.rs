@@ -60,6 +60,14 @@ pub async fn call(client: &Client, step: &Step) -> Result<Json> {
                 .hand_over(HandOver::category(step.option("category"), step.option("to")))
                 .await?;
         }
+        "set_residency" => {
+            let regions: Vec<String> = serde_json::from_value(step.arg(1).clone())?;
+            client
+                .set_residency(name, regions)
+                .keep_existing(step["keep_existing"] == true)
+                .await?;
+        }
+        "remove_residency" => client.remove_residency(name).await?,
         "set_retention" => {
             let max_events = step["max_events"].as_u64().and_then(NonZeroU64::new);
             let max_age_ms = NonZeroU64::new(step.seconds("max_age", 0.0).as_millis() as u64);
@@ -102,6 +110,17 @@ async fn ask(client: &Client, step: &Step) -> Result<Json> {
     Ok(match step.name() {
         "append" => json!({ "region": append(client, step).await?.region() }),
         "read" => read(client, step).await?.iter().map(of_event).collect(),
+        "data" => read(client, step)
+            .await?
+            .iter()
+            .map(Event::json::<Json>)
+            .collect::<Result<Json, _>>()?,
+        "residency" => {
+            let rules = client.residency().await?.into_iter();
+            rules
+                .map(|rule| json!({ "category": rule.category, "regions": rule.regions }))
+                .collect()
+        }
         "aggregate" => json!({ "value": client.aggregate(name).get().await?.value }),
         "classes.await_all" => {
             json!(classes.await_all(name, Duration::from_secs(step.number(1))).await?)
@@ -182,6 +201,9 @@ async fn read(client: &Client, step: &Step) -> Result<Vec<Event>> {
     if step["with_conflicts"] == true {
         read = read.with_conflicts();
     }
+    if let Some(required) = step["payloads_required"].as_bool() {
+        read = read.payloads_required(required);
+    }
     Ok(read.collect().await?)
 }
 
@@ -190,6 +212,7 @@ fn of_event(event: &Event) -> Json {
         "type": event.kind,
         "payload": String::from_utf8_lossy(&event.payload),
         "is_forgotten": event.is_forgotten(),
+        "withheld": event.withheld().map(|one| json!({ "type": one.kind, "regions": one.regions })),
         "region": event.dot.origin.region.as_str(),
         "dot": of_dot(&event.dot),
         "standing": event.concurrency.as_ref().map(|one| format!("{:?}", one.standing).to_lowercase()),

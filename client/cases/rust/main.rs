@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anabranch_client::testing::DevStore;
 use anabranch_client::{
-    AppendError, Client, Delivery, HomeError, Message, Outcome, ReadError, Refusal, RetryKey,
-    Subscription,
+    AppendError, Client, Delivery, HomeError, Message, Outcome, ReadError, Refusal, ResidencyError,
+    RetryKey, Subscription, UpdateError,
 };
 use anyhow::{Error, Result};
 use calls::{Step, append, call};
@@ -159,10 +159,16 @@ fn connect(endpoints: &Json, step: &Step) -> Result<Client> {
 
 /// Names an error as Python and TypeScript do.
 fn failure(error: Error) -> Json {
-    let of_read = match error.downcast_ref() {
-        Some(HomeError::Refused(error)) => Some(error),
+    let of_read = match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+        (Some(HomeError::Refused(error)), ..)
+        | (_, Some(ResidencyError::Refused(error)), _)
+        | (.., Some(UpdateError::Read(error))) => Some(error),
         _ => error.downcast_ref(),
     };
+    let holders = error.downcast_ref().and_then(AppendError::withheld);
+    if let Some(regions) = holders.or_else(|| of_read?.withheld()) {
+        return json!({ "error": "Withheld", "regions": regions });
+    }
     let (name, reason) = match (error.downcast_ref(), of_read) {
         (Some(AppendError::Refused(Refusal::WrongRevision { .. })), _) => ("Conflict", ""),
         (Some(AppendError::Refused(Refusal::Tombstoned { .. })), _) => ("Refused", "tombstoned"),
