@@ -5,6 +5,7 @@ mod derived;
 mod homes;
 mod parked;
 mod relay;
+mod residency;
 mod set_back;
 mod shards;
 mod world;

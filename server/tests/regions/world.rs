@@ -17,6 +17,7 @@ use anabranch_log::LogOptions;
 use anabranch_log::derived::FileCheckpoints;
 use anabranch_log::derived::states::MemoryStates;
 use anabranch_log::disk::{Disk, MemoryDisk};
+use anabranch_proto::carried::{self, Carried};
 use anabranch_server::env::{CHECKPOINTS, Clock, OsSeeds, RealStorage, SystemClock, TokioNet};
 use anabranch_server::raft::{Identity, Node, Timings};
 use anabranch_server::shard::{Shard, ShardConfig, ShardParts};
@@ -196,8 +197,8 @@ impl World {
             resolver: Arc::new(SystemResolver),
             clock: Arc::new(move || clock.unix_ms()),
         };
-        let served =
-            Served { source: shard.source(), answer: Some(Arc::new(Founders(self.names.clone()))) };
+        let answers = Answers { founders: self.names.clone(), shard: shard.clone() };
+        let served = Served { source: shard.source(), answer: Some(Arc::new(answers)) };
         let shards = BTreeMap::from([(SHARD, served)]);
         Gossip::start(config, &tls.into(), environment, shards).expect("it starts")
     }
@@ -253,10 +254,15 @@ impl World {
         }
     }
 
-    /// Cuts the link between two regions for ever.
+    /// Cuts the link between two regions.
     pub fn cut_between(&self, one: usize, other: usize) {
         self.regions[one].rules.cut(self.addresses[other], Cut::Both);
         self.regions[other].rules.cut(self.addresses[one], Cut::Both);
+    }
+
+    pub fn heal_between(&self, one: usize, other: usize) {
+        self.regions[one].rules.heal(self.addresses[other]);
+        self.regions[other].rules.heal(self.addresses[one]);
     }
 
     /// Stops a region cleanly, and opens it again from its disk.
@@ -425,21 +431,27 @@ pub async fn ready(shard: &Shard) {
     tokio::time::timeout(Duration::from_secs(10), born).await.expect("a lone node leads soon");
 }
 
-/// Answer to the only question that shards ask without a gateway: a new log asks for the founders.
-struct Founders(Vec<RegionName>);
+/// Stand-in for the gateway. It answers questions about payloads, and takes any other for the question for the founders.
+struct Answers {
+    founders: Vec<RegionName>,
+    shard: Shard,
+}
 
-impl Answer for Founders {
+impl Answer for Answers {
     fn answer<'a>(
         &'a self,
-        _: &'a RegionName,
+        from: &'a RegionName,
         _: ShardId,
-        _: Bytes,
+        question: Bytes,
         _: Duration,
     ) -> BoxFuture<'a, Result<Bytes, NotReady>> {
-        let mut names: Vec<_> = self.0.iter().map(RegionName::as_str).collect();
-        names.sort_unstable();
-        Box::pin(std::future::ready(Ok(anabranch_proto::carried::answered(Ok(names
-            .join(",")
-            .into())))))
+        Box::pin(async move {
+            if let Ok(Carried::Payloads(asked)) = Carried::decode(question) {
+                return Ok(carried::answered(self.shard.give_payloads(from, asked).await));
+            }
+            let mut names: Vec<_> = self.founders.iter().map(RegionName::as_str).collect();
+            names.sort_unstable();
+            Ok(carried::answered(Ok(names.join(",").into())))
+        })
     }
 }
