@@ -204,9 +204,8 @@ def main(rust_suite=None):
             step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
         step(run, "node", "doubles.mjs", cluster.address("us"), name="positions as doubles")
 
-        step(payloads_stay_with_their_holder, cluster, eu, us)
-
         cluster.start("asia")
+        step(payloads_stay_with_their_holder, cluster, eu, us)
         cluster.must("eu", "verify", f"--wait={SOON}")
         print("asia is back, and the regions agree")
 
