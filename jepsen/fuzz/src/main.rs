@@ -63,7 +63,7 @@ impl Target {
 type Make = fn(&mut SmallRng) -> Result<Target>;
 
 /// Each target with the number of its inputs in one round.
-const TARGETS: [(&str, u64, Make); 13] = [
+const TARGETS: [(&str, u64, Make); 14] = [
     ("gossip", 300_000, formats::gossip),
     ("raft", 300_000, formats::raft),
     ("lanes", 100_000, formats::lanes),
@@ -72,6 +72,7 @@ const TARGETS: [(&str, u64, Make); 13] = [
     ("tokens", 20_000, formats::tokens),
     ("bundles", 100_000, region::bundles),
     ("events", 20_000, region::events),
+    ("resident", 20_000, region::resident),
     ("log", 3_000, files::log),
     ("keys", 10_000, files::keys),
     ("backup", 1_000, files::backup),

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use anabranch_core::bundle::BundleHeader;
+use anabranch_core::event::Labels;
 use anabranch_core::import::Importer;
 use anabranch_core::region::Outcome;
 use anabranch_core::sequencer::Sequencer;
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{
-    Bundle, Chain, Command, Context, Event, Incarnation, Origin, Region, RegionName, Request, Seq,
-    ShardId, Stamp,
+    Bundle, Chain, Command, Context, Event, Format, Incarnation, Origin, Region, RegionName,
+    Request, Seq, ShardId, Stamp,
 };
 use anyhow::Result;
 use bytes::Bytes;
@@ -69,8 +70,8 @@ fn samples() -> Result<Vec<Vec<u8>>> {
     Ok(all)
 }
 
-/// Returns the first bundle of us, with the events of an input.
-fn bundle_of(input: &[u8]) -> Bundle {
+/// Returns the first bundle of us, with the events of an input. With a `holder`, they are resident.
+fn bundle_of(input: &[u8], holder: Option<&str>) -> Bundle {
     let event = |text: &[u8]| {
         let mut parts = text.splitn(3, |byte| *byte == b' ');
         let [stream, kind] = [(); 2]
@@ -92,12 +93,17 @@ fn bundle_of(input: &[u8]) -> Bundle {
         context: Context::new(),
         prev: Chain::START,
     };
-    Bundle::build(header, &[Request { producer: None, events }])
+    let mut labels = Labels::default();
+    if let Some(holder) = holder {
+        (1..=events.len() as u64)
+            .for_each(|seq| labels.add(Seq(seq), origin(holder).region.into()));
+    }
+    Bundle::build_labelled(header, &[Request { producer: None, events }], &labels)
 }
 
-/// Takes a bundle into a new log of eu, as its leader does. Returns true if it went in.
-fn import(encoded: Bytes) -> bool {
-    let Ok(bundle) = Bundle::decode(encoded) else { return false };
+/// Takes a bundle into a new log of eu, as its leader does. Returns the checkpoint if it went in.
+fn import(encoded: Bytes) -> Option<Bytes> {
+    let bundle = Bundle::decode(encoded).ok()?;
     let mut region = Region::new();
     region.apply(&Command::Genesis {
         origin: origin("eu"),
@@ -105,28 +111,33 @@ fn import(encoded: Bytes) -> bool {
         shards: 1,
         secret: None,
     });
+    if bundle.has_resident() {
+        region.apply(&Command::Finalize { format: Format::NEWEST });
+    }
     let mut importer = Importer::new(DRIFT_MAX);
     importer.offer(&region, bundle);
     let batch = importer.take(&region, NOW_MS, region.frontier(), usize::MAX, true);
     if batch.is_empty() {
-        return false;
+        return None;
     }
     let mut sequencer = Sequencer::new(&region, DRIFT_MAX).expect("the log is born");
     let command = Command::decode(sequencer.import(&region, batch.bundles, batch.digests).encoded)
         .expect("the leader has written it");
     assert_eq!(region.apply(&command), Outcome::Accepted);
     drop((region.due_vote(), region.known_to_all(), region.awaits_confirmation()));
+    let checkpoint = region.encode_checkpoint();
     assert!(
-        Region::decode_checkpoint(region.encode_checkpoint()).is_ok(),
+        Region::decode_checkpoint(checkpoint.clone()).is_ok(),
         "the node cannot read its own checkpoint"
     );
-    true
+    Some(checkpoint)
 }
 
 /// Whole bundles, without their hashes.
 pub fn bundles(_: &mut SmallRng) -> Result<Target> {
-    let built = samples()?.into_iter().map(|sample| bundle_of(&sample).encoded().clone());
+    let built = samples()?.into_iter().map(|sample| bundle_of(&sample, None).encoded().clone());
     let mut encoded: Vec<_> = built.chain(contents("replication/core/recorded/bundle")?).collect();
+    encoded.push(bundle_of(b"cart-1 Added {}", Some("us")).withheld().encoded().clone());
     for command in contents("replication/core/recorded/command-compacted")? {
         encoded.extend(
             Command::decode(command)?
@@ -136,13 +147,32 @@ pub fn bundles(_: &mut SmallRng) -> Result<Target> {
         );
     }
     Target::new(encoded.iter().map(|bytes| bytes.slice(..bytes.len() - 16)).collect(), |input| {
-        import([&input, &blake3::hash(&input).as_bytes()[..16]].concat().into())
+        import([&input, &blake3::hash(&input).as_bytes()[..16]].concat().into()).is_some()
     })
 }
 
 /// Runs of the events that change the state of the store.
 pub fn events(_: &mut SmallRng) -> Result<Target> {
     Target::new(samples()?.windows(4).map(|run| run.join(&BETWEEN).into()).collect(), |input| {
-        import(bundle_of(&input).encoded().clone())
+        if input.len().is_multiple_of(8) {
+            let whole = bundle_of(&input, Some("us"));
+            let states = [whole.withheld(), whole].map(|one| import(one.encoded().clone()));
+            assert!(states[0] == states[1], "the state depends on a resident payload");
+        }
+        import(bundle_of(&input, None).encoded().clone()).is_some()
+    })
+}
+
+/// Bundles from which a holder takes the payloads that it lacks.
+pub fn resident(_: &mut SmallRng) -> Result<Target> {
+    let samples = contents("replication/core/recorded/resident-")?;
+    let right = Bundle::decode(samples[0].clone())?;
+    let bare = right.withheld();
+    Target::new(samples, move |input| {
+        drop(Bundle::decode(input.clone()));
+        let Ok(offer) = Bundle::decode_trusted(input) else { return false };
+        let filled = bare.filled_from(&offer);
+        assert!(filled.filled_from(&right) == right, "a wrong payload was filled in");
+        filled != bare
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anabranch_core::bundle::BundleHeader;
 use anabranch_core::command::PlacedBundle;
-use anabranch_core::event::{Event, Request};
+use anabranch_core::event::{Event, Labels, Request};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_core::{
     Bundle, Chain, Command, Context, Digest, Incarnation, Origin, RegionName, Seq, ShardId, Stamp,
@@ -71,6 +71,8 @@ pub(crate) struct History {
     pub(crate) events_max: u64,
     /// Division of a bundle's events into requests.
     pub(crate) requests: fn(Vec<Event>) -> Vec<Request>,
+    /// Source of the only holder of an event, if it is resident.
+    pub(crate) holder: fn(Seq) -> Option<&'static str>,
 }
 
 /// Returns the stream and the type of the event at a position.
@@ -94,6 +96,7 @@ impl History {
             tags: |_| Vec::new(),
             events_max: 5,
             requests: |events| vec![Request { producer: None, events }],
+            holder: |_| None,
         }
     }
 
@@ -234,7 +237,14 @@ impl History {
                 event.metadata.extend(tags.map(|tag| (format!("$tag:{tag}"), String::new())));
             }
         }
-        let bundle = Bundle::build(header, &(self.requests)(request.events));
+        let mut labels = Labels::default();
+        for seq in (0..events).map(|nth| header.first.plus(nth.into())) {
+            if let Some(holder) = (self.holder)(seq) {
+                labels.add(seq, origin(holder).region.into());
+            }
+        }
+        let bundle = Bundle::build_labelled(header, &(self.requests)(request.events), &labels)
+            .withheld_for(&origin(REGIONS[HOME]).region);
         let entry = self.entries.len() as u64 + 1;
         let mut revisions = Vec::new();
         for event in bundle.events() {

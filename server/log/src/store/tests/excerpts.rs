@@ -12,6 +12,8 @@ fn history() -> History {
     history.events_max = 90;
     history.names = Some(|at| (format!("cart-{}", at % 3), "Added".into()));
     history.tags = |at| vec![format!("t{at}")];
+    // Early bundles have no resident events. Later ones have held and withheld payloads.
+    history.holder = |Seq(seq)| ["eu", "us"].get(seq as usize % 5).copied().filter(|_| seq > 300);
     history.requests = |events| {
         let parts = events.chunk_by(|event, _| event.payload.len() % 5 > 0);
         let request = |(events, sequence): (&[_], u64)| anabranch_core::Request {
@@ -21,6 +23,7 @@ fn history() -> History {
         parts.zip(1..).map(request).collect()
     };
     (0..30).for_each(|_| history.step());
+    assert!(history.bundles.iter().any(|(_, bundle)| bundle.has_resident()));
     history
 }
 
@@ -42,6 +45,9 @@ fn check(store: &Store, history: &History) -> usize {
         for event in slice.events() {
             assert!(wanted.contains(&event.position));
             assert_eq!(known(&event), history.known[event.position as usize]);
+            let holder = (history.holder)(event.seq());
+            assert_eq!(event.event.is_withheld(), holder == Some("us"));
+            assert!(holder.is_none() || slice.bundle().has_resident());
             let mut all = history.bundles.iter().map(|(_, bundle)| bundle);
             let stored = all.find(|of| of.origin() == event.origin() && of.last() >= event.seq());
             let stored = stored.unwrap();
