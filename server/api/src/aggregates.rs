@@ -72,6 +72,7 @@ impl Service for Api {
         request: Request<v1::DefinitionsRequest>,
     ) -> Result<Response<v1::DefinitionsResponse>, Status> {
         let pass = self.pass(request.extensions());
+        let via = Via::of(request.extensions());
         let wanted = request.into_inner().category;
         let shards = self.gateway.shards();
         let mut position = 0;
@@ -81,13 +82,23 @@ impl Service for Api {
             position += shard.state().region(|region| region.position());
             shard.aggregates().catch_up().await;
             let of = shard.clone();
-            for status in anabranch_base::env::blocking(move || of.aggregates().definitions()).await
+            for mut status in
+                anabranch_base::env::blocking(move || of.aggregates().definitions()).await
             {
                 let streams = Streams::Category(status.definition.category.clone());
                 if !pass.sees(&streams)
                     || (!wanted.is_empty() && wanted != status.definition.category)
                 {
                     continue;
+                }
+                let name = &status.definition.category;
+                // A bad event tells something about its payload.
+                if shard.state().region(|region| via.is_excluded(region.residency(), name)) {
+                    let settled = status.settled.iter_mut().map(|settled| &mut settled.tally);
+                    for tally in settled.chain([&mut status.tally]) {
+                        tally.bad = 0;
+                        tally.last_bad = "bad events are shown only in the holders".to_owned();
+                    }
                 }
                 let reads_all = pass.may(&Verb::Read.on(streams));
                 let note = |last: &mut String, event: String| {

@@ -2,6 +2,7 @@
 
 use anabranch_core::RegionName;
 use anabranch_core::refusal::Withheld;
+use anabranch_core::residency::Rules;
 use anabranch_engine::gateway::Gateway;
 use anabranch_engine::gateway::route::VIA;
 use anabranch_proto::convert::invalid;
@@ -26,6 +27,14 @@ impl Via {
         let names = call.via.split(',').filter(|name| !name.is_empty());
         let regions: Result<_, _> = names.map(RegionName::new).collect();
         regions.map(Self).map_err(|error| invalid(VIA, &error.to_string(), 0, 0))
+    }
+
+    /// Returns true if a past or present rule over a category excludes one of these regions.
+    pub(crate) fn is_excluded(&self, rules: &Rules, category: &str) -> bool {
+        rules.ever().any(|(name, holders)| {
+            name.strip_suffix('*').map_or(name == category, |prefix| category.starts_with(prefix))
+                && self.0.iter().any(|region| !holders.contains(region))
+        })
     }
 
     /// Refuses an aggregate that lacks a payload, or that may not take this way.

@@ -140,6 +140,13 @@ async fn an_aggregate_goes_neither_to_an_excluded_region_nor_through_one() {
         assert_eq!((page.aggregates.len(), &*page.next), (1, "patient-1"));
         assert_withheld(answer(async || asia.query(query(&page.next)).await).await);
     }
+    write(&world, "patient-3", "Named", "not JSON").await;
+    answer(async || eu.get(get("eu", "patient-3")).await).await.unwrap();
+    for (caller, bad_events) in [(&mut eu, 1), (&mut asia, 0)] {
+        let all = || of_region("eu", v1::DefinitionsRequest::default());
+        let listed = answer(async || caller.definitions(all()).await).await.unwrap();
+        assert_eq!(listed.definitions[0].bad_events, bad_events);
+    }
     let prepare = v1::PrepareRequest { stream: "patient-1".into(), ..Default::default() };
     assert_withheld(eu.prepare(of_region("asia", prepare)).await);
     // A slow answer makes eu try the way through asia.
