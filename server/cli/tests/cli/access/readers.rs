@@ -8,6 +8,7 @@ mod counts;
 mod over_http;
 mod sockets;
 mod ways;
+mod withheld;
 
 use std::time::Instant;
 
@@ -69,20 +70,35 @@ fn kept(node: &Node, prefix: &str) -> Vec<String> {
     kept
 }
 
+fn configure(config: &mut Config, master_key_command: &[&str]) {
+    config.master_key_command = master_key_command.iter().map(|word| (*word).into()).collect();
+    config.log.segment_size = Size::mib(1);
+    config.listen.kafka = Some(free_address().to_string());
+    config.listen.console = Some(free_address().to_string());
+    config.listen.http = Some(free_address().to_string());
+    config.listen.global = Some(free_address().to_string());
+}
+
 async fn installation(master_key_command: &[&str]) -> (TempDir, Node) {
     let dir = tempdir().unwrap();
     certificates(dir.path(), "eu");
     let [node] = Node::start([Region::new(dir.path(), "eu", &[])], |config| {
-        config.master_key_command = master_key_command.iter().map(|word| (*word).into()).collect();
-        config.log.segment_size = Size::mib(1);
-        config.listen.kafka = Some(free_address().to_string());
-        config.listen.console = Some(free_address().to_string());
-        config.listen.http = Some(free_address().to_string());
-        config.listen.global = Some(free_address().to_string());
+        configure(config, master_key_command);
     });
     node.user("root", &["administer"]).await;
     node.user("ann", &["read open", "consume open", "read links", "append orders"]).await;
     (dir, node)
+}
+
+/// Appends links to both events of a stream.
+async fn link_to(node: &Node, stream: &str) {
+    let mut kurrent = crate::kurrentdb::Kurrent::over(node.channel(Some("root")));
+    for revision in 0..2 {
+        kurrent
+            .append(&format!("links-{stream}"), revision, "$>", &format!("{revision}@{stream}"))
+            .await
+            .unwrap();
+    }
 }
 
 async fn write_and_hide(node: &Node) {
@@ -96,13 +112,7 @@ async fn write_and_hide(node: &Node) {
             old = old.metadata("$subject", subject);
         }
         client.append(stream, [old, new]).await.unwrap();
-        let mut kurrent = crate::kurrentdb::Kurrent::over(node.channel(Some("root")));
-        for revision in 0..2 {
-            kurrent
-                .append(&format!("links-{stream}"), revision, "$>", &format!("{revision}@{stream}"))
-                .await
-                .unwrap();
-        }
+        link_to(node, stream).await;
     }
     for (_, _, command, _) in streams(node).filter(|row| !row.2.is_empty()) {
         node.done(command);

@@ -18,8 +18,8 @@ const FETCH: [i16; 2] = [1, 4];
 const HANDSHAKE: [i16; 2] = [17, 1];
 const AUTHENTICATE: [i16; 2] = [36, 0];
 const OFFSET_OUT_OF_RANGE: i16 = 1;
-const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
-const PARTITIONS: i32 = 8;
+pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+pub const PARTITIONS: i32 = 8;
 
 fn connect(address: Option<&str>) -> Result<TcpStream> {
     let socket = TcpStream::connect(address.context("the port is off")?)?;

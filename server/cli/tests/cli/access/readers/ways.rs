@@ -284,12 +284,20 @@ impl<'a> Reader<'a> {
         client.create(wire::ConfigureRequest { options }).await?;
         let join =
             Some(wire::consume_request::Join { stream: source, group, slots: 100, uuids: None });
+        let (acks, mut unsent) = tokio::sync::mpsc::unbounded_channel::<wire::ConsumeRequest>();
         let requests = stream::iter([wire::ConsumeRequest { join, ..Default::default() }])
-            .chain(stream::pending());
+            .chain(stream::poll_fn(move |task| unsent.poll_recv(task)));
         let mut answers = client.read(requests).await?.into_inner();
         let mut all = String::new();
         while !all.contains("-last/new") {
-            all += &format!("{:?}", answers.message().await?.context("it has ended")?);
+            let answer = answers.message().await?.context("it has ended")?;
+            all += &format!("{answer:?}");
+            if let Some(id) = answer.event.and_then(|read| read.link.or(read.event)?.id) {
+                let ack =
+                    Some(wire::consume_request::Settle { ids: vec![id], ..Default::default() });
+                // If the call has ended, the next answer says why.
+                let _ = acks.send(wire::ConsumeRequest { ack, ..Default::default() });
+            }
         }
         Ok(all)
     }
