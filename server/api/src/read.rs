@@ -11,7 +11,7 @@ use anabranch_core::limits::{
 use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, SessionToken};
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, reveal};
-use anabranch_engine::gateway::validate::{check_name, check_query};
+use anabranch_engine::gateway::validate::{HOLDERS_KEY, check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
 use anabranch_engine::shard::Shard;
 use anabranch_log::store::PlacedEvent;
@@ -314,8 +314,11 @@ pub(super) async fn answer(
         for (event, concurrency) in batch.events.iter_mut().zip(concurrency) {
             event.concurrency = concurrency;
         }
-        for (event, source) in batch.events.iter_mut().zip(sources) {
+        for (event, (source, holders)) in batch.events.iter_mut().zip(sources) {
             event.source = Some(source);
+            event
+                .metadata
+                .extend(holders.map(|holders| (HOLDERS_KEY.to_owned(), holders.to_string())));
         }
     }
     Ok(response)

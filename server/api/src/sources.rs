@@ -1,14 +1,18 @@
-//! Sources of events: the facts that an export needs to compute aggregates again.
+//! Sources of events: the facts that an export needs to compute aggregates again, and to keep payloads in their holders.
 
 use anabranch_core::Dot;
 use anabranch_core::aggregate::identity;
 use anabranch_core::atlas::members::Places;
+use anabranch_core::residency::Holders;
 use anabranch_proto::v1;
 use anabranch_views::read::Delivered;
 
-/// Returns the source of each event. Decodes a bundle once for all neighbours that are in it. `places` has
+/// Returns the source and the holders of each event. Decodes a bundle once for all neighbours that are in it. `places` has
 /// those of each shard.
-pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source> {
+pub(super) fn sources(
+    events: &[Delivered],
+    places: &[Places],
+) -> Vec<(v1::Source, Option<Holders>)> {
     let bundle_of = |one: &Delivered| {
         // Two excerpts of one bundle differ in their positions.
         let source = &one.event.source;
@@ -24,13 +28,14 @@ pub(super) fn sources(events: &[Delivered], places: &[Places]) -> Vec<v1::Source
             let request = &requests[begun - 1];
             let nth = request.purged + dot.seq.0 - request.events[0].seq.0;
             let identity = identity(placed.event.id, request.producer.as_ref(), nth, &dot);
-            sources.push(v1::Source {
+            let source = v1::Source {
                 context: Some((&bundle.header().context).into()),
                 identity: identity.to_be_bytes().to_vec().into(),
                 place: places[usize::from(dot.origin.shard.0)]
                     .of(&dot.origin, dot.seq, bundle.stamp())
                     .0,
-            });
+            };
+            sources.push((source, placed.event.holders()));
         }
     }
     sources

@@ -7,9 +7,11 @@
 //! `region` is the region in which the event happened. `time` is its time, as a date or in seconds since 1970. `data`
 //! is the payload, byte for byte as written in the file. A payload that is not valid JSON is written as
 //! `data_hex` instead. `metadata` holds text pairs and is optional. So are `ms`, the milliseconds after `time`,
-//! `region`, `time`, `tags` and `id`. An export also writes the [`Source`] of each event.
+//! `region`, `time`, `tags` and `id`. An export also writes the [`Source`] of each event, and the `holders` of a
+//! resident one.
 
 mod fields;
+mod holders;
 mod objects;
 mod rows;
 mod scanner;
@@ -28,11 +30,13 @@ use serde_json::value::RawValue;
 use tempfile::{NamedTempFile, TempPath};
 
 use anabranch_core::query::split_tags;
+use anabranch_core::residency::Holders;
 use anabranch_core::{EventId, Origin};
 use anabranch_server::hex::to_hex;
 
 use crate::input::Input;
 pub(crate) use fields::without_zero_fraction;
+pub(crate) use holders::take_holders;
 use objects::Objects;
 use rows::Rows;
 use scanner::{Problem, Scanner};
@@ -63,6 +67,8 @@ pub struct Entry {
     pub line: u64,
     /// Id of the event, if the file gives one.
     pub id: Option<EventId>,
+    /// The only regions that may hold the payload, if the event was resident.
+    pub holders: Option<Holders>,
     /// Source of the event, if it was exported.
     pub source: Option<Source>,
 }
@@ -99,6 +105,8 @@ struct Line<'a> {
     tags: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    holders: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<Source>,
 }
@@ -358,6 +366,7 @@ fn render(entry: &Entry) -> Vec<u8> {
         metadata,
         tags,
         id: entry.id.map(|id| id.to_string()),
+        holders: entry.holders.iter().flat_map(Holders::names).collect(),
         source: entry.source.clone(),
     };
     let mut text = serde_json::to_vec(&line).expect("texts and numbers have a JSON form");
@@ -399,6 +408,7 @@ mod tests {
             region: "eu".into(),
             unix_ms: 5_007,
             id: Some(EventId([7; 16])),
+            holders: "ch,eu".parse().ok(),
             source: None,
             stream: "s-1".into(),
             kind: "K".into(),
@@ -430,6 +440,7 @@ mod tests {
     fn a_bad_line_is_named_and_ends_the_reading() {
         for (bad, says) in [
             ("{", "EOF while parsing an object"),
+            (r#"{"stream":"s","type":"t","data":1,"holders":[]}"#, "holders: at least one region"),
             (r#"{"region":"eu"}"#, "missing field `stream`"),
             (r#"{"region":"eu","time":1,"stream":"s","type":"t"}"#, "missing field `data`"),
             (

@@ -3,13 +3,15 @@
 mod old_import;
 mod rules;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::history::{Entry, HistoryError, HistoryWriter, Source};
+use crate::history::{Entry, HistoryError, HistoryWriter, Source, take_holders};
 use crate::screen::Progress;
 use anabranch_client::{Client, Event, From, Order};
+use anabranch_core::event::category;
 use anabranch_core::happened::{REGION_KEY, TIME_KEY};
 use anabranch_core::query::drop_condition;
 use anabranch_core::{Context, Cursor};
@@ -22,6 +24,7 @@ use super::Exit;
 use super::connect::{Connect, explain};
 use super::kafka::partitions::Partitions;
 use super::kurrentdb::Pins;
+use super::print::clean;
 use super::times::Bounds;
 
 /// Number of events between two updates of the progress.
@@ -118,7 +121,7 @@ async fn export(
     let mut from = args.bounds.place().unwrap_or(From::Start);
     let mut seen = rules::Seen::default();
     let mut count = 0;
-    let mut withheld = 0;
+    let mut withheld = BTreeMap::new();
     let mut has_sources = true;
     let mut give_up = Instant::now() + REST_WITHIN;
     loop {
@@ -127,15 +130,16 @@ async fn export(
         while let Some(event) = events.next().await {
             let mut event = event.map_err(explain)?;
             if let Some(placeholder) = event.withheld() {
+                let holders = placeholder.regions.join(",");
                 if args.bounds.includes(event.happened_ms()) {
                     ensure!(
                         args.skip_withheld,
-                        "the export is not complete: this region lacks a payload of {}, which is held in {}. \
+                        "the export is not complete: this region lacks a payload of {}, which is held in {holders}. \
                          Export there, or pass --skip-withheld",
-                        event.stream,
-                        placeholder.regions.join(",")
+                        event.stream
                     );
-                    withheld += 1;
+                    *withheld.entry((category(&event.stream).to_owned(), holders)).or_insert(0) +=
+                        1;
                 }
                 give_up = Instant::now() + REST_WITHIN;
                 continue;
@@ -166,6 +170,7 @@ async fn export(
         from = events.cursor().map_or(from, From::Cursor);
         let missing = missing(&held, &from);
         if missing == 0 || Instant::now() >= give_up {
+            let withheld = name_withheld(&withheld, &seen);
             let mut lines = partitions.lines(client).await.map_err(explain)?;
             lines.extend(seen.lines(client, &status.region).await?);
             for line in lines {
@@ -178,6 +183,24 @@ async fn export(
         // The global order catches up within moments, unless a region is cut off.
         sleep(ASK_AGAIN).await;
     }
+}
+
+/// Names the events that were left out, by category and holders. Returns their number.
+fn name_withheld(withheld: &BTreeMap<(String, String), u64>, seen: &rules::Seen) -> u64 {
+    for ((name, holders), count) in withheld {
+        let shown = clean(name);
+        eprintln!(
+            "note: {count} events of {shown} are left out; export them in {}",
+            clean(holders)
+        );
+        if seen.has(name) {
+            eprintln!(
+                "warning: the file has only a part of {shown}. To keep the order of its streams, import the oldest \
+                 part first (docs/residency.md)"
+            );
+        }
+    }
+    withheld.values().sum()
 }
 
 /// Returns the number of events in `held` that come after a place.
@@ -232,10 +255,22 @@ fn entry(event: Event) -> Entry {
     let Event { dot, stamp, stream, kind, payload, mut metadata, source, .. } = event;
     metadata.remove(TIME_KEY);
     drop_condition(&mut metadata);
+    let holders = take_holders(&mut metadata);
     let region = metadata.remove(REGION_KEY).unwrap_or(region);
     let source = source.map(|source| {
         let anabranch_client::Source { context, identity, place } = *source;
         Source { dot, stamp, place, context, identity }
     });
-    Entry { region, unix_ms, stream, kind, payload, metadata, id, source, ..Entry::default() }
+    Entry {
+        region,
+        unix_ms,
+        stream,
+        kind,
+        payload,
+        metadata,
+        id,
+        holders,
+        source,
+        ..Entry::default()
+    }
 }

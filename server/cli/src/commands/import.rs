@@ -100,6 +100,9 @@ pub struct Args {
     /// Leave out the categories whose payloads this region may not hold, instead of failing
     #[arg(long, conflicts_with = "from")]
     skip_withheld: bool,
+    /// Accept that payloads reach regions which are not among the `holders` of their lines
+    #[arg(long, conflicts_with = "from")]
+    widen_holders: bool,
     /// Accept lines without an id under a residency rule. All regions then get a hash of their data
     #[arg(long, conflicts_with = "from")]
     hashed_ids: bool,
@@ -122,6 +125,8 @@ struct Tally {
     added: u64,
     known: u64,
     passed_over: u64,
+    /// Events that are left to the holders of their categories.
+    withheld: u64,
     /// Events whose metadata had no room for time and region.
     bare: u64,
     /// Changes of homes. Only the homes that are valid at the end are declared.
@@ -132,9 +137,9 @@ struct Tally {
 
 impl Tally {
     fn print(&self, as_json: bool) {
-        let Self { added, known, passed_over, bare, homes, last_line } = self;
+        let Self { added, known, passed_over, withheld, bare, homes, last_line } = self;
         if as_json {
-            let tally = json!({
+            let mut tally = json!({
                 "added": added,
                 "known": known,
                 "other_regions": passed_over,
@@ -142,6 +147,9 @@ impl Tally {
                 "changes_of_homes": homes,
                 "last_line": last_line,
             });
+            if *withheld > 0 {
+                tally["withheld"] = (*withheld).into();
+            }
             println!("{tally}");
             return;
         }
@@ -151,13 +159,17 @@ impl Tally {
                 format!("; {bare} without their time and region, because their metadata is full")
             }
         };
+        let withheld = match withheld {
+            0 => String::new(),
+            count => format!("; {count} left out for their holders to import"),
+        };
         let homes = match homes {
             0 => String::new(),
             homes => format!("; {homes} changes of homes, of which only the last ones count"),
         };
         println!(
             "{added} events added, {known} already there, {passed_over} skipped from other \
-             regions, up to line {last_line}{bare}{homes}"
+             regions, up to line {last_line}{withheld}{bare}{homes}"
         );
     }
 }
@@ -210,6 +222,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let mut earlier = Earlier::default();
     let mut repeats = Repeats::default();
     let mut rules = Rules::default();
+    let mut has_holders = false;
     let here = client.status().await?.region;
     let file = Checked::read(input, &here, |entry| {
         own.note(entry);
@@ -218,6 +231,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         if !args.appends(entry) {
             return Ok(());
         }
+        has_holders |= entry.holders.is_some();
         earlier.note(entry);
         repeats.note(entry);
         check(entry)
@@ -235,7 +249,8 @@ pub async fn run(args: Args) -> Result<Exit> {
     remarks.count(earlier.purged_lines.len() as u64, "lines count as events that were deleted");
     foresee::check(&args, &client, &file, &earlier, &remarks).await?;
     let plan = residency::Plan::new(&client, here.parse()?, &held, &rules, &remarks).await?;
-    if plan.check(&args, &file, &mut own, &earlier)? {
+    let has_rules = has_holders || plan.has_rules;
+    if has_rules && plan.check(&args, &file, &mut own, &earlier, &remarks)? {
         // All regions see the producer. A repeated import then finds the events by their ids.
         fingerprint =
             blake3::hash([(); 2].map(|()| OsSeeds.next_u64().to_le_bytes()).as_flattened());
@@ -243,6 +258,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     plan.set(&client, &remarks).await?;
     let producer = producer_id(&fingerprint, &args, &earlier.purged_lines);
     let mut sender = Sender::new(client.clone(), shards, producer);
+    sender.may_overlap = has_rules;
     let imported = import(&args, &client, &file, &own, &links, &earlier, &mut sender).await;
     sender.tally.print(args.json);
     match imported {
@@ -340,8 +356,9 @@ async fn append_events(
             | Fate::Partitions
             | Fate::Dropped => {}
             Fate::Home => sender.tally.homes += 1,
-            Fate::Appended if is_excluded || !args.wants_region(entry) => {
-                sender.tally.passed_over += 1
+            Fate::Appended if !args.wants_region(entry) => sender.tally.passed_over += 1,
+            Fate::Appended if is_excluded && !step.is_stored && !earlier.is_left_out(entry) => {
+                sender.tally.withheld += 1
             }
             Fate::Appended if is_left_out => sender.tally.known += 1,
             Fate::Appended if step.is_retry => retries += 1,

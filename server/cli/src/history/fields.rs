@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::source::parse_id;
-use super::{Entry, Source, cause, tags};
+use super::{Entry, Source, cause, holders, tags, take_holders};
 use crate::date::date;
 
 /// Time from which a number is surely not in seconds. It means the year 5138, or 1973 in milliseconds.
@@ -32,6 +32,7 @@ pub struct Fields<'a> {
     metadata: Option<&'a RawValue>,
     tags: Option<&'a RawValue>,
     id: Option<&'a RawValue>,
+    holders: Option<&'a RawValue>,
     source: Option<&'a RawValue>,
 }
 
@@ -54,6 +55,7 @@ impl<'a> Fields<'a> {
             metadata: value("metadata"),
             tags: value("tags"),
             id: value("id"),
+            holders: value("holders"),
             source: value("source"),
         }
     }
@@ -66,6 +68,10 @@ impl<'a> Fields<'a> {
             return Err("has a source, but lacks time or region".to_owned());
         }
         let id = field::<String>("id", self.id)?;
+        let mut metadata = self.metadata()?;
+        let holders = self.holders.map(holders::read).transpose()?;
+        // The export of release 0.2 leaves them in the metadata.
+        let holders = holders.or_else(|| take_holders(&mut metadata));
         Ok(Entry {
             stream: field("stream", self.stream)?.ok_or("missing field `stream`")?,
             kind: field("type", self.r#type)?.ok_or("missing field `type`")?,
@@ -74,7 +80,8 @@ impl<'a> Fields<'a> {
             unix_ms: self.unix_ms()?,
             lacks_region: self.region.is_none(),
             lacks_time: self.time.is_none(),
-            metadata: self.metadata()?,
+            metadata,
+            holders,
             line: 0,
             id: id.map(|text| parse_id(&text).ok_or("id is not a UUID")).transpose()?,
             source,

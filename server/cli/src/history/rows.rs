@@ -10,9 +10,9 @@ use super::Entry;
 use super::fields::Fields;
 use super::scanner::{Problem, Scanner, check_length, is_line_end, unicode};
 
-const COLUMNS: [&str; 11] = [
+const COLUMNS: [&str; 12] = [
     "stream", "type", "data", "data_hex", "time", "ms", "region", "metadata", "tags", "id",
-    "source",
+    "holders", "source",
 ];
 const JSON_COLUMNS: [&str; 4] = ["data", "ms", "metadata", "source"];
 /// Most lines above the header, such as a title or Excel's `sep=;`.

@@ -28,6 +28,7 @@ const SCHEMA: &str = "message event {
     optional binary data (JSON);
     optional binary data_bytes;
     required binary tags (JSON);
+    optional binary holders (STRING);
 }";
 /// Bytes of memory at which the waiting rows are written as one row group.
 const GROUP_BYTES: usize = if cfg!(test) { 2 * ROW_BYTES } else { 64 * 1024 * 1024 };
@@ -69,7 +70,7 @@ impl Table {
 
     fn write_rows(&mut self) -> Result<()> {
         let numbers: [fn(&Entry) -> u64; 2] = [|row| row.line, |row| row.unix_ms];
-        let texts: [fn(&Entry) -> Option<Bytes>; 9] = [
+        let texts: [fn(&Entry) -> Option<Bytes>; 10] = [
             |row| Some(row.region.clone().into()),
             |row| Some(row.stream.clone().into()),
             |row| Some(row.kind.clone().into()),
@@ -79,6 +80,7 @@ impl Table {
             |row| is_json(&row.payload).then(|| row.payload.clone()),
             |row| (!is_json(&row.payload)).then(|| row.payload.clone()),
             |row| Some(serde_json::json!(split_tags(&row.metadata).0).to_string().into()),
+            |row| Some(row.holders.as_ref()?.to_string().into()),
         ];
         let rows = std::mem::take(&mut self.rows);
         self.bytes = 0;
@@ -132,8 +134,16 @@ mod tests {
             let stream = "s-1".to_owned();
             let metadata = [("$tag:x".to_owned(), String::new())].into();
             let payload = payload.into();
+            let holders = "ch,eu".parse().ok();
             table
-                .add(&Entry { unix_ms: 1_500, stream, payload, metadata, ..Entry::default() })
+                .add(&Entry {
+                    unix_ms: 1_500,
+                    stream,
+                    payload,
+                    metadata,
+                    holders,
+                    ..Entry::default()
+                })
                 .unwrap();
         }
         table.finish().unwrap();
@@ -148,5 +158,6 @@ mod tests {
         assert_eq!(rows[2].get_timestamp_millis(1).unwrap(), 1_500);
         assert_eq!(rows[2].get_string(3).unwrap(), "s-1");
         assert_eq!(rows[2].get_string(10).unwrap(), r#"["x"]"#);
+        assert_eq!(rows[2].get_string(11).unwrap(), "ch,eu");
     }
 }

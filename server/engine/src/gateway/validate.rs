@@ -19,6 +19,11 @@ use anabranch_core::{Limits, groups, kafka};
 
 use super::{Append, subjects};
 
+/// Key of the metadata in which a read with sources names the holders of a resident event.
+///
+/// Appends refuse it, so a program that copies events and ignores it cannot spread their payloads.
+pub const HOLDERS_KEY: &str = "$holders";
+
 /// Facts about an append that may be let in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checked {
@@ -227,6 +232,10 @@ fn check_event(nth: usize, event: &Event, limits: &Limits) -> Result<usize, Inva
         let part = if event.kind == WITHHELD { "type" } else { "metadata" };
         let problem = "has `$withheld`, which marks a placeholder; read the event in a region that holds its payload";
         return Err(Invalid::new(format!("events[{nth}].{part}"), problem, 0, 0));
+    }
+    if event.metadata.contains_key(HOLDERS_KEY) {
+        let problem = "has `$holders`, which marks a copy of a resident event; only a residency rule chooses holders";
+        return Err(Invalid::new(metadata.to_string(), problem, 0, 0));
     }
     Ok(event.stream.len() + event.kind.len() + bytes + event.payload.len())
 }

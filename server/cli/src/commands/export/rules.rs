@@ -1,6 +1,6 @@
 //! Residency rules that an export lacks, because of its dates or its user's permissions.
 //!
-//! An import without them would send the payloads to all regions. So the export ends with a line for each.
+//! The export ends with a line for each, so that an import can set them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,11 @@ impl Seen {
         } else if !self.categories.contains_key(category(stream)) {
             self.categories.insert(category(stream).to_owned(), *unix_ms);
         }
+    }
+
+    /// Returns true if an event of the category is exported.
+    pub fn has(&self, category: &str) -> bool {
+        self.categories.contains_key(category)
     }
 
     /// Returns the lines of the missing rules.

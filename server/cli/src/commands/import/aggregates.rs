@@ -40,6 +40,10 @@ enum Unequal {
     OtherDefinition,
     #[error("its events have subjects, and a correction could not be forgotten")]
     Subjects,
+    #[error(
+        "a correction would reach regions that do not hold its events; --widen-holders accepts that"
+    )]
+    Confined,
     #[error("no operation gives field {0} its old value")]
     Field(String),
     #[error("the node makes no progress with its definition; run the import again")]
@@ -225,6 +229,9 @@ impl<'a> Fold<'a> {
         let mut revision = self.last_revision(client, stream).await?;
         if self.has_subjects {
             return Err(Unequal::Subjects);
+        }
+        if own.confined.contains(stream) {
+            return Err(Unequal::Confined);
         }
         // Read again: the expected revision protects only what was read after it.
         let now = client.aggregate(stream).get_exact().await?.value;

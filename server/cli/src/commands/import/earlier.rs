@@ -37,6 +37,8 @@ pub struct Earlier {
     streams: BTreeMap<String, HashMap<EventId, Stored>>,
     /// Id of the event that each line has taken.
     lines: HashMap<u64, EventId>,
+    /// Exported lines that were found. They keep the ids of the replay.
+    exported: HashSet<u64>,
     /// Lines whose ids release 0.2 has given to events at another millisecond.
     displaced: HashSet<u64>,
     /// Lines that repeat an earlier one, with its id.
@@ -57,9 +59,10 @@ pub struct Earlier {
 
 impl Earlier {
     /// Notes an event that is to be appended. Lines of exports cannot move, because their order is checked.
+    /// Those with holders are looked up anyway: the present rule does not matter to one that is stored.
     pub fn note(&mut self, entry: &Entry) {
         self.gone.note(&entry.stream);
-        if entry.source.is_none() {
+        if entry.source.is_none() || entry.holders.is_some() {
             self.streams.entry(entry.stream.clone()).or_default();
         }
     }
@@ -140,7 +143,7 @@ impl Earlier {
         }
         step.is_gone =
             self.gone.has(&step.entry.stream, step.id) || self.repeats.contains(&step.entry.line);
-        step.is_stored |= step.is_gone;
+        step.is_stored |= step.is_gone || self.exported.contains(&step.entry.line);
     }
 
     /// Returns false if the user may not read these events.
@@ -185,6 +188,8 @@ impl Earlier {
             let is_gone = self.gone.take(&entry.stream, id);
             if (stored.is_some() || is_gone) && entry.source.is_none() {
                 self.lines.insert(entry.line, id);
+            } else if stored.is_some() {
+                self.exported.insert(entry.line);
             }
         }
         Ok(())

@@ -93,6 +93,8 @@ pub struct Own {
     pub partitions: Vec<Entry>,
     /// Categories that are left out, because this region may not hold them.
     pub excluded: BTreeSet<String>,
+    /// Streams with a line whose holders lack a region that gets new events.
+    pub confined: BTreeSet<String>,
     /// Number of events with [`Fate::Progress`].
     progress: u64,
     /// Number of events with [`Fate::Rule`].

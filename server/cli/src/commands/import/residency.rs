@@ -1,8 +1,11 @@
 //! Residency rules of an import. They are set before the first event, because they cover new events only.
+//!
+//! An event gets its holders from the rule here. The import compares them with the holders of its line.
+
+use std::collections::BTreeMap;
 
 use anabranch_client::Client;
 use anabranch_client::ResidencyError::{Refused, Unknown};
-use anabranch_core::event::category;
 use anabranch_core::residency::{Holders, Rule};
 use anabranch_core::{Context, RegionName};
 use anyhow::{Context as _, Result, ensure};
@@ -12,6 +15,7 @@ use super::own::{Fate, Own, category_of, written};
 use super::replay::{Checked, Step};
 use super::{Args, Remarks};
 use crate::commands::connect::explain;
+use crate::commands::print::clean;
 use crate::commands::residency::rules::Rules;
 use crate::history::Entry;
 
@@ -25,19 +29,25 @@ pub fn note(rules: &mut Rules, entry: &Entry, own: &Own) -> Result<(), String> {
 
 fn rule_in(entry: &Entry, own: &Own) -> Result<Rule> {
     let mut rule = Rule::read(&entry.stream, &entry.kind, &entry.payload)?;
-    if let Some(old) = &rule.holders {
-        let new = old.names().map(|name| RegionName::new(own.region_for(name)));
-        rule.holders = Some(Holders::new(new.collect::<Result<Vec<_>, _>>()?)?);
-    }
+    rule.holders = rule.holders.map(|old| renamed(&old, own)).transpose()?;
     Ok(rule)
 }
+
+fn renamed(old: &Holders, own: &Own) -> Result<Holders> {
+    let new = old.names().map(|name| RegionName::new(own.region_for(name)));
+    Ok(Holders::new(new.collect::<Result<Vec<_>, _>>()?)?)
+}
+
+/// New lines of a category, by their holders: the first line, and their number.
+type Lines = BTreeMap<Holders, (u64, u64)>;
 
 /// Rules of the importing region, before and after it has got those of a file.
 pub struct Plan {
     region: RegionName,
     before: Rules,
     after: Rules,
-    has_rules: bool,
+    /// True if the region or the file has a rule.
+    pub has_rules: bool,
 }
 
 impl Plan {
@@ -80,57 +90,109 @@ impl Plan {
         file: &Checked,
         own: &mut Own,
         earlier: &Earlier,
+        remarks: &Remarks,
     ) -> Result<bool> {
         let mut has_resident = false;
-        let mut then = Rules::default();
+        let mut new = BTreeMap::<String, Lines>::new();
+        let mut first_problem = None;
         let mut entries = file.open();
-        while self.has_rules
-            && let Some(entry) = entries.next().transpose()?
-        {
-            note(&mut then, &entry, own).map_err(|problem| entries.bad_line(problem))?;
-            let rule = self.after.covering(category_of(&entry));
-            has_resident |= rule.is_some();
-            if args.skip_withheld
-                && rule.is_some_and(|(_, holders)| !holders.contains(&self.region))
+        while let Some(entry) = entries.next().transpose()? {
+            let name = category_of(&entry).to_owned();
+            let rule = self.after.covering(&name).map(|(_, holders)| holders);
+            has_resident |= rule.is_some() || entry.holders.is_some();
+            if args.skip_withheld && rule.is_some_and(|holders| !holders.contains(&self.region)) {
+                own.excluded.insert(name.clone());
+            }
+            let held_in = entry.holders.as_ref().map(|old| renamed(old, own)).transpose()?;
+            if !args.widen_holders
+                && held_in.as_ref().is_some_and(|old| !self.after.confine(&name, old))
             {
-                own.excluded.insert(category_of(&entry).to_owned());
-                continue;
+                own.confined.insert(entry.stream.clone());
             }
             if !args.appends(&entry) || earlier.is_left_out(&entry) {
                 continue;
             }
             let mut step = Step::alone(entry);
             earlier.recall(&mut step);
-            if let Some(problem) = self.problem(args, &step, &then) {
-                return Err(entries.bad_line(problem).into());
+            if step.is_stored {
+                continue;
+            }
+            if first_problem.is_none() && !own.is_excluded(&step.entry) {
+                first_problem =
+                    self.problem(args, &step.entry).map(|problem| entries.bad_line(problem));
+            }
+            // Excluded lines count too: the export of their new holder may lack them.
+            if let Some(holders) = held_in {
+                new.entry(name).or_default().entry(holders).or_insert((step.entry.line, 0)).1 += 1;
             }
         }
+        if !args.widen_holders {
+            self.refuse_wider(&new)?;
+        }
+        if let Some(problem) = first_problem {
+            return Err(problem.into());
+        }
+        self.name_differences(&new, own, remarks);
         Ok(has_resident)
     }
 
-    /// `then` has the rules under which the event was first written.
-    fn problem(&self, args: &Args, step: &Step, then: &Rules) -> Option<String> {
-        let Entry { stream, id, .. } = &step.entry;
-        let name = category(stream);
-        if let Some((rule, holders)) = then.covering(stream) {
-            let is_chosen = self.after.covering(stream).is_some_and(|(counts, _)| {
-                [rule, name].contains(&counts) && self.before.has(counts)
-            });
-            if !is_chosen && !self.after.confine(stream, holders) {
-                return Some(format!(
-                    "data: was held in {holders}, and would now reach other regions; {}",
-                    choose(name)
-                ));
+    /// Fails if a payload would reach a further region. Names each such category, with a rule that fits its lines.
+    fn refuse_wider(&self, new: &BTreeMap<String, Lines>) -> Result<()> {
+        let mut fits = true;
+        for (name, lines) in new {
+            let wider = lines.iter().find(|(old, _)| !self.after.confine(name, old));
+            let Some((old, (line, _))) = wider else { continue };
+            let remedy = match lines.keys().try_fold(old.clone(), |all, one| all.intersection(one))
+            {
+                Some(common) => format!(
+                    "run `anabranch residency set {name} {common} --keep-existing`, and import the file in {common}"
+                ),
+                None => {
+                    format!("no region held all lines of {name}, so split the file by its holders")
+                }
+            };
+            let now = self.reach(name);
+            let problem = format!("was held in {old}, and would now reach {now}; {remedy}");
+            eprintln!("error: line {line}: data: {}", clean(&problem));
+            fits = false;
+        }
+        ensure!(
+            fits,
+            "nothing was imported. To give payloads other holders, use --map-region or --widen-holders"
+        );
+        Ok(())
+    }
+
+    fn name_differences(&self, new: &BTreeMap<String, Lines>, own: &Own, remarks: &Remarks) {
+        for name in &own.excluded {
+            remarks.note(&format!("{name} is left out; import it in {}", self.reach(name)));
+        }
+        for (name, lines) in new.iter().filter(|(name, _)| !own.excluded.contains(*name)) {
+            let now = self.reach(name);
+            for (old, (_, count)) in lines.iter().filter(|(old, _)| old.as_str() != now) {
+                remarks.count(
+                    *count,
+                    &format!("events of {name} were held in {old}, and go to {now}"),
+                );
             }
         }
-        let (_, holders) = self.after.covering(stream)?;
+    }
+
+    /// Names the regions that get the new payloads of a category.
+    fn reach(&self, name: &str) -> &str {
+        self.after.covering(name).map_or("all regions", |(_, holders)| holders.as_str())
+    }
+
+    fn problem(&self, args: &Args, entry: &Entry) -> Option<String> {
+        let name = category_of(entry);
+        let (_, holders) = self.after.covering(name)?;
         if !holders.contains(&self.region) {
             return Some(format!(
                 "data: {name} is held in {holders}, not in {}; import the file there, or use --map-region or --skip-withheld",
                 self.region
             ));
         }
-        (id.is_none() && !step.is_stored && !args.hashed_ids).then(|| {
+        (entry.id.is_none() && !args.hashed_ids).then(|| {
             format!(
                 "id: is missing, and {name} is held in {holders}. The id would be a hash of the data, with which \
                  other regions could confirm a guess; give such lines ids, or pass --hashed-ids"

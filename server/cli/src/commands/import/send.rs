@@ -75,6 +75,8 @@ pub struct Sender {
     shards: u16,
     pub tally: Tally,
     pub remarks: Remarks,
+    /// True if any event may exist, even after new ones. The files of two holders share some of their events.
+    pub may_overlap: bool,
     /// Origins that had an event in a batch of which nothing existed. The events of an origin are imported in
     /// order, so none of its later events exists in that shard either, unless lines were inserted.
     new: BTreeSet<(ShardId, Option<Origin>)>,
@@ -89,6 +91,7 @@ impl Sender {
             shards,
             tally: Tally::default(),
             remarks: Remarks::default(),
+            may_overlap: false,
             new: BTreeSet::new(),
         }
     }
@@ -121,7 +124,9 @@ impl Sender {
         let origins = events.iter().map(|step| (shard, step.entry.origin().cloned())).collect();
         let known = self.tally.known;
         let append = self.producer.append(first.entry.stream.clone(), new_event(first));
-        let is_new = self.new.is_superset(&origins) && !events.iter().any(|step| step.is_stored);
+        let is_new = !self.may_overlap
+            && self.new.is_superset(&origins)
+            && !events.iter().any(|step| step.is_stored);
         // An earlier attempt may have been at any time.
         let append = if is_new { append } else { append.first_sent(Duration::MAX) };
         match with(append, rest).await {

@@ -6,20 +6,19 @@ use anabranch_client::{
     AppendError, Client, Context, Cursor, Event, EventId, From, Order, ReadError, Refusal, Stamp,
     WriteLost, event,
 };
-use anabranch_core::event::category;
-use anabranch_core::residency::{PREFIX, Rule};
+use anabranch_core::residency::Holders;
 use anabranch_core::retention::is_marker;
 use anabranch_core::subject;
 use anabranch_proto::convert::required;
 use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
-use tonic::Code;
 
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
 use crate::commands::print::clean;
 use crate::commands::residency::rules::Rules;
+use crate::history::take_holders;
 
 /// Key of the metadata that names the lost event.
 const RECOVERED_FROM: &str = "recovered-from";
@@ -66,19 +65,18 @@ pub async fn run(args: Args) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let now = Rules::of(&member).await?;
-    let mut then = rules_at(&sealed, &context).await?;
-    let mut events =
-        sealed.read_all().from(From::Cursor(Cursor { order: Order::Regional, context })).events();
+    let after = From::Cursor(Cursor { order: Order::Regional, context });
+    let mut events = sealed.read_all().with_sources().from(after).events();
     let mut known = Known::default();
     let mut appended = 0;
-    while let Some(event) = events.next().await.transpose()? {
-        note(&mut then, &event);
+    while let Some(mut event) = events.next().await.transpose()? {
         if !origins.contains(&event.dot.origin) {
             continue;
         }
         let is_of_the_store =
             event.stream.starts_with('$') || (event.kind.starts_with('$') && *event.kind != *LINK);
-        let barred = barred(&event, &then, &now, &here.region);
+        let holders = take_holders(&mut event.metadata);
+        let barred = barred(&event, holders.as_ref(), &now, &here.region);
         let outcome = if event.is_withheld() {
             "left out: the sealed region lacks its payload"
         } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
@@ -103,26 +101,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-/// Returns the residency rules of a cut. The present ones stand in for those that the user may not read.
-async fn rules_at(sealed: &Client, cut: &Context) -> Result<Rules> {
-    let mut rules = Rules::of(sealed).await?;
-    let events = match sealed.read_category(category(PREFIX)).collect().await {
-        Err(ReadError::Refused { code: Code::PermissionDenied, .. }) => Vec::new(),
-        events => events?,
-    };
-    events.iter().filter(|one| cut.covers_dot(&one.dot)).for_each(|one| note(&mut rules, one));
-    Ok(rules)
-}
-
-fn note(rules: &mut Rules, event: &Event) {
-    if let Ok(rule) = Rule::read(&event.stream, &event.kind, &event.payload) {
-        rules.take(rule, Some((event.stamp, event.dot.clone())));
-    }
-}
-
 /// Returns the reason why residency rules keep a payload from the member `here`, if they do.
-fn barred(lost: &Event, then: &Rules, now: &Rules, here: &str) -> Option<String> {
-    if let Some((_, holders)) = then.covering(&lost.stream)
+fn barred(lost: &Event, held_in: Option<&Holders>, now: &Rules, here: &str) -> Option<String> {
+    if let Some(holders) = held_in
         && !now.confine(&lost.stream, holders)
     {
         return Some(format!("left out: it needs a residency rule that keeps it in {holders}"));

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod conditions;
+mod exports;
 mod half_way;
 mod http_api;
 mod kurrentdb;
