@@ -74,6 +74,17 @@ def check_two_phases(world: World) -> None:
     assert done.returncode != 0 and "asia,eu" in done.stderr, done
 
 
+def check_late_rule(world: World) -> None:
+    topic = world.log_topic("lab-results", world.eu)
+    producer = begun(world.eu, "late", public="aborted", **{topic: "aborted"})
+    for name, words in [(topic, "use lab~results"), ("lab~results", "late/eu has events of lab~results-0")]:
+        done = world.cluster.anabranch("eu", "residency", "set", name, "eu")
+        assert done.returncode != 0 and words in done.stderr, done
+    producer.abort_transaction(SOON)
+    world.eu.anabranch("residency", "set", "lab~results", "eu")
+    put(world.eu.producer(), topic, MARK)
+
+
 def resident_records_stay_with_their_holders(_: World) -> str:
     with own_world(21504, "resident") as world:
         eu, us, asia = world.regions
@@ -82,6 +93,7 @@ def resident_records_stay_with_their_holders(_: World) -> str:
         overtaken = begun(us, "overtaken", patients="staged early")
         for category in ["patients", "visit", "charts"]:
             restrict(world, category)
+        check_late_rule(world)
         put(asia.producer(), "patients", MARK)
         begun(eu, "mixed", patients=f"{MARK} too", public="open").commit_transaction(SOON)
         overtaken.commit_transaction(SOON)

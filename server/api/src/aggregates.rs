@@ -63,6 +63,7 @@ impl Service for Api {
         if let Some(feature) = definition.needs() {
             self.require(feature, "definition").await?;
         }
+        self.check_residency_of(&definition)?;
         self.finish_defining(&request, &definition).await?;
         in_each(self.shards_of_rules(), |shard| self.define_in(shard, &request, &definition)).await
     }

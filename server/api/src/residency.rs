@@ -1,23 +1,30 @@
 //! The service `anabranch.v1.Residency`.
 
+use std::sync::Arc;
+
+use anabranch_core::aggregate::Definition;
 use anabranch_core::atlas::access::{self, Streams};
+use anabranch_core::declared::Declare;
 use anabranch_core::format::Feature;
+use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::{Holders, Rule, Rules};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::{Context, Refusal, Region, RegionName};
+use anabranch_core::{Context, EventView, Refusal, Region, RegionName};
 use anabranch_engine::gateway::forward::was_forwarded;
 use anabranch_engine::gateway::route::other_leader;
-use anabranch_engine::gateway::{Append, Call, Failed};
+use anabranch_engine::gateway::{Append, Call, Failed, find_in_open_copies};
 use anabranch_engine::shard::Shard;
+use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::residency_server::Residency;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::classes::region;
-use super::refusal::not_leader;
+use super::refusal::{not_leader, of_aggregate, of_read};
 
 type Changed = Result<Response<v1::ResidencyChanged>, Status>;
 
@@ -33,6 +40,7 @@ impl Residency for Api {
         let seen = self.await_session_in_all(session_token).await?;
         for shard in self.gateway.shards().iter() {
             let change = shard.state().region(|region| Change::checked(region, &rule))?;
+            change.check_definitions(shard, &call).await?;
             if !keep_existing {
                 change.check_earlier_events(shard, &call, &rule.category).await?;
             }
@@ -96,6 +104,18 @@ impl Residency for Api {
 }
 
 impl Api {
+    /// Refuses a bounded counter under a rule.
+    pub(super) fn check_residency_of(&self, definition: &Definition) -> Result<(), Status> {
+        let category = &definition.category;
+        let has_rule = |region: &Region| region.residency().holders(category).is_some();
+        if definition.has_bounded_counter()
+            && self.gateway.shards().first().state().region(has_rule)
+        {
+            return Err(bounded("definition", category));
+        }
+        Ok(())
+    }
+
     async fn change_residency(&self, call: Call, seen: Context, rule: &Rule) -> Changed {
         let append = Append { seen, ..Submission::from(rule.event()).into() };
         let appended = self.gateway.append(call, append).await?;
@@ -161,14 +181,37 @@ impl Change {
             return Err(not_now("regions", problem));
         }
         let counters = region.regions().iter().flat_map(|name| region.rights().all(name));
-        let gets_rule =
-            |stream: &&str| before.holders(stream).is_none() && after.holders(stream).is_some();
-        if let Some(stream) = counters.map(|(counter, _)| &*counter.stream).find(gets_rule) {
-            let problem =
-                format!("{stream:.80} has a bounded counter, whose changes go to every region");
-            return Err(not_now("category", problem));
+        let change = Self { before, after };
+        let mut streams = counters.map(|(counter, _)| &*counter.stream);
+        if let Some(stream) = streams.find(|stream| change.gives_rule(stream)) {
+            return Err(bounded("category", stream));
         }
-        Ok(Self { before, after })
+        Ok(change)
+    }
+
+    /// Refuses a rule over a bounded counter that is defined, even if it has no events yet.
+    async fn check_definitions(&self, shard: &Shard, call: &Call) -> Result<(), Status> {
+        let listing = shard.state().region(Region::listing);
+        let defined = call.pass.account.long_work(move |_| -> Vec<String> {
+            let prefix = format!("{}-", Definition::CATEGORY);
+            listing.within(&prefix).map(|(stream, _)| stream[prefix.len()..].to_owned()).collect()
+        });
+        let mut covered = defined.await;
+        covered.retain(|category| self.gives_rule(category));
+        let deadline = Instant::now() + SESSION_WAIT_DEFAULT;
+        for category in covered {
+            let newest = shard.aggregates().newest(&category, deadline).await;
+            let newest = newest.map_err(|error| of_aggregate(error, SESSION_WAIT_DEFAULT))?;
+            if newest.is_some_and(|definition| definition.has_bounded_counter()) {
+                return Err(bounded("category", &category));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a stream or category has a rule only after the change.
+    fn gives_rule(&self, stream: &str) -> bool {
+        self.before.holders(stream).is_none() && self.after.holders(stream).is_some()
     }
 
     /// Returns true if the change excludes a further region from a stream. That may be a region that joins later.
@@ -179,7 +222,7 @@ impl Change {
         })
     }
 
-    /// Refuses if a stream of the category or pattern has events that the rule comes too late for.
+    /// Refuses if a stream of the category or pattern has events that the rule comes too late for, committed or not.
     async fn check_earlier_events(
         self,
         shard: &Shard,
@@ -189,18 +232,63 @@ impl Change {
         if !self.narrows(name) {
             return Ok(());
         }
-        let listing = shard.state().region(Region::listing);
-        let prefix = name.trim_end_matches('*').to_owned();
-        let found = call.pass.account.long_work(move |_| {
-            listing.within(&prefix).map(|(stream, _)| stream).find(|stream| self.narrows(stream))
+        let warning = if self.may_split(name) {
+            "Each new holder was excluded by an earlier rule. So a stream with old and new events may be whole in no \
+             region, and then its aggregate can be read nowhere. "
+        } else {
+            ""
+        };
+        let (state, name) = (Arc::clone(shard.state()), name.to_owned());
+        let found = call.pass.account.long_work(move |_| -> Result<_, StoreError> {
+            // In this order, a commit in between is not missed.
+            let open = find_in_open_copies(&state, |copy, streams| {
+                self.too_late_for(&name, copy, streams)
+            })?;
+            let listing = state.region(Region::listing);
+            let written =
+                listing.within(name.trim_end_matches('*')).find(|(stream, _)| self.narrows(stream));
+            Ok(written.map(|(stream, _)| format!("{stream:.80} has events already")).or(open))
         });
-        let Some(stream) = found.await else { return Ok(()) };
+        let Some(found) = found.await.map_err(|error| of_read(error.into()))? else {
+            return Ok(());
+        };
         let problem = format!(
-            "{stream:.80} has events already, and a rule covers only new ones: excluded regions keep or get the earlier \
-             payloads. Accept that with --keep-existing, or use a new category (docs/residency.md)"
+            "{found}, and a rule covers only new ones: excluded regions keep or get the earlier payloads. \
+             {warning}Accept that with --keep-existing, or use a new category (docs/residency.md)"
         );
         Err(not_now("keep_existing", problem))
     }
+
+    /// Describes a prepare or staged batch that takes payloads to a region which the rule `name` excludes.
+    fn too_late_for(&self, name: &str, copy: &EventView, streams: &[String]) -> Option<String> {
+        let holders = self.after.named(name)?;
+        if copy.holders().is_some_and(|has| has.regions().all(|one| holders.contains(&one))) {
+            return None;
+        }
+        let transaction = copy.stream.split_once('-')?.1;
+        if let Some(has) = copy.withheld().filter(|_| streams.is_empty()) {
+            return Some(format!(
+                "the open transaction {transaction} may have events of {name} (ask in {has} to be sure)"
+            ));
+        }
+        let stream = streams.iter().find(|stream| self.narrows(stream))?;
+        Some(format!("the open transaction {transaction} has events of {stream:.80}"))
+    }
+
+    /// Returns true if no holder of the rule `name` is sure to have all earlier payloads of a category under it.
+    fn may_split(&self, name: &str) -> bool {
+        let Some(holders) = self.after.named(name) else { return false };
+        let mut covered = self.after.ever().map(|(of, _)| of).filter(|of| self.narrows(of));
+        covered.any(|of| holders.regions().all(|one| self.before.ever_excluded(of, &one)))
+    }
+}
+
+fn bounded(field: &str, name: &str) -> Status {
+    let problem = format!(
+        "{name:.80} cannot have both a residency rule and a bounded counter, whose changes go to every region; \
+         keep the counter in a category that no rule covers"
+    );
+    not_now(field, problem)
 }
 
 fn not_now(field: &str, problem: String) -> Status {

@@ -272,6 +272,10 @@ impl Definition {
     pub(super) fn ordered(&self) -> impl Iterator<Item = (&String, &Value)> {
         ordered(&self.fields)
     }
+    /// Returns true if a field is a bounded counter. Every region reads its events, and they are never deleted.
+    pub fn has_bounded_counter(&self) -> bool {
+        self.fields.values().any(|kind| *kind == Kind::BoundedCounter)
+    }
     /// Returns the newest gated feature that it uses. Its JSON then names the format, as `format`.
     pub fn needs(&self) -> Option<Feature> {
         self.on.values().flatten().any(Statement::has_fraction).then_some(Feature::FRACTIONS)

@@ -3,7 +3,7 @@
 use super::Region;
 use crate::class::Change;
 use crate::id::RegionName;
-use crate::residency::Rules;
+use crate::residency::{Holders, Rules};
 
 impl Region {
     /// Returns the residency rules.
@@ -15,6 +15,13 @@ impl Region {
     /// Returns the regions that may still append without the present rule of this name.
     pub fn residency_waits_for(&self, name: &str) -> Vec<RegionName> {
         self.residency.changed_by(name).map_or_else(Vec::new, |dot| self.writers_without(dot))
+    }
+
+    /// Returns the holders to ask for a payload that this region lacks. It names itself only if there is no other.
+    pub fn holders_to_ask(&self, holders: &Holders) -> Holders {
+        let own = self.origin().map(|own| &own.region);
+        let others = holders.regions().filter(|name| Some(name) != own);
+        Holders::new(others).unwrap_or_else(|_| holders.clone())
     }
 
     /// Returns the changes by which this region moves every home of `from` to `to`. A home whose payloads `to` may

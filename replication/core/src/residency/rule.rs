@@ -57,7 +57,11 @@ impl Rule {
         } else if category.starts_with('$') {
             "begins with '$', but every region needs the store's own streams"
         } else if category.contains('-') {
-            "has a '-', so no stream belongs to it"
+            &format!(
+                "has a '-', so no stream belongs to it. For a Kafka topic, use {}. For any other stream, use the \
+                 part before the first '-'",
+                category.replace('-', "~")
+            )
         } else if category.strip_suffix('*').unwrap_or(category).contains('*') {
             "may have a '*' only at its end"
         } else {

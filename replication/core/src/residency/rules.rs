@@ -47,6 +47,11 @@ impl Rules {
         self.ever.iter().flat_map(|(name, all)| all.iter().map(move |holders| (&**name, holders)))
     }
 
+    /// Returns true if a past or present rule over a category or pattern excludes `region`.
+    pub fn ever_excluded(&self, category: &str, region: &RegionName) -> bool {
+        self.ever().any(|(name, holders)| covers(name, category) && !holders.contains(region))
+    }
+
     /// Returns the holders of the rule with exactly this name.
     pub fn named(&self, name: &str) -> Option<&Holders> {
         self.latest.get(name)?.2.as_ref()

@@ -123,9 +123,12 @@ impl Sequencer {
             let mut ruled = submission.ruled_in(event, rules);
             let Some((stream, first)) = ruled.next() else { continue };
             if is_read_everywhere(event) {
-                let kind = &event.kind;
+                let what = match &*event.kind {
+                    rights::EVENT_TYPE => "the changes of a bounded counter".to_owned(),
+                    kind => format!("the payload of {kind}"),
+                };
                 let problem = format!(
-                    "{stream:.80} has a residency rule, but the payload of {kind} would go to every region"
+                    "{stream:.80} has a residency rule, but {what} would go to every region"
                 );
                 return Err(not_now("events", problem));
             }

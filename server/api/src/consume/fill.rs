@@ -117,7 +117,7 @@ impl Filling {
                     end = nth;
                     withheld = Some(Withheld {
                         stream: event.stream.to_owned(),
-                        holders: holders.clone(),
+                        holders: state.region(|region| region.holders_to_ask(holders)),
                     });
                 }
                 return Ok(());

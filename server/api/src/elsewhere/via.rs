@@ -31,10 +31,7 @@ impl Via {
 
     /// Returns true if a past or present rule over a category excludes one of these regions.
     pub(crate) fn is_excluded(&self, rules: &Rules, category: &str) -> bool {
-        rules.ever().any(|(name, holders)| {
-            name.strip_suffix('*').map_or(name == category, |prefix| category.starts_with(prefix))
-                && self.0.iter().any(|region| !holders.contains(region))
-        })
+        self.0.iter().any(|region| rules.ever_excluded(category, region))
     }
 
     /// Refuses an aggregate that lacks a payload, or that may not take this way.

@@ -239,6 +239,17 @@ async fn a_member_in_an_excluded_region_leaves_the_event_and_its_attempts_to_a_h
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resident_output_names_the_group_that_must_move() {
+    let world = start().await;
+    let receipt = Member::join(&world, EU, "asia").await.fetch().await.unwrap().remove(0).receipt;
+    let done = Some(v1::append_request::Done { group: "care".into(), receipts: vec![receipt] });
+    let output = v1::AppendRequest { done, ..append_of(vec![event("patient-out")]) };
+    let mut eu = world.regions[EU].events(0).await;
+    let refusal = answer(async || eu.append(output.clone()).await).await.unwrap_err();
+    assert!(refusal.message().contains("move the group care to one of eu,us"), "{refusal:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_answer_fits_a_message_although_the_home_does_not_know_the_sizes() {
     let world = start().await;
     for nth in 3..10 {

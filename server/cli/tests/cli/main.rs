@@ -33,6 +33,8 @@ mod purging;
 mod queries;
 mod region;
 mod residency;
+mod residency_moves;
+mod residency_rules;
 mod routing;
 mod rules;
 mod schemas;

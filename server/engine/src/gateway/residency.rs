@@ -1,7 +1,7 @@
 //! Checks of an append against the residency rules, besides those of the sequencer.
 
 use anabranch_core::refusal::Invalid;
-use anabranch_core::{Refusal, RegionName};
+use anabranch_core::{Refusal, RegionName, groups};
 
 use super::Append;
 use crate::shard::Shard;
@@ -17,8 +17,13 @@ pub(super) fn check_receiver(
         let Some((stream, holders)) = ruled.find(|(_, holders)| !holders.contains(to)) else {
             return Ok(());
         };
+        let events = &append.submission.request.events;
+        let remedy = match events.iter().find_map(|event| groups::name_in(&event.stream)) {
+            Some(group) => format!("use `anabranch groups hand-over` to move the group {group}"),
+            None => "hand its home over".to_owned(),
+        };
         let problem = format!(
-            "the append belongs in {to}, which may not hold the payloads of {stream:.80}; hand its home over to one of {holders}"
+            "the append belongs in {to}, which may not hold the payloads of {stream:.80}; {remedy} to one of {holders}"
         );
         Err(Refusal::NotNow(Invalid::new("home", problem, 0, 0)))
     })

@@ -364,9 +364,10 @@ impl Member {
                 self.fetch(number, held, credits)
             };
             let deliveries = patiently(fetch).await?;
-            if let Some(withheld) = self.offer(deliveries).await? {
+            if let Some(Withheld { stream, holders }) = self.offer(deliveries).await? {
                 self.drain(number).await?;
-                return Err(refused(withheld));
+                let holders = self.door.state().region(|region| region.holders_to_ask(&holders));
+                return Err(refused(Withheld { stream, holders }));
             }
         }
     }

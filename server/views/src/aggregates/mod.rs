@@ -274,7 +274,7 @@ impl<V: View> Aggregates<V> {
         let cut = cut.clone();
         let work = move |awaited: &Awaited| {
             let past = Past { view: &*view, stream: &stream, cut: &cut, events, awaited };
-            past.fold(&projection)
+            past.fold(&projection).map(|shown| referring(&*view, shown))
         };
         account.long_work(work).await
     }
@@ -357,6 +357,14 @@ fn of_states(
     AggregateError::States { category, source }
 }
 
+/// Makes an aggregate that lacks a payload name the holders to ask.
+fn referring(view: &impl View, mut shown: Shown) -> Shown {
+    if let Residence::Withheld(holders) = &mut shown.residence {
+        *holders = view.region(|region| region.holders_to_ask(holders));
+    }
+    shown
+}
+
 /// Leaves out deleted events, and adds the ordered fields, if there are any.
 /// Returns None if the aggregates were given up in the meantime.
 fn completed(
@@ -381,7 +389,7 @@ fn completed(
         Ok(Some(shown))
     };
     match show() {
-        Ok(shown) => Ok(shown),
+        Ok(shown) => Ok(shown.map(|shown| referring(view, shown))),
         Err(NotShown::States(source)) => Err(of_states(projection, source)),
         Err(NotShown::Store(error)) => Err(error.into()),
         Err(NotShown::Abandoned) => Err(AggregateError::Abandoned),

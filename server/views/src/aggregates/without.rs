@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use anabranch_base::keys::{Plain, plain};
-use anabranch_core::aggregate::{BadEvent, Definition, Input, Kind, Ordered, Origins};
+use anabranch_core::aggregate::{BadEvent, Definition, Input, Ordered, Origins};
 use anabranch_core::subject::ENCRYPTED;
 use anabranch_core::{Context, Dot, retention, rights};
 use anabranch_log::index::Direction;
@@ -130,7 +130,7 @@ impl<'a, V: View> Without<'a, V> {
             residence.take(&seen.event);
         }
         let mut apply = |input: &Input<'_>| state.apply(definition, input, stable, origins).err();
-        if *seen.event.kind == *rights::EVENT_TYPE && has_rights(definition) {
+        if *seen.event.kind == *rights::EVENT_TYPE && definition.has_bounded_counter() {
             return apply(&seen.input());
         }
         if let Some(bad) = self.with_input(seen, apply) {
@@ -166,7 +166,7 @@ impl<'a, V: View> Without<'a, V> {
         origins: &mut Origins,
     ) -> Result<Merged, StoreError> {
         let mut merged = Merged::blank(definition);
-        if !has_rights(definition) {
+        if !definition.has_bounded_counter() {
             merged.state.skip(revisions_in(self.view, self.stream, &self.cut, events));
         }
         while merged.state.events() < events {
@@ -225,9 +225,4 @@ impl<'a, V: View> Without<'a, V> {
         }
         Ok(state)
     }
-}
-
-/// Returns true if the definition has a bounded counter. Its events are never deleted.
-fn has_rights(definition: &Definition) -> bool {
-    definition.fields.values().any(|kind| *kind == Kind::BoundedCounter)
 }

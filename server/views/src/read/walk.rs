@@ -118,6 +118,7 @@ impl Batch {
         if self.payloads_required
             && let Some(holders) = event.event.withheld()
         {
+            let holders = view.region(|region| region.holders_to_ask(&holders));
             self.withheld = Some(Withheld { stream: event.event.stream.to_string(), holders });
             return Some(event);
         }

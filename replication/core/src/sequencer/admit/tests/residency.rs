@@ -67,12 +67,21 @@ fn a_rule_counts_on_its_way_and_is_confirmed_by_receipts() {
 }
 
 #[test]
+fn a_holder_names_itself_only_if_it_is_the_only_one() {
+    let eu = Lone::new();
+    for (holders, to_ask) in [("asia,eu", "asia"), ("eu", "eu"), ("asia,us", "asia,us")] {
+        assert_eq!(eu.region.holders_to_ask(&holders.parse().unwrap()).as_str(), to_ask);
+    }
+}
+
+#[test]
 fn a_bad_rule_is_refused() {
     Lone::new().refuses(rule("a", "eu"), "needs format 3");
     let mut eu = with_rules(&[]);
     eu.refuses(rule("a", "mars"), "mars is not a region");
     eu.refuses(rule("$group", "eu"), "begins with '$'");
     eu.refuses(rule("a-1", "eu"), "has a '-'");
+    eu.refuses(rule("lab-results-*", "eu"), "For a Kafka topic, use lab~results~*.");
     eu.refuses(Event { payload: r#"{"regions":[]}"#.into(), ..rule("a", "eu") }, "regions: ");
     assert!(!is_sequenced(&eu.verdict(vec![rule("a", "eu"), event("a-1", "x")])));
 }
@@ -103,6 +112,7 @@ fn events_that_every_region_reads_carry_no_data() {
     {
         eu.refuses(event, "would go to every region");
     }
+    eu.refuses(right(Action::Earn(1)), "bounded counter");
     assert_eq!(eu.outcome(right(Action::Pass { amount: 5, to: name("us") })), "all");
     assert_eq!(eu.outcome(of_type(TOMBSTONED, "")), "all");
 }

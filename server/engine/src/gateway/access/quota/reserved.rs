@@ -4,16 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_base::keys::{Plain, plain};
-use anabranch_core::kafka::{STAGED_PREFIX, STAGED_STREAM, TRANSACTION_PREFIX};
+use anabranch_core::kafka::{STAGED_PREFIX, STAGED_STREAM};
 use anabranch_core::{Event, prepared};
 use anabranch_log::index::Direction;
-use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_log::store::StoreError;
 use anabranch_views::read::revisions;
-use bytes::Bytes;
-use serde_json::Value;
 
-use crate::gateway::wire;
+use crate::gateway::copies::{first_open, named_by, nearest, streams_in};
 use crate::shard::ShardState;
 
 /// Reserved streams of one name of transactions.
@@ -38,14 +35,7 @@ impl Reservation {
     ) -> Result<impl Iterator<Item = &String>, StoreError> {
         let end = state.region(|region| revisions(region, &self.records));
         if self.next < end || !self.streams.is_empty() {
-            let open = match self
-                .records
-                .strip_prefix(STAGED_PREFIX)
-                .and_then(|rest| rest.rsplit_once('/'))
-            {
-                Some((id, _)) => first_open_batch(state, id)?,
-                None => end - u64::from(prepared::is_in_doubt(end)),
-            };
+            let open = first_open(state, &self.records, end)?;
             let mut next = open.max(self.next);
             while next < end
                 && let Some(one) = nearest(state, &self.records, next, Direction::Forward)?
@@ -82,60 +72,4 @@ pub(super) fn first_staged(state: &ShardState, stream: &str) -> Result<Option<St
     }
     let Some(first) = nearest(state, stream, 0, Direction::Forward)? else { return Ok(None) };
     Ok(named_by(state, &first)?.pop())
-}
-
-/// Returns the same as [`promised_by`], for a stored event.
-fn named_by(
-    state: &ShardState,
-    PlacedEvent { event, .. }: &PlacedEvent,
-) -> Result<Vec<String>, StoreError> {
-    if event.stream.starts_with(STAGED_PREFIX) {
-        let named = event.metadata().into_iter().filter(|(key, _)| **key == *STAGED_STREAM);
-        return Ok(named.map(|(_, stream)| stream.to_string()).collect());
-    }
-    Ok(match plain(state.keys(), event)? {
-        Plain::AsStored if event.is_stub() => Vec::new(),
-        Plain::AsStored => streams_in(event.payload.clone()),
-        Plain::Decrypted(payload) => streams_in(payload),
-        Plain::Forgotten | Plain::Withheld(_) => Vec::new(),
-    })
-}
-
-fn streams_in(prepare: Bytes) -> Vec<String> {
-    wire::unpack(prepare).into_iter().flatten().map(|event| event.stream).collect()
-}
-
-/// Returns the revision of the first staged batch of an id that is neither copied nor aborted.
-///
-/// That number only grows. An event of the id's ledger has it if it has changed, and so has each whole state.
-fn first_open_batch(state: &ShardState, id: &str) -> Result<u64, StoreError> {
-    let ledgers: Vec<_> = state.region(|region| {
-        let regions = region.membership().statuses();
-        regions.map(|(name, _)| format!("{TRANSACTION_PREFIX}{id}/{name}")).collect()
-    });
-    let mut first = 0;
-    for ledger in ledgers {
-        let mut end = state.region(|region| revisions(region, &ledger));
-        while end > 0
-            && let Some(one) = nearest(state, &ledger, end - 1, Direction::Backward)?
-        {
-            end = one.revision;
-            let change: Value = serde_json::from_slice(&one.event.payload).unwrap_or_default();
-            if let Some(start) = change["staged"]["start"].as_u64() {
-                first = start.max(first);
-                break;
-            }
-        }
-    }
-    Ok(first)
-}
-
-/// Returns the first event from a revision on that is not purged.
-fn nearest(
-    state: &ShardState,
-    stream: &str,
-    revision: u64,
-    direction: Direction,
-) -> Result<Option<PlacedEvent>, StoreError> {
-    Ok(state.store().read_applied(stream, revision, direction, 1, 1)?.pop())
 }
