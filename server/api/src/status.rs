@@ -171,13 +171,24 @@ impl Api {
         let cut_off = self.gateway.why_no_users();
         let trouble = shard.trouble();
         let payloads = shard.payloads_problem();
+        let incomplete = shard.incomplete_problem();
         let leads = shard.raft().leadership().borrow().mine;
         let held = trouble.is_some() || (lack.is_some() && leads);
-        let problems: Vec<_> =
-            [trouble, payloads, certificate, cut_off, unreadable, lack, keyless, archive, copies]
-                .into_iter()
-                .flatten()
-                .collect();
+        let problems: Vec<_> = [
+            trouble,
+            payloads,
+            incomplete,
+            certificate,
+            cut_off,
+            unreadable,
+            lack,
+            keyless,
+            archive,
+            copies,
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
         (held, problems.join("; "))
     }
 

@@ -7,6 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anabranch_core::{Format, ShardId};
+use anabranch_log::derived::FileCheckpoints;
+use anabranch_log::derived::states::MemoryStates;
+use anabranch_log::disk::Disk;
 use anabranch_log::store::{Snapshot, StoreError};
 use anabranch_log::{Log, RecordId};
 
@@ -14,10 +17,11 @@ use super::{
     Environment, RestoreError, Scope, StartError, open_archive, open_folder, shard_config,
 };
 use crate::config::ValidConfig;
-use crate::env::Seeds;
+use crate::env::{CHECKPOINTS, Seeds};
 use crate::identity::DataFolder;
 use crate::keys::at_rest::AtRest;
 use crate::raft::restore::{cancel_debt, commit_through, committed_index, purge_through};
+use crate::shard::{Incomplete, withheld_on_disk};
 
 /// Reason why a region was not recovered.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +63,7 @@ pub struct LogEnd {
 pub struct Survivor {
     config: ValidConfig,
     seeds: Arc<dyn Seeds>,
+    disk: Arc<dyn Disk>,
     logs: Vec<(Log, LogEnd)>,
     _folder: Arc<DataFolder>,
 }
@@ -99,12 +104,29 @@ impl Survivor {
             let unconfirmed = last.index.saturating_sub(committed_index(&log));
             logs.push((log, LogEnd { last, unconfirmed }));
         }
-        Ok(Self { config, seeds: seeds.clone(), logs, _folder: folder })
+        Ok(Self { config, seeds: seeds.clone(), disk, logs, _folder: folder })
     }
 
     /// Returns the end of each shard's log.
     pub fn ends(&self) -> impl Iterator<Item = LogEnd> {
         self.logs.iter().map(|(_, end)| *end)
+    }
+
+    /// Returns the resident payloads that the node may lack. Waits for the disk.
+    ///
+    /// # Errors
+    /// A snapshot or a log cannot be read.
+    pub fn withheld(&self) -> anyhow::Result<Incomplete> {
+        let unused = Arc::new(MemoryStates::default());
+        let checkpoints = FileCheckpoints::new(Arc::clone(&self.disk), CHECKPOINTS, unused);
+        let mut all = Incomplete::new();
+        for (shard, (log, _)) in (0..).map(ShardId).zip(&self.logs) {
+            let options = shard_config(&self.config, shard);
+            let snapshot = Snapshot::find(&*self.disk, &options.dir, options.log.log_id)?;
+            let base = snapshot.map(|snapshot| snapshot.base(&*self.disk)).transpose()?;
+            all.extend(withheld_on_disk(self.config.region(), shard, log, base, &checkpoints)?);
+        }
+        Ok(all)
     }
 
     /// Commits all entries, and makes the node the only voter. Can be run again if it is interrupted.

@@ -110,6 +110,17 @@ async fn a_holder_waits_for_payloads_until_it_is_waived_and_then_does_not_count(
     assert_eq!(world.reach(2, 2, LONG).await, Err(1));
     assert_eq!(world.reach(1, 2, LONG).await, Ok(2));
 
+    let refusal = async |within| {
+        change(&world, ASIA, EU, Goal::Leave(Terms::default()), within)
+            .await
+            .unwrap_err()
+            .to_string()
+    };
+    assert!(refusal(LONG).await.contains("ch lacks payloads of patient"));
+    world.cut_between(ASIA, CH);
+    assert!(refusal(Duration::ZERO).await.contains("ch does not say which it has"));
+    world.heal(CH);
+
     // The waiver has ended.
     world.cut_between(CH, EU);
     assert_eq!(world.reach(3, 1, LONG).await, Ok(1));

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use anabranch_server::config::{Config, Overrides};
 use anabranch_server::node::{Environment, LogEnd, Scope, Survivor};
-use anyhow::{Result, ensure};
+use anabranch_server::shard::named_categories;
+use anyhow::{Context, Result, ensure};
 
 use super::Exit;
 use super::members::Region;
+use super::print::clean;
 
 /// Continue a region from one node, after a majority of its disks was lost
 ///
@@ -21,6 +23,9 @@ pub struct Args {
     /// Only show where the log ends
     #[arg(long)]
     dry_run: bool,
+    /// Recover the installation although this region lacks resident payloads; see docs/residency.md
+    #[arg(long)]
+    lose_payloads: bool,
     /// Configuration file of the surviving node
     #[arg(long, short, env = "ANABRANCH_CONFIG", value_name = "FILE", default_value = "node.toml")]
     config: PathBuf,
@@ -63,6 +68,17 @@ pub async fn run(args: Args) -> Result<Exit> {
         Part::Region => Scope::Region,
         Part::Installation => Scope::Installation,
     };
+    if scope == Scope::Installation && !args.lose_payloads {
+        let withheld = survivor
+            .withheld()
+            .context("cannot tell if payloads are missing; --lose-payloads skips this check")?;
+        ensure!(
+            withheld.is_empty(),
+            "nothing was recovered, because {region} may lack resident payloads of {}. Recover a holder that has them, \
+             or pass --lose-payloads (docs/residency.md)",
+            clean(&named_categories(&withheld))
+        );
+    }
     survivor.recover(scope).await?;
     println!("recovered region {region} with all these entries; node {node} is its only voter");
     println!("{}", super::restore::next_step(scope, node, &region, has_schedule));

@@ -213,7 +213,7 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         let known = say::find(&before, region).or((goal == Goal::Join).then_some(&new));
         let known =
             known.with_context(|| format!("{region} is not a region of this installation"))?;
-        println!("{}", say::would(&before, known, goal));
+        println!("{}", say::would(&before, known, goal, message.lose_payloads));
         return Ok(Exit::Done);
     }
     let within = Duration::from_secs(change.within.into());
@@ -244,7 +244,7 @@ async fn run_change(change: &Change, message: ChangeRegionRequest) -> Result<Exi
         });
         println!("{json}");
     } else {
-        println!("{}", say::said(&after, region, goal, changed.was_so));
+        println!("{}", say::said(&after, region, goal, changed.was_so, message.lose_payloads));
     }
     Ok(Exit::Done)
 }

@@ -25,24 +25,28 @@ fn shows(region: &Region, command: &str, words: &str) {
 
 #[test]
 fn the_page_shows_what_happens_and_the_last_holder_leaves_only_on_request() {
-    let (_dir, [ch, eu, us]) = started(["ch", "eu", "us"]);
-    let (_new, [de]) = started(["de"]);
-    let exports =
-        format!("export ANABRANCH_ENDPOINT={} US={} NEW={}", eu.endpoint, us.endpoint, de.endpoint);
+    let (_dir, [asia, eu, us]) = started(["asia", "eu", "us"]);
+    let (_new, [new]) = started(["eu"]);
+    let exports = format!(
+        "export ANABRANCH_ENDPOINT={} US={} NEW={}",
+        eu.endpoint, us.endpoint, new.endpoint
+    );
     for block in blocks("docs/residency.md") {
         run_block(&block, &exports);
         agree(&eu);
     }
-    assert!(at(&de, "read --stream patient-1").contains("Ada"));
+    assert!(at(&new, "read --stream patient-1").contains("Ada"));
 
     at(&eu, "classes declare patient eu --wait=60");
     assert!(at(&us, "regions leave eu --within 60").contains("nothing is lost"));
-    eventually("ch is the home", || try_at(&ch, "append patient-1 Moved --expect 0").is_ok());
+    eventually("asia is the home", || try_at(&asia, "append patient-1 Moved --expect 0").is_ok());
     at(&us, "residency remove patient");
-    refused(&us, "regions leave ch", "ch is the last holder of payloads of patient");
+    refused(&us, "regions leave asia", "asia is the last holder of payloads of patient");
     assert!(!at(&us, "regions list").contains("standby"));
-    let left = at(&us, "regions leave ch --lose-payloads --within 60");
-    assert!(left.contains("Only the disks and backups of ch") && !left.contains("nothing is lost"));
+    let left = at(&us, "regions leave asia --lose-payloads --within 60");
+    assert!(
+        left.contains("Only the disks and backups of asia") && !left.contains("nothing is lost")
+    );
 }
 
 #[test]
@@ -72,11 +76,11 @@ fn an_import_gives_no_payload_more_holders() {
     assert!(at(&us, "kafka create payroll").contains("the home eu"));
     at(&eu, "residency remove pa*");
     at(&eu, &format!("export {file}"));
-    refused(&new_eu, &import, "was held in eu, and would now reach other regions");
+    refused(&new_eu, &import, "was held in eu, and would now reach all regions");
     at(&eu, "residency set pa* eu --keep-existing --no-wait");
     at(&eu, &format!("export {file}"));
     refused(&new_us, &import, "--skip-withheld");
-    assert!(at(&new_us, &format!("{import} --skip-withheld")).contains("2 skipped"));
+    assert!(at(&new_us, &format!("{import} --skip-withheld")).contains("2 left out"));
     agree(&new_eu);
     assert!(at(&new_eu, &import).starts_with("2 events added"));
     assert!(at(&new_eu, &import).starts_with("0 events added"));
@@ -86,7 +90,7 @@ fn an_import_gives_no_payload_more_holders() {
 
 #[test]
 fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
-    let (_dir, [mut ch, mut eu, mut us]) = started(["ch", "eu", "us"]);
+    let (dir, [mut ch, mut eu, mut us]) = started(["ch", "eu", "us"]);
     at(&eu, "residency set patient ch,eu --wait=60");
     at(&eu, "residency set scan eu --wait=60");
     ch.kill();
@@ -105,6 +109,14 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     shows(&ch, "status", "residency waive eu");
     at(&ch, "residency waive eu");
     at(&us, "regions park eu --within 60");
+    let definition = dir.path().join("patient.toml");
+    fs::write(&definition, "category = 'patient'\nversion = 1\nfields.n = 'pn-counter'").unwrap();
+    at(&ch, &format!("aggregate define {}", definition.display()));
+    at(&ch, "groups create care --category patient");
+    for read in ["read --all --payloads-required", "aggregate get patient-1", "groups consume care"]
+    {
+        refused(&ch, read, "ask one of their holders: eu");
+    }
 
     refused(&us, "regions seal eu", "eu is the last holder of payloads of scan,");
     at(&us, "regions seal eu --lose-payloads --within 60");
@@ -113,6 +125,78 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     shows(&us, &recover, "patient-2  Named  left out: only its holders ch,eu");
     shows(&ch, &recover, "note-1  Taken  left out: it needs a residency rule that keeps it in eu");
     assert!(at(&ch, "read --stream patient-2").contains("Bob"));
+}
+
+/// Lets ch go on without the payload of one event. All regions run again afterwards.
+fn miss([ch, eu, us]: &mut [Region; 3], stream: &str) {
+    ch.kill();
+    at(eu, &format!(r#"append {stream} Named --data "Ada""#));
+    let read = format!("read --stream {stream}");
+    shows(us, &read, "withheld");
+    eu.kill();
+    ch.spawn(anabranch::<&str>([]));
+    shows(ch, "status", "residency waive eu");
+    at(ch, "residency waive eu");
+    shows(ch, &read, "withheld");
+    eu.start();
+}
+
+#[test]
+fn a_holder_that_lacks_payloads_does_not_count_until_it_is_rebuilt_or_they_are_deleted() {
+    const LACKS: &str = "lacks payloads of patient";
+    let (_dir, mut regions) = regions_down(["ch", "eu", "us"]);
+    regions.iter().for_each(|region| region.configure("shards = 2"));
+    start_linked(&mut regions);
+    at(&regions[1], "residency set patient ch,eu --wait=60");
+    miss(&mut regions, "patient-1");
+    let [ch, eu, us] = &mut regions;
+    let recover = "recover --as installation";
+    // The list comes from applying the log, from its file, and from a search.
+    for source in ["log", "file", "search"] {
+        if source == "log" {
+            ch.kill()
+        } else {
+            assert_eq!(ch.stop(), Some(0))
+        }
+        if source == "search" {
+            let files = fs::read_dir(ch.data().join("checkpoints")).unwrap().flatten();
+            let lists =
+                files.filter(|file| file.file_name().to_string_lossy().starts_with("missing"));
+            assert!(lists.map(|file| fs::remove_file(file.path()).unwrap()).count() > 0);
+        }
+        refused(ch, recover, "ch may lack resident payloads of patient");
+        ch.start();
+        shows(ch, "status", LACKS);
+    }
+    for asked in [&*ch, &*us] {
+        eventually("ch says what it lacks", || {
+            let said = try_at(asked, "regions leave eu").unwrap_err();
+            assert!(!said.contains("other shards have the change"), "{said}");
+            said.contains(LACKS)
+        });
+    }
+    assert!(!at(eu, "status").contains(LACKS) && !at(us, "status").contains(LACKS));
+    at(ch, "delete patient-1");
+    assert!(!at(ch, "status").contains(LACKS));
+
+    miss(&mut regions, "patient-2");
+    let [ch, eu, us] = &mut regions;
+    eu.kill();
+    refused(ch, "regions seal eu", LACKS);
+    eu.start();
+    destroy(ch);
+    ch.configure("guest = true");
+    ch.spawn(anabranch::<&str>([]));
+    shows(us, "regions renew ch --within 60", "member");
+    shows(us, "regions leave eu --within 60", "nothing is lost");
+    assert!(at(ch, "read --stream patient-2").contains("Ada"));
+
+    for region in [&mut *ch, &mut *us] {
+        region.stop();
+    }
+    at(ch, recover);
+    refused(us, recover, "us may lack resident payloads of patient");
+    at(us, &format!("{recover} --lose-payloads"));
 }
 
 #[test]
@@ -146,7 +230,6 @@ fn each_holder_brings_its_payloads_back_after_all_regions_were_lost() {
     }
 
     destroy(&mut eu);
-    shows(&us, "regions list", " down ");
     at(&eu, &format!("restore {of_eu} --as region --until {until} --lose-payloads"));
     eu.spawn(anabranch::<&str>([]));
     let renew = "regions renew eu --within 60 --accept-loss test";

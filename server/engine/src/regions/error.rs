@@ -62,6 +62,17 @@ pub enum ChangeError {
         /// Categories and patterns of the residency rules.
         categories: String,
     },
+    /// No other holder is known to have all payloads that the region may have.
+    #[error(
+        "{region} may have the last copies of some payloads: {problem}; see docs/runbooks/payloads-missing.md, or add \
+         --lose-payloads to go on"
+    )]
+    LastCopies {
+        /// Region whose log was to be sealed.
+        region: RegionName,
+        /// State of each other holder.
+        problem: String,
+    },
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \

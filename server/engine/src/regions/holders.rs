@@ -1,20 +1,46 @@
 //! Payloads that a change of the regions would lose, or waits for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
+use anabranch_core::event::Holders;
 use anabranch_core::region::Region;
 use anabranch_core::{Context, RegionName};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
 
-use super::{ChangeError, Links, Procedure, Terms, listed};
+use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
+use crate::shard::{Incomplete, named_categories};
+
+/// Time that the other holders have to say what they lack.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Returns true if a region counts as a holder. A guest does not, because it may not have caught up.
+fn counts(state: &Region, region: &RegionName) -> bool {
+    matches!(state.membership().status(region), Some(Status::Member | Status::Parked))
+}
+
+/// Describes what these holders lack, unless one of them has all payloads that name them.
+fn doubt(
+    holders: &Holders,
+    answers: &BTreeMap<RegionName, anyhow::Result<Incomplete>>,
+) -> Option<String> {
+    let answers = answers.iter().filter(|(name, _)| holders.contains(name));
+    let problems = answers.map(|(name, answer)| match answer {
+        Ok(incomplete) => {
+            let lacking = Vec::from_iter(incomplete.iter().filter(|(_, of)| of == holders));
+            (!lacking.is_empty())
+                .then(|| format!("{name} lacks payloads of {}", named_categories(lacking)))
+        }
+        Err(error) => Some(format!("{name} does not say which it has ({error})")),
+    });
+    Some(problems.collect::<Option<Vec<_>>>()?.join(", and "))
+}
 
 /// Returns the categories that a residency rule, past or present, has left to this region alone.
-/// A guest does not count as another holder, because it may not have caught up.
 pub fn held_alone<'a>(state: &'a Region, region: &RegionName) -> BTreeSet<&'a str> {
-    let remains = |other: RegionName| {
-        other != *region
-            && matches!(state.membership().status(&other), Some(Status::Member | Status::Parked))
-    };
+    let remains = |other: RegionName| other != *region && counts(state, &other);
     let rules = state.residency().ever();
     rules
         .filter(|(_, holders)| holders.contains(region) && !holders.regions().any(remains))
@@ -33,6 +59,39 @@ impl Procedure<'_> {
             region: self.region.clone(),
             categories: categories.join(", "),
         })
+    }
+
+    /// Also refuses if the other holders went on without payloads, or do not answer. Call it before the ballot: a ballot
+    /// itself makes them give up the payloads that they wait for.
+    pub(super) async fn check_copies(&self, terms: &Terms) -> Result<(), ChangeError> {
+        let region = self.region;
+        let rules: BTreeSet<Holders> = self.look(|state, _| {
+            self.check_holders(state, terms)?;
+            let all = state.residency().ever().map(|(_, holders)| holders);
+            Ok::<_, ChangeError>(all.filter(|holders| holders.contains(region)).cloned().collect())
+        })?;
+        if terms.lose_payloads || rules.is_empty() {
+            return Ok(());
+        }
+        let mut others: BTreeSet<_> = rules.iter().flat_map(Holders::regions).collect();
+        self.look(|state, _| others.retain(|other| other != region && counts(state, other)));
+        let until = self.deadline.min(Instant::now() + ANSWERS_WITHIN);
+        loop {
+            let asking = others.iter().map(|other| self.shard.ask_incomplete(self.gossip, other));
+            let answers = join_all(Vec::from_iter(asking)).await;
+            let answers: BTreeMap<_, _> = others.iter().cloned().zip(answers).collect();
+            // The copies of a transaction may have holders that no rule names.
+            let problem = rules
+                .iter()
+                .chain(answers.values().flatten().flatten().map(|(_, holders)| holders))
+                .filter(|holders| holders.contains(region))
+                .find_map(|holders| doubt(holders, &answers));
+            let Some(problem) = problem else { return Ok(()) };
+            if answers.values().all(Result::is_ok) || Instant::now() + ASK_EVERY >= until {
+                return Err(ChangeError::LastCopies { region: region.clone(), problem });
+            }
+            sleep(ASK_EVERY).await;
+        }
     }
 
     /// Returns the other members that answer, share a rule with the region, and lack events of it that `held` has.

@@ -4,18 +4,41 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 
-use super::{ChangeError, Links, Procedure, Terms, listed};
+use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
+use crate::shard::ask_founders;
 
 impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {
-        let held = self.look(|state, _| state.frontier().clone());
-        self.wait(|state, links| self.lacks_new_log(state, links, &held)).await?;
-        self.decide(&terms.deciders, |state, links| self.end_of_old_log(state, links, terms))
-            .await?;
+        self.await_new_log().await?;
+        let wish = |state: &Region, links: &Links| self.end_of_old_log(state, links, terms);
+        if self.look(wish)?.is_some() {
+            self.check_copies(terms).await?;
+        }
+        self.decide(&terms.deciders, wish).await?;
         if self.look(|state, _| self.status(state))? == Status::Sealed {
             self.inherit(terms.take_rights).await?;
         }
         self.join(&[]).await
+    }
+
+    /// Waits until the region runs with a new log, or with one that is renewed already.
+    async fn await_new_log(&self) -> Result<(), ChangeError> {
+        let region = self.region;
+        let held = self.look(|state, _| state.frontier().clone());
+        let session_of_member = |state: &Region, links: &Links| {
+            let link = links.to_member(state, region).filter(|_| state.regions().contains(region));
+            link.map(|link| link.sessions)
+        };
+        loop {
+            self.wait(|state, links| self.lacks_new_log(state, links, &held)).await?;
+            let Some(session) = self.look(session_of_member) else { return Ok(()) };
+            // A session outlives a killed node for some seconds. Only an answer shows that the log still runs.
+            let answers = ask_founders(self.gossip, self.shard.id(), region).await.is_some();
+            if answers && self.look(session_of_member) == Some(session) {
+                return Ok(());
+            }
+            self.pause(ASK_EVERY, format!("{region} does not answer")).await?;
+        }
     }
 
     /// Says why the old log of the region must not be sealed yet. `held` was here when the operator asked.

@@ -30,6 +30,9 @@ impl Procedure<'_> {
                 Ok(Some(self.sealing(&terms.why)))
             }
         };
+        if self.look(wish)?.is_some() {
+            self.check_copies(terms).await?;
+        }
         self.decide(&terms.deciders, wish).await?;
         if before == Status::Guest
             && self.look(|state, _| !state.membership().was_admitted(self.region))

@@ -52,8 +52,10 @@ impl Procedure<'_> {
                 return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
             }
             let before = self.look(|state, _| state.membership().change());
-            self.look(|state, _| self.check_holders(state, terms))?;
+            self.check_copies(terms).await?;
             self.stand_by().await?;
+            // A holder may have taken the last events without their payloads.
+            self.check_copies(terms).await?;
             // After any change, the region is checked again: it may have been promoted in between.
             let wish = |state: &Region, _: &Links| {
                 self.check_holders(state, terms)?;

@@ -3,6 +3,7 @@
 mod bases;
 mod heads;
 mod lacking;
+mod missing;
 
 use std::error::Error;
 use std::ops::Range;
@@ -29,6 +30,7 @@ use super::state::ShardState;
 use super::{ShardConfig, ShardParts};
 pub(super) use bases::{Pinned, forget_derived, renew_states};
 use heads::Heads;
+pub use missing::withheld_on_disk;
 
 /// Applied bytes between two checkpoints while the state is small. A start has to apply at most this much
 /// again.
@@ -199,6 +201,7 @@ impl Checkpointer {
         if let Err(error) = this.load_lacking(applied) {
             tracing::warn!(%error, "the status shows a missing key only once a reader needs it");
         }
+        this.load_missing(applied);
         this
     }
 
@@ -252,6 +255,7 @@ impl Checkpointer {
     }
 
     fn put(&self, at: u64, parts: &[Bytes]) {
+        self.put_missing(at);
         match self
             .put_lacking(at, false)
             .and_then(|()| self.parts.checkpoints.put(&self.name, at, parts))

@@ -212,6 +212,7 @@ impl Shard {
             head_files,
             resume,
         ));
+        parts.siblings.add(&state);
         let group = GroupConfig {
             identity: Arc::clone(&parts.identity),
             shard,

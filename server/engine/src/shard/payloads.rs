@@ -11,12 +11,19 @@
 //! neighbours for the votes that they hold. For the same reason, a waiver is not an event.
 //!
 //! A receipt does not say that a region has the payloads. An append with `regions = n` asks the holders ([`confirm`]).
+//! Each node lists the payloads that it went on without ([`missing`]). Before a holder is sealed, the others are asked for
+//! that list ([`incomplete`]).
 
 mod confirm;
 mod give;
+mod incomplete;
+mod missing;
 mod supply;
 mod waits;
 mod wire;
 
+pub use incomplete::named_categories;
+pub use missing::Incomplete;
+pub(super) use missing::Missing;
 pub(super) use supply::Supply;
 pub(super) use waits::Waits;

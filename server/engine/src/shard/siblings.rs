@@ -4,26 +4,27 @@
 //! its time up to it, so the global order can pass the events of the other shards.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
 
 use anabranch_core::{Format, Stamp};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::ShardState;
 
 /// The other shards of a node. The default has none. Clones share the stamp.
 #[derive(Debug, Clone, Default)]
 pub struct Siblings {
     newest: Option<watch::Sender<Stamp>>,
     format: Arc<AtomicU8>,
+    states: Arc<Mutex<Vec<Weak<ShardState>>>>,
 }
 
 impl Siblings {
     /// Returns what `shards` shards share.
     pub fn new(shards: u16) -> Self {
-        Self {
-            newest: (shards > 1).then(|| watch::Sender::new(Stamp::ZERO)),
-            format: Arc::default(),
-        }
+        Self { newest: (shards > 1).then(|| watch::Sender::new(Stamp::ZERO)), ..Self::default() }
     }
 
     /// Returns the stamp of the newest event in any shard, or zero if there is only one shard.
@@ -38,6 +39,15 @@ impl Siblings {
 
     pub(super) fn note_format(&self, format: Format) {
         self.format.fetch_max(format.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn add(&self, state: &Arc<ShardState>) {
+        self.states.lock().push(Arc::downgrade(state));
+    }
+
+    /// Returns the states of all shards of the node.
+    pub(super) fn states(&self) -> Vec<Arc<ShardState>> {
+        self.states.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(super) fn exist(&self) -> bool {

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::Base;
 use super::order::{Follower, OrderBoard, OrderView, Pass, Reach};
+use super::payloads::{Incomplete, Missing};
 use super::siblings::Siblings;
 use super::tally::Tally;
 
@@ -60,6 +61,8 @@ pub struct ShardState {
     tally: Tally,
     keys: Option<Arc<Keys>>,
     lacking: Arc<Lacking>,
+    /// `None` if the log could not be searched. The region must not be locked after this.
+    missing_payloads: Mutex<Option<Missing>>,
     /// Reason why the last try to use the archive has failed, if it has.
     archive_problem: Mutex<Option<String>>,
     backup: Mutex<BackupStatus>,
@@ -88,6 +91,7 @@ impl ShardState {
             head_files: None,
             keys: None,
             lacking: Arc::default(),
+            missing_payloads: Mutex::new(Some(Missing::default())),
             archive_problem: Mutex::default(),
             backup: Mutex::default(),
             siblings: Siblings::default(),
@@ -210,6 +214,14 @@ impl ShardState {
     pub fn lacking(&self) -> &Lacking {
         &self.lacking
     }
+    pub(super) fn missing_payloads(&self) -> MutexGuard<'_, Option<Missing>> {
+        self.missing_payloads.lock()
+    }
+    /// Returns the categories in which this holder lacks payloads. `None` if that is not known.
+    pub fn incomplete(&self) -> Option<Incomplete> {
+        let deleted = self.region(|region| region.retention().deleted().clone());
+        Some(self.missing_payloads().as_ref()?.incomplete(&deleted))
+    }
     /// Returns the reason why no segment can move to the archive, if there is one.
     pub fn archive_problem(&self) -> Option<String> {
         self.archive_problem.lock().clone()
@@ -327,6 +339,12 @@ impl ShardState {
                         keys.apply(command);
                     }
                     self.lacking.note(command, self.keys.as_deref());
+                    if !region.residency().is_empty()
+                        && let Some(own) = region.origin()
+                        && let Some(missing) = &mut *self.missing_payloads()
+                    {
+                        missing.note(command, &own.region);
+                    }
                     if self.store.applied(*entry, command) == Sealing::Due {
                         sealing = Sealing::Due;
                     }

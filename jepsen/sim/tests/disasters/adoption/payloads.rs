@@ -63,6 +63,8 @@ fn a_holder_keeps_its_payloads_and_gets_those_that_the_giver_lacks() {
             let counts = trial.cluster.seat(at).with(|node| {
                 let shard = &node.shards()[&ShardId(0)];
                 assert!(!shard.state().store().purged().is_empty());
+                let own = ("own".to_owned(), "r1".parse().unwrap());
+                assert_eq!(shard.state().incomplete(), Some([own].into()));
                 RULES.map(|(category, _)| count(shard, category))
             });
             assert_eq!(counts, Some([(12, 1), (2, 0), (1, 0), (0, 1)]), "{at}");

@@ -21,7 +21,14 @@ pub fn all(status: &StatusResponse) -> impl Iterator<Item = &RegionStatus> {
 }
 
 /// Describes a change that was made. `status` is from after it.
-pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> String {
+/// `may_lose` is true if the operator accepts the loss of payloads.
+pub fn said(
+    status: &StatusResponse,
+    region: &str,
+    goal: Goal,
+    was_so: bool,
+    may_lose: bool,
+) -> String {
     let already = if was_so { "already " } else { "" };
     let own = &status.region;
     let Some(known @ RegionStatus { seq, counters, part, groups, .. }) = find(status, region)
@@ -68,7 +75,7 @@ pub fn said(status: &StatusResponse, region: &str, goal: Goal, was_so: bool) -> 
         Goal::Leave if was_so => {
             format!("{region} is already sealed, and its homes are taken over")
         }
-        Goal::Leave if !known.holds_alone.is_empty() => {
+        Goal::Leave if may_lose => {
             format!("{region} has left. {own} has its homes and rights")
         }
         Goal::Leave => format!(
@@ -128,21 +135,21 @@ fn losses(status: &StatusResponse) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Describes what a change would do.
-pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
+pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: bool) -> String {
     let RegionStatus { region: name, homes, part, .. } = region;
     let voters = members(status).count();
     let others: Vec<_> = members(status).filter(|member| member.region != *name).collect();
     let effect = match goal {
-        Goal::Lift => return effect(status, region, goal),
-        Goal::Park if region.parked => return said(status, name, goal, true),
-        Goal::Return if others.len() < voters => return said(status, name, goal, true),
+        Goal::Lift => return effect(status, region, goal, may_lose),
+        Goal::Park if region.parked => return said(status, name, goal, true, may_lose),
+        Goal::Return if others.len() < voters => return said(status, name, goal, true, may_lose),
         _ if part == "sealed" && !matches!(goal, Goal::Renew | Goal::Join) => {
             return format!(
                 "{name} is sealed; it has {homes} homes left.{}",
                 frozen(region.counters)
             );
         }
-        _ => effect(status, region, goal) + &payloads(region, goal),
+        _ => effect(status, region, goal, may_lose) + &payloads(region, goal),
     };
     let is_member = !matches!(goal, Goal::Park | Goal::Seal | Goal::Leave);
     let answers = members(status).filter(|member| is_heard(member)).count();
@@ -163,7 +170,7 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> Stri
     text
 }
 
-fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
+fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: bool) -> String {
     let RegionStatus { region: name, seq, homes, .. } = region;
     let own = &status.region;
     let unheard = region.known_seq.saturating_sub(*seq);
@@ -200,14 +207,14 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String 
             format!("would put {name} on standby: it refuses appends. {gifts}")
         }
         Goal::Promote => format!("would let {name} accept appends."),
-        Goal::Leave if !region.holds_alone.is_empty() => {
+        Goal::Leave if may_lose || !region.holds_alone.is_empty() => {
             format!("would let {name} leave for good. {gifts}")
         }
         Goal::Leave => format!("would let {name} leave for good, without a loss. {gifts}"),
         Goal::Lift if region.held => {
             format!("would forget this reason to hold back {name}: {}", clean(&region.problem))
         }
-        Goal::Lift => said(status, name, goal, true),
+        Goal::Lift => said(status, name, goal, true, may_lose),
         Goal::Sign | Goal::Unspecified => {
             unreachable!("every command with a dry run has another goal")
         }
@@ -337,19 +344,19 @@ mod tests {
     #[test]
     fn a_dry_run_says_who_has_to_agree_now_and_next() {
         let status = status();
-        let text = would(&status, &status.regions[1], Goal::Park);
+        let text = would(&status, &status.regions[1], Goal::Park, false);
         assert!(text.contains("2 of 3 members have to agree, 2 answer now"), "{text}");
         assert!(text.contains("Afterwards, 2 of 2 members"), "{text}");
         assert!(text.contains("7 events of eu are held here, and 2 more are known of"), "{text}");
         assert!(!text.contains("only member"), "{text}");
-        let text = would(&status, &status.regions[1], Goal::Return);
+        let text = would(&status, &status.regions[1], Goal::Return, false);
         assert!(text.contains("already a member"), "{text}");
         let mut status = status;
         status.regions[0].part = "parked".to_owned();
-        let text = would(&status, &status.regions[1], Goal::Park);
+        let text = would(&status, &status.regions[1], Goal::Park, false);
         assert!(text.contains("us will be the only member"), "{text}");
         status.regions[0].lag_ms = 7_200_000;
-        let text = would(&status, &status.regions[0], Goal::Return);
+        let text = would(&status, &status.regions[0], Goal::Return, false);
         assert!(text.contains("asia lacks events that are 7200 s old"), "{text}");
     }
 

@@ -10,7 +10,8 @@ use anabranch_log::derived::{Checkpoints, States};
 use anabranch_raft::Resume;
 use bytes::Bytes;
 
-use super::{Checkpointer, name_of};
+use super::{Checkpointer, missing, name_of};
+use crate::shard::payloads::Missing;
 use crate::shard::{Arrived, Base, ShardParts, upkeep};
 
 /// A base of this node whose heads are pinned.
@@ -68,6 +69,7 @@ impl Checkpointer {
             return None;
         }
         self.put_lacking(base.entry, true).ok()?;
+        self.put_missing(base.entry);
         self.bytes.store(base.region.len(), Ordering::Relaxed);
         let pin = self.heads.files.pin();
         Some((Pinned { entry: base.entry, pin }, Base { horizon, ..base }.encode_pinned(pin)))
@@ -93,6 +95,7 @@ impl Checkpointer {
     pub(in crate::shard) fn install(
         &self,
         arrived: Arrived,
+        missing: Missing,
         switch: impl FnOnce(Bytes) -> io::Result<()>,
     ) -> io::Result<()> {
         let shard = self.config.shard;
@@ -116,8 +119,10 @@ impl Checkpointer {
             region.use_stored_heads(files.stored());
             // Before any reader sees the new state.
             renew_states(shard, &self.parts, pin);
+            *self.state.missing_payloads() = Some(missing);
             Ok(region)
         })?;
+        self.put_missing(base.entry);
         born.into_iter().for_each(|born| self.parts.identity.learn(shard, born));
         self.begins_at.store(base.entry, Ordering::Relaxed);
         *at = Some(Resume { index: base.entry, bytes: base.resume });
@@ -134,7 +139,8 @@ pub(in crate::shard) fn forget_derived(
     shard: ShardId,
     checkpoints: &dyn Checkpoints,
 ) -> io::Result<()> {
-    let names = [name_of(shard), upkeep::name_of(shard), states_name(shard)];
+    let names =
+        [name_of(shard), upkeep::name_of(shard), states_name(shard), missing::name_of(shard)];
     names.iter().try_for_each(|name| checkpoints.forget(name)).map_err(io::Error::other)
 }
 

@@ -37,6 +37,7 @@ impl Shard {
             }
             Question::Roster => Ok(self.state().region(Roster::of).encode()),
             Question::Confirm(span) => self.confirm_payloads(span).await,
+            Question::Incomplete(said) => self.tell_incomplete(&said),
         };
         answer.map_err(|error| Status::unavailable(format!("{error:#}")))
     }

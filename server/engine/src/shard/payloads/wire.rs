@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anabranch_core::atlas::members::Status;
 use anabranch_core::codec::{DecodeError, Put, Reader};
-use anabranch_core::{Bundle, Origin, Region, RegionName, Seq, ShardId, Stamp};
+use anabranch_core::{Bundle, Context, Origin, Region, RegionName, Seq, ShardId, Stamp};
 use anabranch_gossip::Gossip;
 use anabranch_proto::carried;
 use anyhow::anyhow;
@@ -53,11 +53,14 @@ pub(super) enum Question {
     Roster,
     /// Asks if a holder has all payloads. The answer is the origin of its log, or empty if it went on without some.
     Confirm(Span),
+    /// Asks a holder for the origin of its log, and the categories in which it lacks payloads. The node must hold this cut.
+    Incomplete(Context),
 }
 
 const GIVE: u8 = 1;
 const ROSTER: u8 = 2;
 const CONFIRM: u8 = 3;
+const INCOMPLETE: u8 = 4;
 
 impl Question {
     pub(super) async fn ask(
@@ -78,6 +81,10 @@ impl Question {
             Self::Give(spans) => {
                 out.put_byte(GIVE);
                 spans.iter().for_each(|span| span.encode(&mut out));
+            }
+            Self::Incomplete(cut) => {
+                out.put_byte(INCOMPLETE);
+                cut.encode(&mut out);
             }
             Self::Roster => out.put_byte(ROSTER),
             Self::Confirm(span) => {
@@ -100,6 +107,7 @@ impl Question {
             }
             ROSTER => Ok(Self::Roster),
             CONFIRM => Ok(Self::Confirm(Span::decode(reader)?)),
+            INCOMPLETE => Ok(Self::Incomplete(Context::decode(reader)?)),
             value => Err(DecodeError::Invalid { what: "question", value: value.into() }),
         }
     }

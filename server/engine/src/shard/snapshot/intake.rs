@@ -61,7 +61,7 @@ impl Intake {
     pub(super) fn push(
         &mut self,
         chunk: Bytes,
-        see: impl Fn(&Command),
+        mut see: impl FnMut(&Command),
     ) -> Result<(), SnapshotError> {
         let stage = std::mem::replace(&mut self.stage, Stage::Failed);
         let (number, chunk) = Chunk::decode(chunk)?;

@@ -9,18 +9,21 @@ use bytes::Bytes;
 use super::SnapshotError;
 use super::intake::{Intake, Kept};
 use crate::shard::machine::Checkpointer;
+use crate::shard::payloads::Missing;
 use crate::shard::{Arrived, Base};
 
 /// Receiver of one snapshot. The shard goes on unchanged meanwhile. Dropping it removes its files.
 pub(in crate::shard) struct Sink {
     machine: Arc<Checkpointer>,
     intake: Intake,
+    missing: Missing,
 }
 
 /// A snapshot that is whole and checked.
 pub(in crate::shard) struct Received {
     machine: Arc<Checkpointer>,
     arrived: Arrived,
+    missing: Missing,
     pub(super) kept: Kept,
 }
 
@@ -28,14 +31,17 @@ impl Sink {
     pub(in crate::shard) fn new(machine: &Arc<Checkpointer>) -> Result<Self, SnapshotError> {
         let disk = Arc::clone(&machine.parts.disk);
         let intake = Intake::begin(disk, &machine.config, machine.state.store())?;
-        Ok(Self { machine: Arc::clone(machine), intake })
+        Ok(Self { machine: Arc::clone(machine), intake, missing: Missing::default() })
     }
 
     /// Stores the next chunk. The keys of its payloads must be stored before.
     pub(in crate::shard) fn push(&mut self, chunk: Bytes) -> Result<(), SnapshotError> {
         let state = &self.machine.state;
         let keys = state.keys().map(Arc::as_ref);
-        self.intake.push(chunk, |command| state.lacking().note(command, keys))
+        self.intake.push(chunk, |command| {
+            state.lacking().note(command, keys);
+            self.missing.note(command, self.machine.parts.identity.region());
+        })
     }
 
     /// Checks the snapshot. `edit` may change or refuse its state, but must not look up streams.
@@ -44,7 +50,7 @@ impl Sink {
         edit: impl FnOnce(&mut Base, &mut Region) -> Result<(), SnapshotError>,
     ) -> Result<Received, SnapshotError> {
         let (arrived, kept) = self.intake.finish(|arrived| arrived.edit(edit))?;
-        Ok(Received { machine: self.machine, arrived, kept })
+        Ok(Received { machine: self.machine, arrived, missing: self.missing, kept })
     }
 }
 
@@ -52,6 +58,6 @@ impl Received {
     /// Replaces the state and the events of the shard. After an error, the shard must stop.
     pub(in crate::shard) fn install(self) -> Result<(), SnapshotError> {
         let switch = |base| self.kept.commit(base).map_err(io::Error::other);
-        Ok(self.machine.install(self.arrived, switch)?)
+        Ok(self.machine.install(self.arrived, self.missing, switch)?)
     }
 }
