@@ -136,7 +136,9 @@ async fn list(client: &Client, json: bool) -> Result<()> {
 
 async fn waive(client: &Client, region: &str) -> Result<()> {
     client.waive_holder(region).await?;
-    println!("this region goes on without the payloads that only {region} has");
+    println!(
+        "until it hears {region} directly, this region does not wait for payloads that only {region} has"
+    );
     Ok(())
 }
 

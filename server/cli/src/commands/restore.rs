@@ -105,7 +105,9 @@ pub async fn run(args: Args) -> Result<Exit> {
             "nothing was restored, because {payloads}. Restore a holder instead, or pass --lose-payloads \
              (docs/residency.md)"
         );
-        eprintln!("warning: {payloads}");
+        eprintln!(
+            "warning: {payloads}. Restore and renew their holders next, the one with the newest backup first"
+        );
     }
     let refused =
         || format!("nothing was restored; name other keys, or restore {address} without --keys");

@@ -38,7 +38,11 @@ fn the_page_shows_what_happens_and_the_last_holder_leaves_only_on_request() {
     assert!(at(&new, "read --stream patient-1").contains("Ada"));
 
     at(&eu, "classes declare patient eu --wait=60");
-    assert!(at(&us, "regions leave eu --within 60").contains("nothing is lost"));
+    let left = at(&us, "regions leave eu --within 60");
+    assert!(
+        left.contains("nothing is lost") && left.contains("go to a holder instead: asia"),
+        "{left}"
+    );
     eventually("asia is the home", || try_at(&asia, "append patient-1 Moved --expect 0").is_ok());
     at(&us, "residency remove patient");
     refused(&us, "regions leave asia", "asia is the last holder of payloads of patient");
@@ -125,6 +129,23 @@ fn parking_names_the_waiver_and_lost_events_are_recovered_only_by_holders() {
     shows(&us, &recover, "patient-2  Named  left out: only its holders ch,eu");
     shows(&ch, &recover, "note-1  Taken  left out: it needs a residency rule that keeps it in eu");
     assert!(at(&ch, "read --stream patient-2").contains("Bob"));
+}
+
+#[test]
+fn only_a_holder_inherits_an_open_prepare() {
+    let (_dir, mut regions) = regions_down(["ch", "eu", "us"]);
+    regions.iter().for_each(|region| region.configure("shards = 2"));
+    start_linked(&mut regions);
+    let [ch, eu, us] = &mut regions;
+    at(eu, "residency set patient ch,eu --wait=60");
+    at(eu, r#"append patient-1 Named --data "Ada" --prepare visit"#);
+    agree(eu);
+    refused(us, "regions leave eu", "would inherit the open transaction visit");
+    eu.kill();
+    refused(us, "regions seal eu", "would inherit the open transaction visit");
+    shows(ch, "regions seal eu --within 60", "sealed");
+    shows(us, "transactions commit visit", "committed");
+    shows(ch, "read --stream patient-1", "Ada");
 }
 
 /// Lets ch go on without the payload of one event. All regions run again afterwards.
@@ -220,6 +241,15 @@ fn each_holder_brings_its_payloads_back_after_all_regions_were_lost() {
     refused(&us, &restore, "payloads: 1 held in eu");
     at(&us, &format!("{restore} --lose-payloads"));
     us.start();
+    // This backup has an event that us gave up.
+    at(&eu, &format!("restore {of_eu} --as region"));
+    eu.spawn(anabranch::<&str>([]));
+    eventually("the refusal warns against emptying a holder", || {
+        let said = try_at(&us, "regions renew eu --within 3").unwrap_err();
+        said.contains("the members gave up")
+            && said.contains("the only copies of resident payloads")
+    });
+    destroy(&mut eu);
     at(&eu, &format!("restore {of_eu} --as region --until {until} --lose-payloads"));
     eu.spawn(anabranch::<&str>([]));
     at(&us, "regions renew eu --within 60");

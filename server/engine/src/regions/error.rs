@@ -73,19 +73,32 @@ pub enum ChangeError {
         /// State of each other holder.
         problem: String,
     },
+    /// This region would have to decide a transaction whose events it lacks.
+    #[error(
+        "this region would inherit the open transaction {transaction}, and could not commit it: its events are held in \
+         {holders}. Decide it first, run this command in one of those regions, or add --lose-payloads to go on"
+    )]
+    Uncommittable {
+        /// Name of the transaction.
+        transaction: String,
+        /// Regions that may hold its events.
+        holders: String,
+    },
     /// The guest would bring back events that were reported lost.
     #[error(
         "{region} has taken events from {sealed} that the members gave up; save them with `anabranch export` in \
-         {region}, stop the old nodes of {sealed}, start {region} with empty data folders, and ask again"
+         {region}, stop the old nodes of {sealed}, start {region} with empty data folders, and ask again{caution}"
     )]
     Revives {
         /// Guest.
         region: RegionName,
         /// Sealed region.
         sealed: RegionName,
+        /// Warning for a holder of resident payloads, or empty.
+        caution: &'static str,
     },
     /// The steps before are done. Asking again continues from there.
-    #[error("not finished after {waited:?}: {problem}; run the command again to continue")]
+    #[error("not finished after {}s: {problem}; run the command again to continue", waited.as_secs())]
     Unfinished {
         /// Time since the change was asked for.
         waited: Duration,

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anabranch_base::env::blocking;
 use anabranch_core::atlas::members::Status;
 use anabranch_core::event::Holders;
 use anabranch_core::region::Region;
-use anabranch_core::{Context, RegionName};
+use anabranch_core::{Context, RegionName, prepared};
+use anabranch_log::store::StoreError;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
-use crate::shard::{Incomplete, named_categories};
+use crate::gateway::find_in_open_copies;
+use crate::shard::{Incomplete, ShardState, named_categories};
 
 /// Time that the other holders have to say what they lack.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -48,7 +51,52 @@ pub fn held_alone<'a>(state: &'a Region, region: &RegionName) -> BTreeSet<&'a st
         .collect()
 }
 
+fn was_holder(state: &Region, region: &RegionName) -> bool {
+    state.residency().ever().any(|(_, holders)| holders.contains(region))
+}
+
+/// Returns the warning that follows advice to empty the data folders of a region.
+pub(crate) fn caution(state: &Region, region: &RegionName) -> &'static str {
+    if was_holder(state, region) {
+        ". But its folders may have the only copies of resident payloads: keep them, and first see \
+         docs/residency.md#backups"
+    } else {
+        ""
+    }
+}
+
+/// Returns the refusal for an open prepare that `region` decides, and whose events are withheld here.
+fn uncommittable(
+    state: &ShardState,
+    region: &RegionName,
+) -> Result<Option<ChangeError>, StoreError> {
+    let estate: Vec<_> =
+        state.region(|state| state.membership().estate(region).into_iter().cloned().collect());
+    find_in_open_copies(state, |copy, _| {
+        let (name, writer) = prepared::parts(&copy.stream)?;
+        let holders = copy.withheld().filter(|_| estate.contains(&writer))?.to_string();
+        Some(ChangeError::Uncommittable { transaction: name.to_owned(), holders })
+    })
+}
+
 impl Procedure<'_> {
+    /// Refuses to inherit a prepare that this region could not commit. Looks at all shards, so that they get the same heir.
+    pub(super) async fn check_prepares(&self, terms: &Terms) -> Result<(), ChangeError> {
+        if terms.lose_payloads || !self.look(|state, _| was_holder(state, self.region)) {
+            return Ok(());
+        }
+        for state in self.shard.state().siblings().states() {
+            let region = self.region.clone();
+            let found = blocking(move || uncommittable(&state, &region)).await;
+            let found = found.map_err(|error| ChangeError::Unfinished {
+                waited: self.waited(),
+                problem: format!("the open transactions cannot be read: {error}"),
+            })?;
+            found.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
     /// Refuses to give up the last holder of some payloads, unless the operator accepts that.
     pub(super) fn check_holders(&self, state: &Region, terms: &Terms) -> Result<(), ChangeError> {
         let categories = Vec::from_iter(held_alone(state, self.region));

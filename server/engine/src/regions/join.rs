@@ -8,7 +8,7 @@ use anabranch_core::{Context, Origin};
 use anabranch_gossip::LinkState;
 use tokio::time::Instant;
 
-use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, obstacle};
+use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, caution, obstacle};
 use crate::shard::ask_founders;
 
 /// Time that a guest may be behind when it is admitted. From then on the global order waits for it.
@@ -20,13 +20,13 @@ impl Procedure<'_> {
         self.decide(&Deciders::Majority, |state, _| self.invitation(state, addresses)).await?;
         while self.look(|state, _| self.status(state))? == Status::Guest {
             let Some(life) = self.check_birth().await? else {
-                self.pause(ASK_EVERY, self.look(|_, links| self.silence(links))).await?;
+                self.pause(ASK_EVERY, self.look(|state, links| self.silence(state, links))).await?;
                 continue;
             };
             self.await_known().await?;
             let began = Instant::now();
             let wanted = self.look(|state, _| state.frontier().clone());
-            self.wait(|_, links| self.lack(links, &wanted)).await?;
+            self.wait(|state, links| self.lack(state, links, &wanted)).await?;
             if began.elapsed() <= CLOSE {
                 self.decide(&Deciders::Majority, |state, links| {
                     self.admission(state, links, &life)
@@ -75,11 +75,12 @@ impl Procedure<'_> {
     }
 
     /// Says why there is no session with the guest.
-    fn silence(&self, links: &Links) -> String {
+    fn silence(&self, state: &Region, links: &Links) -> String {
         let region = self.region;
         if links.direct(region).is_some() {
             return format!(
-                "{region} is invited, but does not answer with a new log; start it with `guest = true` and empty data folders"
+                "{region} is invited, but does not answer with a new log; start it with `guest = true` and empty data folders{}",
+                caution(state, self.region)
             );
         }
         let why = match links.0.iter().find(|link| link.region == *region).map(|link| &link.state) {
@@ -94,8 +95,12 @@ impl Procedure<'_> {
     }
 
     /// Says how far the guest is from holding `wanted`, unless it does.
-    fn lack(&self, links: &Links, wanted: &Context) -> Option<String> {
-        let Some(link) = links.direct(self.region) else { return Some(self.silence(links)) };
+    fn lack(&self, state: &Region, links: &Links, wanted: &Context) -> Option<String> {
+        let Some(link) = links.direct(self.region) else { return Some(self.silence(state, links)) };
+        let word = link.digest.as_ref().filter(|_| !link.holds.covers(wanted));
+        if let Some(refusal) = word.and_then(|word| self.revival(state, &word.frontier)) {
+            return Some(refusal.to_string());
+        }
         if !link.holds.covers(&self.shard.state().store().purged()) {
             return Some(format!(
                 "{} begins from a snapshot, and does not have all of it yet (`anabranch status` there shows any problem)",
@@ -122,11 +127,16 @@ impl Procedure<'_> {
         if self.status(state)? != Status::Guest || !knows_all || !is_same {
             return Ok(None);
         }
-        match state.revived_by(&link.holds) {
-            Some(sealed) => {
-                Err(ChangeError::Revives { region: self.region.clone(), sealed: sealed.clone() })
-            }
-            None => Ok(Some(Change::admit(life.clone()))),
-        }
+        self.revival(state, &link.holds).map_or_else(|| Ok(Some(Change::admit(life.clone()))), Err)
+    }
+
+    /// Returns the refusal of a guest that holds events which the members gave up.
+    fn revival(&self, state: &Region, held: &Context) -> Option<ChangeError> {
+        let sealed = state.revived_by(held)?.clone();
+        Some(ChangeError::Revives {
+            region: self.region.clone(),
+            sealed,
+            caution: caution(state, self.region),
+        })
     }
 }

@@ -4,7 +4,7 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 
-use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
+use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, caution, listed};
 use crate::shard::ask_founders;
 
 impl Procedure<'_> {
@@ -63,7 +63,8 @@ impl Procedure<'_> {
             && self.shard.held().iter().all(|(origin, _)| origin != life);
         (!is_done).then(|| format!(
             "{region} has not begun a new log, so nothing was changed. If it was set back and has written \
-             since, start it with empty data folders"
+             since, start it with empty data folders{}",
+            caution(state, self.region)
         ))
     }
 
@@ -92,7 +93,8 @@ impl Procedure<'_> {
         }
         Some(format!(
             "{lacking} events that {region} wrote have not arrived here, so nothing was changed; ask again. If that \
-             number stays, save them with `anabranch export` in {region}, and then start it with empty data folders"
+             number stays, save them with `anabranch export` in {region}, and then start it with empty data folders{}",
+            caution(state, self.region)
         ))
     }
 

@@ -18,6 +18,8 @@ impl Procedure<'_> {
         let before = self.look(|state, _| self.status(state))?;
         if matches!(before, Status::Member | Status::Parked) {
             self.listen().await?;
+            // Before the other refusals, whose remedy would skip this one.
+            self.check_prepares(terms).await?;
         }
         let wish = |state: &Region, links: &Links| match state.membership().status(self.region) {
             None | Some(Status::Sealed) => Ok(None),

@@ -52,9 +52,11 @@ impl Procedure<'_> {
                 return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
             }
             let before = self.look(|state, _| state.membership().change());
+            self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
             self.stand_by().await?;
-            // A holder may have taken the last events without their payloads.
+            // The last events may be prepares, and a holder may have taken them without their payloads.
+            self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
             // After any change, the region is checked again: it may have been promoted in between.
             let wish = |state: &Region, _: &Links| {

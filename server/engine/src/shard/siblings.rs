@@ -46,7 +46,7 @@ impl Siblings {
     }
 
     /// Returns the states of all shards of the node.
-    pub(super) fn states(&self) -> Vec<Arc<ShardState>> {
+    pub(crate) fn states(&self) -> Vec<Arc<ShardState>> {
         self.states.lock().iter().filter_map(Weak::upgrade).collect()
     }
 

@@ -187,7 +187,7 @@ impl ShardState {
         siblings.note(self.region(Region::newest_stamp));
         Self { siblings, ..self }
     }
-    pub(super) fn siblings(&self) -> &Siblings {
+    pub(crate) fn siblings(&self) -> &Siblings {
         &self.siblings
     }
 

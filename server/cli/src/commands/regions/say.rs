@@ -83,21 +83,35 @@ pub fn said(
         ),
         Goal::Unspecified => unreachable!("every command has a goal"),
     };
-    done + &payloads(known, goal)
+    done + &payloads(status, known, goal)
 }
 
 /// Describes what a change means for the payloads that a region holds.
-fn payloads(region: &RegionStatus, goal: Goal) -> String {
+fn payloads(status: &StatusResponse, region: &RegionStatus, goal: Goal) -> String {
     let RegionStatus { region: name, holds, holds_alone, .. } = region;
-    let [holds, alone] = [holds, holds_alone].map(|names| clean(&names.join(", ")));
+    let alone = clean(&holds_alone.join(", "));
     let is_end = matches!(goal, Goal::Seal | Goal::Leave | Goal::Renew);
     let stops = matches!(goal, Goal::Seal | Goal::Leave | Goal::StandBy | Goal::SwitchOver);
     let mut text = String::new();
     if is_end && !alone.is_empty() {
         text += &format!("\nOnly the disks and backups of {name} have the payloads of: {alone}.");
     }
-    if stops && !holds.is_empty() {
-        text += &format!("\nAppends and homes need another holder for: {holds}.");
+    for category in holds.iter().filter(|_| stops) {
+        let others =
+            members(status).filter(|one| one.region != *name && one.holds.contains(category));
+        let writers = others.filter(|one| one.part == "member" || one.region == status.region);
+        let writers = Vec::from_iter(writers.map(|one| &*one.region));
+        let category = clean(category);
+        if writers.is_empty() {
+            text += &format!(
+                "\nAppends and homes of {category} need another holder that is not on standby."
+            );
+        } else if !writers.contains(&&*status.region) {
+            text += &format!(
+                "\nAppends and homes of {category} go to a holder instead: {}.",
+                writers.join(", ")
+            );
+        }
     }
     text
 }
@@ -149,7 +163,7 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_los
                 frozen(region.counters)
             );
         }
-        _ => effect(status, region, goal, may_lose) + &payloads(region, goal),
+        _ => effect(status, region, goal, may_lose) + &payloads(status, region, goal),
     };
     let is_member = !matches!(goal, Goal::Park | Goal::Seal | Goal::Leave);
     let answers = members(status).filter(|member| is_heard(member)).count();

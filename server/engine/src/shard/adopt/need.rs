@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::Taker;
 use super::wire::{Asker, Offer, Question};
+use crate::regions::caution;
 
 /// Time without progress after which the neighbours are asked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -97,20 +98,21 @@ fn judge(
     offers.retain(|offer| Some(offer.change) == newest && !region.frontier().covers(&offer.purged));
     let Some(first) = offers.first().cloned() else { return Ok(None) };
     let giver = &first.giver.region;
+    let caution = region.origin().map_or("", |own| caution(region, &own.region));
     if region.status().is_some_and(|status| status != Status::Guest) {
         if is_life_over(region, &offers, scheme) {
             return Ok(Some(Need::Renewal));
         }
         return Err(format!(
             "{giver} says so, without a proof that this region was set back or sealed. If it was, save its events with \
-             `anabranch export`, and start it with empty data folders"
+             `anabranch export`, and start it with empty data folders{caution}"
         ));
     }
     offers.retain(|offer| offer.uncovered.is_none());
     match first.uncovered {
         Some(origin) if offers.is_empty() => Err(format!(
             "it holds events of {origin} that a snapshot of {giver} lacks. If that lasts, save them with `anabranch \
-             export`, and start it with empty data folders"
+             export`, and start it with empty data folders{caution}"
         )),
         _ => Ok(Some(Need::Snapshot(offers))),
     }
