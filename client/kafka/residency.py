@@ -127,15 +127,19 @@ def a_holder_finishes_the_resident_commit_of_a_sealed_region(_: World) -> str:
     with own_world(21516, "resident-seal") as world:
         eu, us, asia = world.regions
         cluster = world.cluster
-        for topic, home in [("patients", asia), ("notes", eu), ("public", us)]:
+        for topic, home in [("patients", asia), ("charts", eu), ("scans", asia), ("notes", eu), ("public", us)]:
             world.log_topic(topic, home)
-        restrict(world, "patients")
+        for category in ["patients", "charts", "scans", "visit"]:
+            restrict(world, category)
         restrict(world, "notes", "eu")
-        restrict(world, "visit")
         eu.anabranch("append", "visit-1", "Came", "--data", f'"{MARK}"', "--prepare", "open")
-        producer = begun(eu, "cut", patients=MARK, notes="lost", public="open")
+        producer = begun(eu, "cut", notes="lost", charts=MARK, patients=MARK)
         world.settle(eu)
         cluster.kill("asia")
+        # The holder that remains has only the first of the batches that name it.
+        for topic in ["scans", "patients"]:
+            put(producer, topic, "lost")
+        put(producer, "public", "open")
 
         def has_begun() -> bool:
             error_of(lambda: producer.commit_transaction(1))
@@ -149,6 +153,7 @@ def a_holder_finishes_the_resident_commit_of_a_sealed_region(_: World) -> str:
         assert values(us.read("public", 1)) == ["open"]
         begun(us, "cut", public="next").commit_transaction(SOON)
         assert values(us.read("public", 2)) == ["open", "next"]
+        assert [sum(asia.ends(topic).values()) for topic in ["charts", "patients", "scans"]] == [1, 1, 0]
         done = cluster.anabranch("asia", "transactions", "commit", "open")
         assert done.returncode != 0, done
         us.anabranch("transactions", "abort", "open")

@@ -6,7 +6,7 @@
 //! The stream `$kafka.commit-ID/REGION` gets one event when a commit begins, and one when it ends. A new leader finds
 //! interrupted commits by the odd lengths of these streams, without reading any ledger.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use anabranch_core::event::ProducerTag;
 use anabranch_core::kafka::transaction::{Answer, Commit, Request, Transaction};
 use anabranch_core::kafka::{COMMIT_PREFIX, Code, STAGED_PREFIX, STAGED_STREAM, group};
 use anabranch_core::planted::{self, Bug};
-use anabranch_core::residency::Holders;
 use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Event, Refusal, RegionName};
 use anabranch_engine::gateway::{AppendError, Call, Gateway};
@@ -29,17 +28,13 @@ use tokio::time::{Instant, sleep};
 
 use super::holders::{lacking, remaining, staged_for, successor};
 use super::ledger::{Along, Ledger, events_in, stream_of};
+use super::page::{Page, read_page};
 use super::question::{Question, Reply, question};
 use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of};
-use crate::batch::Batch;
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
-use crate::record::{events_of, timed};
 use crate::residency::NOT_HELD;
 
-/// Numbers of events and of their bytes on a page, unless it has only one batch. Other numbers would give other retry keys.
-const PAGE_EVENTS: usize = 5_000;
-const PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// Time for the copies of a page. It leaves the coordinator time to note those that were made.
 const COPY_WITHIN: Duration = Duration::from_millis(2_500);
 /// Number of commits that are resumed at once.
@@ -344,25 +339,12 @@ async fn copy_page(
     let staging = stream_of_kind(STAGED_PREFIX, id, state);
     let sequence = staged.start + 1;
     let (reader, name) = (writer.gateway.clone(), staging.clone());
-    let (floor, Page { end, holders, mut streams, is_withheld }) = blocking(move || {
+    let (floor, Page { end, holders, mut streams, withheld }) = blocking(move || {
         let log = reader.shard_of_access().state();
         let first = log.store().read_revision(&name, staged.start)?.ok_or(Trouble::Compacted)?;
         Ok::<_, Trouble>((first.stamp(), read_page(&reader, &name, staged)?))
     })
     .await?;
-    if let Some(holders) = holders.filter(|_| is_withheld) {
-        if let Some(others) = remaining(writer.gateway, &holders, served) {
-            state.serve(lacking(writer.gateway.identity().region()));
-            return Err(Trouble::NeedsHolder(others));
-        }
-        tracing::error!(
-            transactional_id = id,
-            %holders,
-            "staged records were lost with their holders, so the commit goes on without them"
-        );
-        state.copied(end);
-        return Ok(());
-    }
     streams.retain(|stream, _| !served.contains(stream));
     // This expectation marks a commit, which a newer residency rule does not refuse.
     let log = writer.gateway.shard_of_access().state();
@@ -392,54 +374,18 @@ async fn copy_page(
             Err(error) => outcome = Err(Trouble::Append(error.into())),
         }
     }
-    outcome.map(|()| state.copied(end))
-}
-
-/// Staged batches that are copied together. They have the same holders, so that one region can read them all.
-#[derive(Default)]
-struct Page {
-    /// Revision after the last batch.
-    end: u64,
-    holders: Option<Holders>,
-    streams: BTreeMap<String, Vec<Event>>,
-    /// True if this region lacks a batch. Its size is unknown then, so the page ends only where the holders change.
-    is_withheld: bool,
-}
-
-/// Returns the first page.
-fn read_page(gateway: &Gateway, staging: &str, staged: Range<u64>) -> Result<Page, Trouble> {
-    let limits = &gateway.settings().limits;
-    let store = gateway.shard_of_access().state().store();
-    let mut page = Page { end: staged.end, ..Page::default() };
-    let mut events = 0;
-    let mut bytes = 0;
-    for revision in staged.clone() {
-        let found = store.read_revision(staging, revision)?;
-        let one = found.filter(|one| !one.event.is_stub()).ok_or(Trouble::Compacted)?;
-        let holders = one.event.holders();
-        if revision > staged.start && holders != page.holders {
-            return Ok(Page { end: revision, ..page });
+    outcome?;
+    if let Some(holders) = holders.filter(|_| !withheld.is_subset(served)) {
+        if let Some(others) = remaining(writer.gateway, &holders, served) {
+            state.serve(lacking(writer.gateway.identity().region()));
+            return Err(Trouble::NeedsHolder(others));
         }
-        page.holders = holders;
-        page.is_withheld |= one.event.is_withheld();
-        if page.is_withheld {
-            continue;
-        }
-        let named = one.event.metadata().into_iter().find(|(key, _)| **key == *STAGED_STREAM);
-        let batch = named.and_then(|(_, stream)| {
-            let batch = Batch::decode(one.event.payload).ok()?;
-            Some((stream.to_string(), timed(&batch, events_of(&stream, batch.records().ok()?))))
-        });
-        let (stream, batch) = batch.ok_or_else(|| Trouble::Damaged(staging.to_owned()))?;
-        events += batch.len();
-        bytes += batch.iter().map(Event::encoded_len).sum::<usize>();
-        if revision > staged.start
-            && (events > PAGE_EVENTS.min(limits.append_events)
-                || bytes > PAGE_BYTES.min(limits.append_bytes))
-        {
-            return Ok(Page { end: revision, ..page });
-        }
-        page.streams.entry(stream).or_default().extend(batch);
+        tracing::error!(
+            transactional_id = id,
+            %holders,
+            "staged records were lost with their holders, so the commit goes on without them"
+        );
     }
-    Ok(page)
+    state.copied(end);
+    Ok(())
 }

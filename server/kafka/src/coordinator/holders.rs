@@ -45,13 +45,13 @@ pub(super) fn successor(gateway: &Gateway, holders: &Holders) -> Option<RegionNa
     gateway.shard_of_access().state().region(|region| active_holder(region, holders))
 }
 
-/// Returns the name that stands among the served streams of a page, once a region has found that it lacks the page.
+/// Returns the name that stands among the served streams of a page, once a region has found that it lacks a batch of it.
 /// No partition has such a name. This is a stored format.
 pub(super) fn lacking(region: &RegionName) -> String {
     format!("$withheld/{region}")
 }
 
-/// Returns the other holders that may have a page which this region lacks. `None` if the page is lost.
+/// Returns the other holders that may have the batches which this region lacks. `None` if these are lost.
 pub(super) fn remaining(
     gateway: &Gateway,
     holders: &Holders,

@@ -14,6 +14,7 @@ mod groups;
 mod holders;
 mod known;
 mod ledger;
+mod page;
 mod question;
 mod slots;
 
