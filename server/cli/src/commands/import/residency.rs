@@ -59,7 +59,7 @@ impl Plan {
         of_file: &Rules,
         remarks: &Remarks,
     ) -> Result<Self> {
-        let before = Rules::of(client).await?;
+        let before = Rules::in_force(client).await?;
         let mut after = before.clone();
         for (name, holders, written) in of_file.iter() {
             let is_known = written.as_ref().is_some_and(|(_, dot)| held.covers_dot(dot));

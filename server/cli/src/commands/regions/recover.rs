@@ -64,7 +64,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         println!("no event of {region} is lost");
         return Ok(Exit::Done);
     }
-    let now = Rules::of(&member).await?;
+    let now = Rules::in_force(&member).await?;
     let after = From::Cursor(Cursor { order: Order::Regional, context });
     let mut events = sealed.read_all().with_sources().from(after).events();
     let mut known = Known::default();

@@ -1,15 +1,21 @@
 //! Residency rules for commands that copy events, and must not give a payload more holders.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use anabranch_client::{Client, ReadError};
+use anabranch_client::{Client, ReadError, ResidencyRule};
 use anabranch_core::event::category;
 use anabranch_core::residency::{Holders, Rule};
 use anabranch_core::{Dot, Stamp};
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 
+use super::LOOK_EVERY;
 use crate::commands::connect::explain;
+
+/// Time for a rule to reach all shards of a region.
+const SHARDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Stamp and dot of the event that has set or removed a rule, if they are known.
 pub type Written = Option<(Stamp, Dot)>;
@@ -19,12 +25,29 @@ pub type Written = Option<(Stamp, Dot)>;
 pub struct Rules(BTreeMap<String, (Written, Option<Holders>)>);
 
 impl Rules {
-    /// Returns the present rules of a region. A node before release 0.3.0 has none.
+    /// Returns the present rules of a region.
     pub async fn of(client: &Client) -> Result<Self> {
-        let listed = match client.residency().await {
-            Err(ReadError::Refused { code: Code::Unimplemented, .. }) => Vec::new(),
-            listed => listed.map_err(explain)?,
-        };
+        Self::from_list(list(client).await?)
+    }
+
+    /// Returns them once all shards of the region have them. Before that, an append could still reach every region.
+    pub async fn in_force(client: &Client) -> Result<Self> {
+        let deadline = Instant::now() + SHARDS_WITHIN;
+        loop {
+            let listed = list(client).await?;
+            let late = listed.iter().find_map(|rule| {
+                Some((&rule.category, rule.waits_for.iter().find(|one| one.starts_with("shard "))?))
+            });
+            let Some((name, shard)) = late else { return Self::from_list(listed) };
+            ensure!(
+                Instant::now() < deadline,
+                "nothing was written, because {shard} lacks the residency rule for {name}; see `anabranch status`"
+            );
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn from_list(listed: Vec<ResidencyRule>) -> Result<Self> {
         let mut rules = Self::default();
         for rule in listed {
             let holders = Some(rule.regions.join(",").parse()?);
@@ -70,5 +93,13 @@ impl Rules {
     /// Returns true if a new payload of the stream goes to none but these holders.
     pub fn confine(&self, stream: &str, to: &Holders) -> bool {
         self.covering(stream).is_some_and(|(_, now)| now.regions().all(|one| to.contains(&one)))
+    }
+}
+
+/// A node before release 0.3.0 has no rules.
+async fn list(client: &Client) -> Result<Vec<ResidencyRule>> {
+    match client.residency().await {
+        Err(ReadError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
+        listed => listed.map_err(explain),
     }
 }
