@@ -2,6 +2,7 @@
 
 use super::Region;
 use crate::class::Change;
+use crate::event::category;
 use crate::id::RegionName;
 use crate::residency::{Holders, Rules};
 
@@ -22,6 +23,14 @@ impl Region {
         let own = self.origin().map(|own| &own.region);
         let others = holders.regions().filter(|name| Some(name) != own);
         Holders::new(others).unwrap_or_else(|_| holders.clone())
+    }
+
+    /// Returns the holders of a rule that keeps this region from taking the home of a stream over.
+    pub fn home_needs<'a>(&'a self, stream: &'a str) -> Option<&'a Holders> {
+        let own = &self.origin()?.region;
+        self.homes.of(stream).filter(|home| home.region != *own)?;
+        let (name, _) = self.homes.ruling(category(stream))?;
+        self.residency.against_home(&self.homes, name, own).map(|(_, holders)| holders)
     }
 
     /// Returns the changes by which this region moves every home of `from` to `to`. A home whose payloads `to` may

@@ -138,6 +138,12 @@ fn only_a_holder_inherits_an_open_prepare() {
     start_linked(&mut regions);
     let [ch, eu, us] = &mut regions;
     at(eu, "residency set patient ch,eu --wait=60");
+    // These events are not resident, but their home must be a holder.
+    at(eu, "classes declare pa* eu --wait=60");
+    at(eu, "append parcel-1 Sent --prepare post");
+    agree(eu);
+    refused(us, "regions leave eu", "would inherit the open transaction post");
+    at(eu, "transactions abort post");
     at(eu, r#"append patient-1 Named --data "Ada" --prepare visit"#);
     agree(eu);
     refused(us, "regions leave eu", "would inherit the open transaction visit");

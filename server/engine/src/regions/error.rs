@@ -73,15 +73,15 @@ pub enum ChangeError {
         /// State of each other holder.
         problem: String,
     },
-    /// This region would have to decide a transaction whose events it lacks.
+    /// This region would have to decide a transaction that a residency rule keeps it from committing.
     #[error(
-        "this region would inherit the open transaction {transaction}, and could not commit it: its events are held in \
+        "this region would inherit the open transaction {transaction}, but its commit needs one of the holders \
          {holders}. Decide it first, run this command in one of those regions, or add --lose-payloads to go on"
     )]
     Uncommittable {
         /// Name of the transaction.
         transaction: String,
-        /// Regions that may hold its events.
+        /// Regions that may hold its events, or be their home.
         holders: String,
     },
     /// The guest would bring back events that were reported lost.

@@ -65,16 +65,19 @@ pub(crate) fn caution(state: &Region, region: &RegionName) -> &'static str {
     }
 }
 
-/// Returns the refusal for an open prepare that `region` decides, and whose events are withheld here.
+/// Returns the refusal for an open prepare that `region` decides, and whose events or homes this region may not have.
 fn uncommittable(
     state: &ShardState,
     region: &RegionName,
 ) -> Result<Option<ChangeError>, StoreError> {
     let estate: Vec<_> =
         state.region(|state| state.membership().estate(region).into_iter().cloned().collect());
-    find_in_open_copies(state, |copy, _| {
-        let (name, writer) = prepared::parts(&copy.stream)?;
-        let holders = copy.withheld().filter(|_| estate.contains(&writer))?.to_string();
+    find_in_open_copies(state, |copy, streams| {
+        let (name, _) =
+            prepared::parts(&copy.stream).filter(|(_, writer)| estate.contains(writer))?;
+        let of_home =
+            |state: &Region| streams.iter().find_map(|one| state.home_needs(one)).cloned();
+        let holders = copy.withheld().or_else(|| state.region(of_home))?.to_string();
         Some(ChangeError::Uncommittable { transaction: name.to_owned(), holders })
     })
 }

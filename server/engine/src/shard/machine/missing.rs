@@ -40,7 +40,11 @@ impl Checkpointer {
         if !self.has_rules() {
             return Ok(());
         }
-        let list = self.state.missing_payloads().as_ref().map(Missing::encode);
+        let deleted = self.state.region(|region| region.retention().deleted().clone());
+        let list = self.state.missing_payloads().as_mut().map(|missing| {
+            missing.prune(&deleted);
+            missing.encode()
+        });
         list.map_or(Ok(()), |list| {
             self.parts.checkpoints.put(&name_of(self.config.shard), at, &[list])
         })

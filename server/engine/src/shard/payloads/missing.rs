@@ -31,6 +31,13 @@ struct Listed {
     holders: Holders,
 }
 
+impl Listed {
+    fn is_needed(&self, Dot { origin, seq }: &Dot, deleted: &Deleted) -> bool {
+        !deleted.has(&self.stream, origin, *seq)
+            && !deleted.copies().is_spent(&self.stream, &self.kind, origin, *seq)
+    }
+}
+
 impl Missing {
     /// Adds the withheld events of which `own` is a holder.
     pub(in crate::shard) fn note(&mut self, command: &Command, own: &RegionName) {
@@ -57,12 +64,14 @@ impl Missing {
         }
     }
 
+    /// Frees the places of deleted events.
+    pub(in crate::shard) fn prune(&mut self, deleted: &Deleted) {
+        self.events.retain(|dot, event| event.is_needed(dot, deleted));
+    }
+
     /// Sums up the events that still need their payloads.
     pub(in crate::shard) fn incomplete(&self, deleted: &Deleted) -> Incomplete {
-        let listed = self.events.iter().filter(|(Dot { origin, seq }, event)| {
-            !deleted.has(&event.stream, origin, *seq)
-                && !deleted.copies().is_spent(&event.stream, &event.kind, origin, *seq)
-        });
+        let listed = self.events.iter().filter(|(dot, event)| event.is_needed(dot, deleted));
         let listed =
             listed.map(|(_, event)| (category(&event.stream).into(), event.holders.clone()));
         let further =
