@@ -5,7 +5,9 @@ use std::sync::Arc;
 use anabranch_core::aggregate::Definition;
 use anabranch_core::atlas::access::{self, Streams};
 use anabranch_core::declared::Declare;
+use anabranch_core::event::category;
 use anabranch_core::format::Feature;
+use anabranch_core::kafka::{log_partitions, topic_stream};
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::refusal::Invalid;
 use anabranch_core::residency::{Holders, Rule, Rules};
@@ -245,8 +247,11 @@ impl Change {
                 self.too_late_for(&name, copy, streams)
             })?;
             let listing = state.region(Region::listing);
-            let written =
-                listing.within(name.trim_end_matches('*')).find(|(stream, _)| self.narrows(stream));
+            let has_payloads =
+                |stream: &str| !state.region(|region| counts_partitions(region, stream));
+            let written = listing
+                .within(name.trim_end_matches('*'))
+                .find(|(stream, _)| self.narrows(stream) && has_payloads(stream));
             Ok(written.map(|(stream, _)| format!("{stream:.80} has events already")).or(open))
         });
         let Some(found) = found.await.map_err(|error| of_read(error.into()))? else {
@@ -281,6 +286,12 @@ impl Change {
         let mut covered = self.after.ever().map(|(of, _)| of).filter(|of| self.narrows(of));
         covered.any(|of| holders.regions().all(|one| self.before.ever_excluded(of, &one)))
     }
+}
+
+/// Returns true if the stream only counts the partitions of a log topic.
+fn counts_partitions(region: &Region, stream: &str) -> bool {
+    let name = category(stream);
+    stream == topic_stream(name) && log_partitions(region, name).is_some()
 }
 
 fn bounded(field: &str, name: &str) -> Status {
