@@ -35,6 +35,9 @@ fn each_event_arrives_once_and_only_in_its_own_holders() {
     at(&us, "append mv-1 B");
     at(&us, "append open-1 Shared");
     agree(&eu);
+    // Each file has the probes, the shared event, and one of mv.
+    let lines = types(&eu, "probe").len() + 2;
+    let added = |new: usize| format!("{new} events added, {} already there", lines - new);
     let exported = noted(&eu, &format!("export {of_eu} --skip-withheld"));
     at(&us, &format!("export {of_us} --skip-withheld"));
     let [first, second] =
@@ -56,14 +59,14 @@ fn each_event_arrives_once_and_only_in_its_own_holders() {
         "{skipped}"
     );
     agree(&new_eu);
-    assert!(at(&new_eu, &first).starts_with("1 events added, 1 already there"));
+    assert!(at(&new_eu, &first).starts_with(&added(1)));
     refused(&new_us, &second, "residency set mv us --keep-existing`");
     at(&new_eu, "residency set mv us --keep-existing --wait=60");
-    assert!(at(&new_us, &second).starts_with("1 events added, 1 already there"));
+    assert!(at(&new_us, &second).starts_with(&added(1)));
     agree(&new_eu);
     for region in [&new_eu, &new_us] {
         for import in [&first, &second, &format!("import {of_eu}")] {
-            assert!(at(region, import).starts_with("0 events added, 2 already there"), "{import}");
+            assert!(at(region, import).starts_with(&added(0)), "{import}");
         }
     }
     assert_eq!(types(&new_eu, "mv-1"), ["A", "$withheld"]);

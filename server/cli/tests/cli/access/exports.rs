@@ -11,7 +11,7 @@ async fn a_line_keeps_its_holders_without_their_rule() {
     let (dir, node) = Node::alone();
     let (_new, new) = one_region();
     let al = node.user("al", &["read p", "append p"]).await;
-    node.await_done("residency set p* eu");
+    node.await_done("residency set p* eu --keep-existing");
     al.append("p-1", event("Named")).await.unwrap();
     node.done("residency remove p*");
     let named = al.read_stream("p-1").with_sources().collect().await.unwrap().remove(0);
