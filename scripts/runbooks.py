@@ -84,10 +84,37 @@ def main() -> None:
         finally:
             cluster.kill("eu")
             subprocess.run(["umount", folder], check=True)
+        check_missing_payloads(folder, answers)
     alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
     unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
     assert not unchecked, f"alerts name the pages {unchecked}, but their commands did not run"
     print("The runbooks show what happens.")
+
+
+def check_missing_payloads(folder: str, answers: "Answers") -> None:
+    """Lets the holder ch get an event through us, while the other holder is down."""
+    with Holders("holders", 7101, sizes={"ch": 1, "eu": 1, "us": 1}, folder=folder, binary=BINARY) as cluster:
+        cluster.start("ch", "eu", "us")
+        rule = ["residency", "set", "patient", "ch,eu"]
+        regions.eventually("all have the rule", lambda: cluster.anabranch("eu", *rule).returncode == 0)
+        cluster.kill("ch")
+        cluster.must("eu", "append", "patient-1", "Named")
+        regions.eventually("us has the event", lambda: "withheld" in cluster.must("us", "read", "--all"))
+        cluster.kill("eu")
+        cluster.start_node("ch", 1)
+        answers.check("payloads-missing", "imports wait for the payload of eu/…; eu may have it")
+        cluster.must("ch", "residency", "waive", "eu")
+        answers.check("payloads-missing", "this holder lacks payloads of patient")
+
+
+class Holders(regions.Regions):
+    """Regions of one node each. The commands of the pages reach ch."""
+
+    def listens_at(self, region: str, node: int) -> list[str]:
+        return [f"{HOST}.1:{self.ports[region][node - 1] + nth}" for nth in range(4)]
+
+    def endpoint_flags(self, region: str, ports: list[int]) -> list[str]:
+        return ["--endpoint", f"http://{HOST}.1:{ports[0]}"]
 
 
 class Cluster(regions.Regions):
