@@ -187,7 +187,8 @@ async fn export(
 
 /// Names the events that were left out, by category and holders. Returns their number.
 fn name_withheld(withheld: &BTreeMap<(String, String), u64>, seen: &rules::Seen) -> u64 {
-    for ((name, holders), count) in withheld {
+    for ((name, holders), count) in withheld.iter().filter(|((name, _), _)| !name.starts_with('$'))
+    {
         let shown = clean(name);
         eprintln!(
             "note: {count} events of {shown} are left out; export them in {}",

@@ -38,6 +38,8 @@ fn the_page_shows_what_happens_and_the_last_holder_leaves_only_on_request() {
     assert!(at(&new, "read --stream patient-1").contains("Ada"));
 
     at(&eu, "classes declare patient eu --wait=60");
+    let dry = at(&us, "regions leave eu --dry-run");
+    assert!(dry.contains("may be refused") && !dry.contains("without a loss"), "{dry}");
     let left = at(&us, "regions leave eu --within 60");
     assert!(
         left.contains("nothing is lost") && left.contains("go to a holder instead: asia"),

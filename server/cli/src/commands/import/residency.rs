@@ -217,5 +217,5 @@ impl Plan {
 }
 
 fn choose(name: &str) -> String {
-    format!("first choose its holders with `anabranch residency set {name} REGIONS`")
+    format!("first choose its holders with `anabranch residency set '{name}' REGIONS`")
 }

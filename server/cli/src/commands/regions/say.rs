@@ -174,6 +174,9 @@ pub fn would(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_los
         voters / 2 + 1,
         left / 2 + 1
     );
+    if matches!(goal, Goal::Seal | Goal::Leave | Goal::Renew) && is_holder(region) && !may_lose {
+        text += "\nA dry run does not check the other holders or open transactions. The change itself does, and may be refused.";
+    }
     if let ([last], 1) = (&*others, left) {
         text += &format!(
             "\n{} will be the only member: if it is lost, no parked region can return, and the global order \
@@ -221,7 +224,7 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: 
             format!("would put {name} on standby: it refuses appends. {gifts}")
         }
         Goal::Promote => format!("would let {name} accept appends."),
-        Goal::Leave if may_lose || !region.holds_alone.is_empty() => {
+        Goal::Leave if may_lose || is_holder(region) => {
             format!("would let {name} leave for good. {gifts}")
         }
         Goal::Leave => format!("would let {name} leave for good, without a loss. {gifts}"),
@@ -233,6 +236,10 @@ fn effect(status: &StatusResponse, region: &RegionStatus, goal: Goal, may_lose: 
             unreachable!("every command with a dry run has another goal")
         }
     }
+}
+
+fn is_holder(region: &RegionStatus) -> bool {
+    !region.holds.is_empty() || !region.holds_alone.is_empty()
 }
 
 fn behind(region: &RegionStatus) -> String {

@@ -33,7 +33,7 @@ impl Shard {
         let Some(incomplete) = self.state().incomplete() else { return Some(UNKNOWN.into()) };
         (!incomplete.is_empty()).then(|| {
             format!(
-                "this holder lacks payloads of {}: rebuild it, or delete these events (docs/runbooks/payloads-missing.md)",
+                "this holder lacks payloads of {} (docs/runbooks/payloads-missing.md)",
                 named_categories(&incomplete)
             )
         })
