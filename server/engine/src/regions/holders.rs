@@ -13,8 +13,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
-use crate::gateway::find_in_open_copies;
-use crate::shard::{Incomplete, ShardState, named_categories};
+use crate::shard::{Incomplete, ShardState, find_in_open_copies, named_categories, was_holder};
 
 /// Time that the other holders have to say what they lack.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -49,20 +48,6 @@ pub fn held_alone<'a>(state: &'a Region, region: &RegionName) -> BTreeSet<&'a st
         .filter(|(_, holders)| holders.contains(region) && !holders.regions().any(remains))
         .map(|(category, _)| category)
         .collect()
-}
-
-fn was_holder(state: &Region, region: &RegionName) -> bool {
-    state.residency().ever().any(|(_, holders)| holders.contains(region))
-}
-
-/// Returns the warning that follows advice to empty the data folders of a region.
-pub(crate) fn caution(state: &Region, region: &RegionName) -> &'static str {
-    if was_holder(state, region) {
-        ". But its folders may have the only copies of resident payloads: keep them, and first see \
-         docs/residency.md#backups"
-    } else {
-        ""
-    }
 }
 
 /// Returns the refusal for an open prepare that `region` decides, and whose events or homes this region may not have.

@@ -8,8 +8,8 @@ use anabranch_core::{Context, Origin};
 use anabranch_gossip::LinkState;
 use tokio::time::Instant;
 
-use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, caution, obstacle};
-use crate::shard::ask_founders;
+use super::{ASK_EVERY, ChangeError, Deciders, Links, Procedure, obstacle};
+use crate::shard::{ask_founders, caution};
 
 /// Time that a guest may be behind when it is admitted. From then on the global order waits for it.
 const CLOSE: Duration = Duration::from_secs(2);

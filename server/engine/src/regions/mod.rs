@@ -25,7 +25,6 @@ use anabranch_gossip::{Gossip, LinkState, LinkStatus};
 use tokio::time::{Instant, sleep};
 
 pub use error::ChangeError;
-pub(crate) use holders::caution;
 pub use holders::held_alone;
 pub use lag::throttle_after;
 pub use unattended::park_after;

@@ -4,8 +4,8 @@ use anabranch_core::atlas::members::{Change, Status};
 use anabranch_core::region::Region;
 use anabranch_core::{Context, Origin};
 
-use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, caution, listed};
-use crate::shard::ask_founders;
+use super::{ASK_EVERY, ChangeError, Links, Procedure, Terms, listed};
+use crate::shard::{ask_founders, caution};
 
 impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {

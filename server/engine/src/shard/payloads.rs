@@ -23,6 +23,7 @@ mod waits;
 mod wire;
 
 pub use incomplete::named_categories;
+pub(crate) use incomplete::{caution, was_holder};
 pub use missing::Incomplete;
 pub(super) use missing::Missing;
 pub(super) use supply::Supply;

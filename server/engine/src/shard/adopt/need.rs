@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::Taker;
 use super::wire::{Asker, Offer, Question};
-use crate::regions::caution;
+use crate::shard::caution;
 
 /// Time without progress after which the neighbours are asked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

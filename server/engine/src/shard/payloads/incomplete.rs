@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anabranch_core::codec::{Put, Reader};
 use anabranch_core::event::Holders;
-use anabranch_core::{Context, Origin, RegionName};
+use anabranch_core::{Context, Origin, Region, RegionName};
 use anabranch_gossip::Gossip;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -25,6 +25,21 @@ pub fn named_categories<'a>(all: impl IntoIterator<Item = &'a (String, Holders)>
     let names: BTreeSet<_> = all.into_iter().map(|(name, _)| name.as_str()).collect();
     let more = (names.len() > NAMED_MAX).then_some("…");
     Vec::from_iter(names.into_iter().take(NAMED_MAX).chain(more)).join(", ")
+}
+
+/// Returns true if a past or present rule names the region.
+pub(crate) fn was_holder(state: &Region, region: &RegionName) -> bool {
+    state.residency().ever().any(|(_, holders)| holders.contains(region))
+}
+
+/// Returns the warning that follows advice to empty the data folders of a region.
+pub(crate) fn caution(state: &Region, region: &RegionName) -> &'static str {
+    if was_holder(state, region) {
+        ". But its folders may have the only copies of resident payloads: keep them, and first see \
+         docs/residency.md#backups"
+    } else {
+        ""
+    }
 }
 
 impl Shard {

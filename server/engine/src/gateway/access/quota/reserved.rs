@@ -10,8 +10,8 @@ use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
 use anabranch_views::read::revisions;
 
-use crate::gateway::copies::{first_open, named_by, nearest, streams_in};
 use crate::shard::ShardState;
+use crate::shard::copies::{first_open, named_by, nearest, streams_in};
 
 /// Reserved streams of one name of transactions.
 pub(super) struct Reservation {

@@ -7,12 +7,12 @@ use anabranch_core::kafka::{STAGED_PREFIX, STAGED_STREAM, TRANSACTION_PREFIX};
 use anabranch_core::{EventView, Region, prepared};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{PlacedEvent, StoreError};
+use anabranch_proto::{Message, v1};
 use anabranch_views::read::revisions;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::wire;
-use crate::shard::ShardState;
+use super::ShardState;
 
 /// Shows `look` each copy of an open transaction with its streams, until it finds something.
 /// A withheld prepare has no streams.
@@ -39,7 +39,7 @@ pub fn find_in_open_copies<T>(
 }
 
 /// Returns the revision from which the copies in the stream `records` are open. It has `end` events.
-pub(super) fn first_open(state: &ShardState, records: &str, end: u64) -> Result<u64, StoreError> {
+pub(crate) fn first_open(state: &ShardState, records: &str, end: u64) -> Result<u64, StoreError> {
     match records.strip_prefix(STAGED_PREFIX).and_then(|rest| rest.rsplit_once('/')) {
         Some((id, _)) => first_open_batch(state, id),
         None => Ok(end - u64::from(prepared::is_in_doubt(end))),
@@ -47,7 +47,7 @@ pub(super) fn first_open(state: &ShardState, records: &str, end: u64) -> Result<
 }
 
 /// Returns the streams that a copy is for, as far as this region can tell.
-pub(super) fn named_by(
+pub(crate) fn named_by(
     state: &ShardState,
     PlacedEvent { event, .. }: &PlacedEvent,
 ) -> Result<Vec<String>, StoreError> {
@@ -63,8 +63,9 @@ pub(super) fn named_by(
     })
 }
 
-pub(super) fn streams_in(prepare: Bytes) -> Vec<String> {
-    wire::unpack(prepare).into_iter().flatten().map(|event| event.stream).collect()
+pub(crate) fn streams_in(prepare: Bytes) -> Vec<String> {
+    let events = v1::AppendRequest::decode(prepare).unwrap_or_default().events;
+    events.into_iter().map(|event| event.stream).collect()
 }
 
 /// Returns the revision of the first staged batch of an id that is neither copied nor aborted.
@@ -93,7 +94,7 @@ fn first_open_batch(state: &ShardState, id: &str) -> Result<u64, StoreError> {
 }
 
 /// Returns the first event from a revision on that is not purged.
-pub(super) fn nearest(
+pub(crate) fn nearest(
     state: &ShardState,
     stream: &str,
     revision: u64,
