@@ -34,7 +34,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [(&str, &str, &str); 34] = files! {
+static FILES: [(&str, &str, &str); 35] = files! {
     "/console.css", "text/css; charset=utf-8", "pages/console.css";
     "/icon.svg", "image/svg+xml", "pages/icon.svg";
     "/app.js", SCRIPT, "pages/app.js";
@@ -65,6 +65,7 @@ static FILES: [(&str, &str, &str); 34] = files! {
     "/runbooks/lost-majority.md", TEXT, "../../../docs/runbooks/lost-majority.md";
     "/runbooks/node-hangs.md", TEXT, "../../../docs/runbooks/node-hangs.md";
     "/runbooks/open-files.md", TEXT, "../../../docs/runbooks/open-files.md";
+    "/runbooks/payloads-missing.md", TEXT, "../../../docs/runbooks/payloads-missing.md";
     "/runbooks/region-set-back.md", TEXT, "../../../docs/runbooks/region-set-back.md";
     "/runbooks/region-silent.md", TEXT, "../../../docs/runbooks/region-silent.md";
     "/runbooks/signatures.md", TEXT, "../../../docs/runbooks/signatures.md";
