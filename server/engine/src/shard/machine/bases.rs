@@ -114,8 +114,7 @@ impl Checkpointer {
         self.state.replace(&base, || {
             switch(base.encode_pinned(pin))?;
             let files = &self.heads.files;
-            files.based(pin);
-            files.resume(pin.position)?;
+            files.switch(pin)?;
             region.use_stored_heads(files.stored());
             // Before any reader sees the new state.
             renew_states(shard, &self.parts, pin);

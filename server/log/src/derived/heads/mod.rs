@@ -96,6 +96,11 @@ fn file_name(series: u64, Range { start, end }: &Range<u64>) -> String {
     }
 }
 
+/// Returns the series of a file, unless it is the first.
+fn series_of(name: &str) -> Option<u64> {
+    name.split('.').nth(1)?.parse().ok()
+}
+
 fn positions_of(series: u64, name: &str) -> Option<Range<u64>> {
     let (start, end) = name.split_once('.')?.0.split_once('-')?;
     Some(start.parse().ok()?..end.parse().ok()?).filter(|found| file_name(series, found) == name)
@@ -140,6 +145,19 @@ impl HeadFiles {
     /// # Errors
     /// A file is unreadable; `InvalidData` if it is missing or damaged. Resume at the base then, or else at 0.
     pub fn resume(&self, end: u64) -> io::Result<()> {
+        self.open_up_to(end, |_| false)
+    }
+
+    /// Changes to the files of a received snapshot whose base is durable. Later series stay: the next snapshot may be arriving.
+    ///
+    /// # Errors
+    /// As [`resume`](Self::resume).
+    pub fn switch(&self, pin: Pin) -> io::Result<()> {
+        self.based(pin);
+        self.open_up_to(pin.position, |name| series_of(name) > Some(pin.series))
+    }
+
+    fn open_up_to(&self, end: u64, stays: impl Fn(&str) -> bool) -> io::Result<()> {
         let Shared { disk, options, .. } = &*self.shared;
         let Pin { series, position: pinned } = self.shared.newest_pin();
         let missing = |start| {
@@ -173,8 +191,9 @@ impl HeadFiles {
                 .try_for_each(|file| file.check())?;
         }
         let is_used = |name: &str| {
-            positions_of(series, name)
-                .is_some_and(|of| files.iter().any(|file| file.positions == of))
+            stays(name)
+                || positions_of(series, name)
+                    .is_some_and(|of| files.iter().any(|file| file.positions == of))
         };
         self.remove(
             names.iter().filter(|name| !is_used(name)).map(|name| options.dir.join(name)).collect(),

@@ -9,7 +9,7 @@ use anabranch_core::region::StoredHead;
 
 use super::file::{Checks, HeadFile};
 use super::write::HeadWriter;
-use super::{HeadFiles, Shared, file_name};
+use super::{HeadFiles, Shared, file_name, series_of};
 use crate::disk::{Disk, OpenMode};
 
 /// Empty file that makes the next start check all pinned files.
@@ -93,7 +93,7 @@ impl NewSeries {
     ) -> io::Result<Self> {
         disk.create_dir(&dir)?;
         let names = disk.list(&dir)?;
-        let used = names.iter().filter_map(|name| name.split('.').nth(1)?.parse::<u64>().ok());
+        let used = names.iter().filter_map(|name| series_of(name));
         let series = used.max().unwrap_or(0).saturating_add(1);
         let path = dir.join(file_name(series, &(0..position)));
         let file = disk.open(&path, OpenMode::CreateNew)?;
