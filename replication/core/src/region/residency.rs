@@ -18,7 +18,7 @@ impl Region {
         self.residency.changed_by(name).map_or_else(Vec::new, |dot| self.writers_without(dot))
     }
 
-    /// Returns the holders to ask for a payload that this region lacks. It names itself only if there is no other.
+    /// Returns the holders to ask for a payload that this region lacks. It names itself only if it is the sole holder.
     pub fn holders_to_ask(&self, holders: &Holders) -> Holders {
         let own = self.origin().map(|own| &own.region);
         let others = holders.regions().filter(|name| Some(name) != own);

@@ -48,7 +48,7 @@ fn each_event_arrives_once_and_only_in_its_own_holders() {
     assert!(exported.contains("1 events of mv are left out; export them in us"), "{exported}");
     assert!(exported.contains("only a part of mv"), "{exported}");
     assert!(at(&new_eu, "residency list").starts_with("rules: 0"));
-    // A rule that is there already is no consent.
+    // An existing rule is not a permission to widen the holders.
     at(&new_us, "residency set mv us --wait=60");
     refused(&new_us, &first, "was held in eu, and would now reach us");
 
