@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the .proto files and the three clients with each release, and runs its examples (docs/compatibility.md).
+# Compares the .proto files, the HTTP API and the three clients with each release, and runs its examples (docs/compatibility.md).
 #
 #     scripts/compatibility.sh                   checks
 #     scripts/compatibility.sh record VERSION    records this checkout as a release
@@ -30,7 +30,7 @@ install() {
     cd "$work"
     python3 -m venv --without-pip venv
     PIP_COMPILE=0 python3 -m pip --python venv install --quiet --disable-pip-version-check \
-        ./client/python griffe==2.5.0 grpcio-{tools,status,reflection,health-checking}==1.86.0
+        ./client/python griffe==2.5.0 pyyaml==6.0.3 grpcio-{tools,status,reflection,health-checking}==1.86.0
     echo '{"type": "module"}' >package.json
     npm install --silent --no-audit ./client/typescript @bufbuild/buf@1.76.0
     PATH=$work/venv/bin:$work/node_modules/.bin:$work/client/typescript/node_modules/.bin:$PATH
@@ -45,7 +45,7 @@ code() {
 record_clients() {
     local release=$1 file
     buf build proto --path proto/anabranch/v1 --exclude-source-info --as-file-descriptor-set -o "$release/proto.binpb"
-    cp rust.txt "$release"
+    cp rust.txt "$top/server/http/openapi.yaml" "$release"
     for file in client/examples/{shared/mod,*}.rs; do
         echo "mod $(basename "${file%/mod.rs}" .rs) {"
         sed -E '/^ *(\/\/|$)/d; s/^mod shared;/use super::shared;/' "$file"
@@ -54,9 +54,9 @@ record_clients() {
     python "$tools/python_api.py" record client/python/src "$release/python"
     code python client/python/README.md >"$release/readme.py"
     mkdir "$release/typescript"
-    for file in index client errors types; do
+    for file in index client errors types classes conflicts testing; do
         # Classes with private members are never compatible with each other.
-        grep -Ev '^ *(/?\*|private |#private)' "client/typescript/dist/$file.d.ts" >"$release/typescript/$file.d.ts"
+        grep -Pv '^ *(/?\*|private (?!constructor)|#private)' "client/typescript/dist/$file.d.ts" >"$release/typescript/$file.d.ts"
     done
     code ts client/typescript/README.md >"$release/readme.mts"
 }
@@ -66,6 +66,7 @@ breaks() {
     local release=$1
     { buf breaking proto --against "$release/proto.binpb" || [ $? = 100 ]; } | sed -E 's/^[^:]*:[0-9]+:[0-9]+:/proto: /'
     { grep -vxFf rust.txt "$release/rust.txt" || [ $? = 1 ]; } | sed 's/^/Rust: /'
+    [ ! -e "$release/openapi.yaml" ] || python "$tools/http_api.py" "$release/openapi.yaml" "$top/server/http/openapi.yaml"
     [ -d "$release/python" ] || return 0
     python "$tools/python_api.py" check client/python/src "$release/python"
     rm -rf old

@@ -15,10 +15,16 @@ for side in ("Old", "New"):
 declarations = "".join(file.read_text() for file in sorted(folder.glob("*.d.ts")))
 for name in re.findall(r"^export type \{ (?:\w+ as )?(\w+) \}", declarations, re.M):
     print(f"type Has{name} = New.{name};")
+index = (folder / "index.d.ts").read_text()
+public = index + "".join((folder / f"{file}.d.ts").read_text() for file in re.findall(r'^export \* from "./(\w+)', index, re.M))
 for kind, name in re.findall(r"^export (?:declare )?(\w+) (\w+)", declarations, re.M):
+    if not re.search(rf"\b{name}\b", public):
+        continue
     old, new = f"Old.{name}", f"New.{name}"
     if kind == "class":
-        print(f"type Made{name} = Fits<ConstructorParameters<typeof {new}>, ConstructorParameters<typeof {old}>>;")
+        # Programs make no object of a class that is exported as a type, or has a private constructor.
+        if not re.search(rf"^export type .*\b{name}\b|class {name} [^}}]*private constructor", declarations, re.M):
+            print(f"type Made{name} = Fits<ConstructorParameters<typeof {new}>, ConstructorParameters<typeof {old}>>;")
         print(f"type Used{name} = Fits<OldMembers<{old}>, NewMembers<{new}>>;")
     elif kind == "interface":
         # Without this, an optional field could be renamed.

@@ -1,2 +1,3 @@
 mod v0_1_0 { include!("0.1.0/examples.rs"); }
 mod v0_2_0 { include!("0.2.0/examples.rs"); }
+mod v0_3_0 { include!("0.3.0/examples.rs"); }

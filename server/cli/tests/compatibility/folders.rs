@@ -9,7 +9,7 @@ use serde_json::{Deserializer, Value};
 use crate::site::{REGIONS, Site, eventually};
 
 /// Questions whose answers depend only on the stored data.
-pub const QUESTIONS: [&str; 15] = [
+pub const QUESTIONS: [&str; 18] = [
     "read --all --json",
     "read --all --order global --json --endpoint $US",
     "read --stream cart-1 --conflicts --json",
@@ -25,22 +25,35 @@ pub const QUESTIONS: [&str; 15] = [
     "retention list",
     "transactions list",
     "access list",
+    "read --tag student:ada --json",
+    "read --stream patient-1 --json",
+    "residency list",
 ];
 const ARCHIVE: &str = "folders.tar.gz";
 
-pub fn record(mut site: Site, release: &Path) {
+pub fn record(site: &mut Site, release: &Path) {
+    pack(site, &release.join(ARCHIVE), &[]);
+}
+
+/// Stops the nodes, and stores their folders, their answers and `more` files in an archive.
+pub fn pack(site: &mut Site, archive: &Path, more: &[&str]) {
     let answers = BTreeMap::from(QUESTIONS.map(|line| (line, site.done(line))));
     fs::write(site.path("answers"), serde_json::to_vec(&answers).unwrap()).unwrap();
     site.end("us", "KILL");
     site.end("eu", "TERM");
-    let archive = release.join(ARCHIVE);
-    site.tool("tar", &["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers"]);
+    let args = ["-czf", archive.to_str().unwrap(), "eu", "us", "settings", "answers"];
+    site.tool("tar", &[&args, more].concat());
 }
 
 /// Returns a site with the folders and the settings of a release, without access control. No node runs.
 pub fn unpack(release: &Path) -> Site {
+    unpack_file(&release.join(ARCHIVE))
+}
+
+/// Does the same as [`unpack`], for an archive that [`pack`] has made.
+pub fn unpack_file(archive: &Path) -> Site {
     let site = Site::new();
-    site.tool("tar", &["-xzf", release.join(ARCHIVE).to_str().unwrap()]);
+    site.tool("tar", &["-xzf", archive.to_str().unwrap()]);
     let settings = fs::read_to_string(site.path("settings")).unwrap();
     let access = if settings.contains("access") { "" } else { "access.enabled = false" };
     site.configure(&(settings + access));
@@ -64,24 +77,28 @@ fn extends(new: &Value, old: &Value) -> bool {
     }
 }
 
+/// Checks that running nodes give the recorded answers.
+pub fn compare(site: &Site, release: &Path) {
+    let answers = fs::read(site.path("answers")).unwrap();
+    let answers: BTreeMap<String, String> = serde_json::from_slice(&answers).unwrap();
+    for (line, old) in answers {
+        eventually(|| {
+            let mut new = parts(&site.run(&line)?).into_iter();
+            let differs = |old: Value| {
+                let new = new.next().unwrap_or_default();
+                (!extends(&new, &old)).then(|| format!("{release:?}, {line}: {old} is now {new}"))
+            };
+            parts(&old).into_iter().find_map(differs).map_or(Ok(()), Err)
+        });
+    }
+}
+
 #[test]
 fn the_folders_of_each_release_give_the_same_answers_and_take_appends() {
     for release in crate::releases() {
         let mut site = unpack(&release);
         REGIONS.into_iter().for_each(|name| site.start(name));
-        let answers = fs::read(site.path("answers")).unwrap();
-        let answers: BTreeMap<String, String> = serde_json::from_slice(&answers).unwrap();
-        for (line, old) in answers {
-            eventually(|| {
-                let mut new = parts(&site.run(&line)?).into_iter();
-                let differs = |old: Value| {
-                    let new = new.next().unwrap_or_default();
-                    (!extends(&new, &old))
-                        .then(|| format!("{release:?}, {line}: {old} is now {new}"))
-                };
-                parts(&old).into_iter().find_map(differs).map_or(Ok(()), Err)
-            });
-        }
+        compare(&site, &release);
         site.done("append user-1 Renamed --regions 2 --within 50");
         site.done("verify --wait 50 --endpoint $EU,$US");
     }

@@ -5,6 +5,7 @@ mod folders;
 mod inherited;
 mod site;
 mod surface;
+mod tiers;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -67,5 +68,6 @@ fn record() {
     };
     facts.0.extend((0..3).map(look).reduce(|all, one| Facts(&all.0 & &one.0)).unwrap().0);
     facts.save(&folder.join("outputs.txt"));
-    folders::record(site, &folder);
+    folders::record(&mut site, &folder);
+    tiers::record(site, &folder);
 }

@@ -1,0 +1,14 @@
+"""Client of Anabranch, an event store that several regions write at once. Start with `Client`."""
+from ._asyncio import AsyncClasses, AsyncClient, AsyncConflicts
+from ._classes import Classes
+from ._client import Client
+from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
+from ._errors import AnabranchError, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused, RegionsShort, Unavailable, Unknown, Withheld, WriteLost
+from ._query import Condition, EventQuery, QueryItem
+from ._types import Aggregate, Appended, Batch, Comparison, Delivery, Dot, Event, Expected, Login, NewEvent, Order, Placeholder, RetryKey, Standing, Tls, event
+from .v1.classes_pb2 import HomedCategory
+from .v1.residency_pb2 import ResidencyRule
+from .v1.retention_pb2 import ErasureResponse as Erasure
+from .v1.retention_pb2 import RetentionRule
+from .v1.transactions_pb2 import Transaction
+__all__ = ['Aggregate', 'AnabranchError', 'Appended', 'AsyncClasses', 'AsyncClient', 'AsyncConflicts', 'Batch', 'Classes', 'Client', 'Comparison', 'Condition', 'ConditionFailed', 'Conflict', 'Conflicts', 'Delivery', 'Dot', 'Erasure', 'Event', 'EventQuery', 'EventRun', 'Expected', 'Forgotten', 'FoundConflict', 'GroupRefused', 'HomedCategory', 'Invalid', 'Login', 'NewEvent', 'NoDefinition', 'Order', 'Park', 'Placeholder', 'Policy', 'QueryItem', 'Refused', 'RegionsShort', 'ResidencyRule', 'RetentionRule', 'RetryKey', 'Standing', 'Tls', 'Transaction', 'Unavailable', 'Unknown', 'Withheld', 'WriteLost', 'event']
