@@ -10,7 +10,7 @@ impl Format {
     /// Format of release 0.2.0. A log begins with it, and a node that announces nothing reads no later one.
     pub const BASE: Self = Self(2);
     /// Newest format that this release reads.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// Returns true if a log of this format may use a feature.
     pub fn allows(self, feature: Feature) -> bool {
