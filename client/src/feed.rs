@@ -398,7 +398,7 @@ impl Feed {
             return Ok(self.frame(VecDeque::new(), None, Some(end), sign));
         }
         let cuts = progress::cuts(&end.context, events.iter().map(|event| &event.dot));
-        let start = end.moved_to(cuts.start);
+        let start = end.before_batch(cuts.start);
         let events = events.into_iter().zip(cuts.marks.into_iter().map(Some)).collect();
         Ok(self.frame(events, Some(start), Some(end), sign))
     }

@@ -55,6 +55,7 @@ mod error;
 mod event;
 mod failure;
 mod feed;
+mod give_up;
 mod groups;
 mod health;
 mod lane;
@@ -112,6 +113,7 @@ pub use connect::connect_endpoint;
 pub use deprecated::{Conflict, Standing, Ticket};
 pub use error::{AppendError, Doubt, Malformed, ReadError};
 pub use event::{Event, IntoEvents, NewEvent, Place, Source, event};
+pub use give_up::{GiveUp, GivenUp};
 pub use groups::{Consume, CreateGroup, Delivery, Group, Member};
 #[doc(hidden)]
 pub use health::status_of_leader;

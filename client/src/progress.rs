@@ -62,10 +62,10 @@ impl Progress {
     pub(crate) fn cursor(&self) -> Option<&Cursor> {
         self.cursor.as_ref()
     }
-    /// Notes that an event of `origin` with this mark was delivered.
-    pub(crate) fn delivered(&mut self, origin: &Origin, mark: Mark) {
+    /// Notes that an event with this mark was delivered.
+    pub(crate) fn delivered(&mut self, dot: &Dot, mark: Mark) {
         if let Some(cursor) = &mut self.cursor {
-            cursor.context.advance(origin, mark);
+            cursor.give(dot, mark);
         }
     }
 }
@@ -95,7 +95,7 @@ mod tests {
         let mut progress = Progress::new(Some(start));
         let mut walked = vec![progress.cursor().unwrap().context.clone()];
         for (dot, mark) in dots.iter().zip(cuts.marks) {
-            progress.delivered(&dot.origin, mark);
+            progress.delivered(dot, mark);
             walked.push(progress.cursor().unwrap().context.clone());
         }
         walked

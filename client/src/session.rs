@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 /// [`token`](Self::token) after the last call, and [`merge`](Self::merge) it into the client that serves
 /// the next request. Clones share one session.
 ///
-/// If a region is lost, its last events may not have reached any other region. A session that has seen
+/// If a region is lost, its last events may not have reached any other region. A session that was given
 /// such events gets [`NotCaughtUp`](crate::AppendError::NotCaughtUp) in other regions until the lost
 /// region is back. Once that region is sealed, it gets [`WriteLost`] instead, which names the events.
-/// [`give_up`](Self::give_up) continues without them.
+/// [`Client::give_up`](crate::Client::give_up) continues without them.
 #[derive(Debug, Clone, Default)]
 pub struct Session {
     token: Arc<Mutex<SessionToken>>,

@@ -167,7 +167,7 @@ impl Subscription {
     fn pop(&mut self) -> Option<Message> {
         if let Some((event, mark)) = self.events.pop_front() {
             if let Some(mark) = mark {
-                self.at.delivered(&event.dot.origin, mark);
+                self.at.delivered(&event.dot, mark);
             }
             return Some(Message::Event(event));
         }

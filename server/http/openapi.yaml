@@ -270,6 +270,37 @@ paths:
         "414": {$ref: "#/components/responses/LongHead"}
         "431": {$ref: "#/components/responses/LongHead"}
         default: {$ref: "#/components/responses/Failure"}
+  /v1/give-up:
+    post:
+      operationId: giveUp
+      summary: Remove lost events from a session token and a cursor
+      parameters:
+        - $ref: "#/components/parameters/session_token"
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                cursor: {$ref: "#/components/schemas/Hex"}
+                missing: {type: boolean, default: false, description: "Also remove the events that this region lacks, but that may still come."}
+      responses:
+        "200":
+          description: OK
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [session_token, lost]
+                properties:
+                  session_token: {$ref: "#/components/schemas/Hex"}
+                  cursor: {$ref: "#/components/schemas/Hex"}
+                  lost: {type: array, items: {$ref: "#/components/schemas/Lost"}}
+        "414": {$ref: "#/components/responses/LongHead"}
+        "431": {$ref: "#/components/responses/LongHead"}
+        default: {$ref: "#/components/responses/Failure"}
   /v1/residency:
     get:
       operationId: listResidency
@@ -691,6 +722,13 @@ components:
               category: {type: string}
               regions: {type: array, items: {type: string}}
               waits_for: {type: array, items: {type: string}, description: "Regions that have not confirmed the rule."}
+    Lost:
+      description: Range of the events of one origin. The two dots differ only in the number after the colon.
+      type: object
+      required: [first, last]
+      properties:
+        first: {type: string}
+        last: {type: string}
     Error:
       type: object
       required: [error, message]
@@ -709,3 +747,4 @@ components:
         why: {type: string}
         regions: {type: array, items: {type: string}, description: "Holders of a withheld payload."}
         appended: {$ref: "#/components/schemas/Appended"}
+        lost: {$ref: "#/components/schemas/Lost"}

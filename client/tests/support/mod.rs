@@ -156,6 +156,13 @@ impl Events for Node {
         Err(Status::unimplemented("not in the script"))
     }
 
+    async fn give_up(
+        &self,
+        _: Request<v1::GiveUpRequest>,
+    ) -> Result<Response<v1::GiveUpResponse>, Status> {
+        Err(Status::unimplemented("not in the script"))
+    }
+
     type ReadStream = Pin<Box<dyn Stream<Item = Result<v1::ReadResponse, Status>> + Send>>;
 
     async fn read(

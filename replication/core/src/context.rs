@@ -1,5 +1,7 @@
 //! Contexts: sets of events of all origins, also called *cuts* of history.
 
+mod carrier;
+mod given;
 mod scope;
 
 pub use scope::Scope;
@@ -20,6 +22,8 @@ pub struct Context {
     /// Scope of the cursor that holds this cut, and no part of its value. It lies here because a further field of
     /// `Cursor` would break the programs that build one.
     pub(crate) scope: Scope,
+    /// Events that the reader of that cursor was given, and no part of the value either.
+    given: Option<Box<given::Given>>,
 }
 
 impl Context {
@@ -44,6 +48,7 @@ impl Context {
         if seq == Seq(0) {
             return;
         }
+        self.given = None;
         match self.place_of(origin) {
             Ok(at) => self.seqs[at].1 = self.seqs[at].1.max(seq),
             Err(at) => self.seqs.insert(at, (origin.clone(), seq)),
@@ -51,6 +56,7 @@ impl Context {
     }
     /// Extends the cut to hold everything in `other`.
     pub fn merge(&mut self, other: &Context) {
+        self.given = None;
         let mut new = Vec::new();
         for (origin, seq) in &other.seqs {
             match self.place_of(origin) {
@@ -108,17 +114,23 @@ impl Context {
         Self::decode_entries(reader).map(Self::of)
     }
 
-    /// Appends the cut and its scope. [`decode`](Self::decode) reads the cut alone.
+    /// Appends the cut, its scope and its given events. [`decode`](Self::decode) reads the cut alone.
     pub(crate) fn encode_scoped(&self, out: &mut Vec<u8>) {
-        let carriers = self.scope.carriers().into_iter().map(|origin| (origin, Seq(0)));
+        let carriers = self.scope.carriers().into_iter().chain(self.carriers_of_given());
+        let carriers = carriers.map(|origin| (origin, Seq(0)));
         Self::encode_entries(&Vec::from_iter(self.seqs.iter().cloned().chain(carriers)), out);
     }
-    /// Reads a cut and its scope.
+    /// Reads what [`encode_scoped`](Self::encode_scoped) wrote.
     pub(crate) fn decode_scoped(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let entries = Self::decode_entries(reader)?;
-        let empty = entries.iter().filter(|(_, seq)| *seq == Seq(0));
-        let scope = Scope::carried_by(empty.map(|(origin, _)| origin));
-        Ok(Self { scope, ..Self::of(entries) })
+        let mut entries = Self::decode_entries(reader)?;
+        let empty = Vec::from_iter(entries.extract_if(.., |(_, seq)| *seq == Seq(0)));
+        let carriers = empty.iter().map(|(origin, _)| origin);
+        let cut = Self::of(entries);
+        Ok(Self {
+            scope: Scope::carried_by(carriers.clone()),
+            given: cut.given_in(carriers),
+            ..cut
+        })
     }
 
     fn encode_entries(entries: &[(Origin, Seq)], out: &mut Vec<u8>) {
@@ -154,7 +166,7 @@ impl Context {
     }
 
     fn sorted(seqs: Vec<(Origin, Seq)>) -> Self {
-        Self { seqs, scope: Scope::default() }
+        Self { seqs, scope: Scope::default(), given: None }
     }
 
     fn place_of(&self, origin: &Origin) -> Result<usize, usize> {

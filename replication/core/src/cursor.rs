@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::{Context, Scope};
+use crate::id::{Dot, Seq};
 use crate::limits::SESSION_TOKEN_BYTES;
+use crate::refusal::WriteLost;
 
 /// Order in which events are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -63,6 +65,28 @@ impl Cursor {
     /// Returns another place with the same order and scope.
     pub fn moved_to(&self, context: Context) -> Self {
         Self { order: self.order, context }.with_scope(self.scope().clone())
+    }
+    /// Notes the events that the reader was given: `now`, and `before` the batch that ends here. Another region needs
+    /// only those to continue the read; see [`Context::given`].
+    pub fn with_given(mut self, before: Context, now: Context) -> Self {
+        self.context.note_given(before, now);
+        self
+    }
+    /// Returns the cursor before the batch that ends at this one. `start` is its cut.
+    pub fn before_batch(&self, start: Context) -> Self {
+        self.moved_to(self.context.before_batch(start))
+    }
+    /// Moves past an event that the reader was given, and past the later ones of its origin up to `passed`.
+    pub fn give(&mut self, dot: &Dot, passed: Seq) {
+        self.context.give(dot, passed);
+    }
+    /// Returns the same cursor without events that are lost.
+    pub fn without(&self, lost: &WriteLost) -> Self {
+        let mut passed = self.context.clone();
+        let mut given = self.context.given();
+        lost.remove_from(&mut passed);
+        lost.remove_from(&mut given);
+        self.moved_to(passed).with_given(given.clone(), given)
     }
     /// Returns the bytes that a client keeps.
     pub fn encode(&self) -> Bytes {
@@ -175,7 +199,7 @@ fn check(body: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Incarnation, Origin, RegionName, Seq, ShardId};
+    use crate::id::{Incarnation, Origin, RegionName, ShardId};
 
     fn cut(seqs: &[(&str, u64)]) -> Context {
         let origin = |region| {
@@ -220,6 +244,37 @@ mod tests {
         let mut reader = Reader::new(bytes.slice(2..));
         assert_eq!(Context::decode(&mut reader), Ok(plain.context));
         assert_eq!(reader.remaining(), 2, "only the checksum follows");
+    }
+
+    #[test]
+    fn a_cursor_keeps_its_given_events_and_earlier_releases_read_past_them() {
+        let passed = cut(&[("eu", 9), ("us", 4)]);
+        let plain = Cursor { order: ReadOrder::Regional, context: passed.clone() };
+        assert_eq!(plain.context.given(), passed);
+        let before = cut(&[("asia", 7), ("eu", 2)]);
+        let now = cut(&[("asia", 7), ("eu", 5)]);
+        let noted = plain.with_given(before.clone(), now.clone()).with_scope(Scope::category("a"));
+        let bytes = crate::recorded::recorded("cursor-with-given", &noted.encode());
+        assert_eq!(Context::decode(&mut Reader::new(bytes.slice(2..))), Ok(passed));
+        let end = Cursor::decode(bytes).unwrap();
+        assert_eq!((end.context.given(), end.scope()), (now.clone(), noted.scope()));
+
+        let mut within = end.before_batch(cut(&[("eu", 4), ("us", 4)]));
+        assert_eq!(within.context.given(), before);
+        let (eu, _) = end.context.iter().next().unwrap();
+        within.give(&Dot { origin: eu.clone(), seq: Seq(5) }, Seq(9));
+        assert_eq!((within.context.given(), &within), (now, &end));
+
+        let lost = WriteLost { first: Dot { origin: eu.clone(), seq: Seq(4) }, last: Seq(5) };
+        let rest = end.without(&lost);
+        assert_eq!(rest.context, cut(&[("eu", 3), ("us", 4)]));
+        assert_eq!(
+            (rest.context.given(), rest.scope()),
+            (cut(&[("asia", 7), ("eu", 3)]), end.scope())
+        );
+
+        within.context.advance(eu, Seq(11));
+        assert_eq!(within.context.given(), within.context, "a program has moved it");
     }
 
     #[test]

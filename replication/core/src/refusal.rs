@@ -108,12 +108,9 @@ pub enum Refusal {
     },
     /// Some regions have not confirmed the new home of the category yet. Until they have, no expectation
     /// can be checked for all regions.
-    #[error(
-        "{category} has got its home lately, and {} has not confirmed it yet: appends with an expectation have \
-         to wait until it has, or until the home is ended", listed(.waits_for)
-    )]
+    #[error("{}", unconfirmed(.category, .waits_for))]
     HomeUnconfirmed {
-        /// The category.
+        /// The category, or the system stream of a new group.
         category: String,
         /// Regions that have not confirmed it.
         waits_for: Vec<RegionName>,
@@ -232,11 +229,31 @@ pub enum Refusal {
     },
 }
 
+fn unconfirmed(category: &str, waits_for: &[RegionName]) -> String {
+    let regions = listed(waits_for);
+    let Some(name) = category.strip_prefix('$') else {
+        return format!(
+            "{category} has got its home lately, and {regions} has not confirmed it yet: appends with an \
+             expectation have to wait until it has, or until the home is ended"
+        );
+    };
+    let name = name.replacen('-', " ", 1);
+    if waits_for.is_empty() {
+        return format!(
+            "{name} is not created yet, because another region may be creating it; try again"
+        );
+    }
+    format!(
+        "{name} is not created yet: a majority of the regions must confirm that it has no other home, and \
+         this one waits for {regions}; try again"
+    )
+}
+
 /// Events of a sealed region that no other region has. They will never come.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the caller has seen the events {first} to {last}, but they were lost with region {}; continue with a \
-     session or cursor without them (docs/regions.md)", .first.origin.region
+    "the caller has seen the events {first} to {last}, but they were lost with region {}; give them up to \
+     continue (docs/lost-events.md)", .first.origin.region
 )]
 pub struct WriteLost {
     /// First event of that region that is lost.

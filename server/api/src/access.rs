@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anabranch_core::Request as Events;
-use anabranch_core::atlas::access::{Change, Holder, Rule, Setting, check_name};
+use anabranch_core::atlas::access::{self, Change, Holder, Rule, Setting, check_name};
 use anabranch_core::sequencer::Submission;
 use anabranch_engine::gateway::forward::passed_on;
 use anabranch_engine::gateway::route::Ask;
@@ -11,6 +11,7 @@ use anabranch_engine::gateway::{Append, Failed, wire};
 use anabranch_proto::convert::{refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::access_server::Access;
+use anabranch_views::read::Target;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
@@ -58,7 +59,9 @@ impl Access for Api {
             .await
         {
             Ok(appended) => appended.token.encode(),
-            Err(failed) if is_repeat(&failed.error) => token_of(shard, seen),
+            Err(failed) if is_repeat(&failed.error) => {
+                token_of(shard, Target::Stream(access::STREAM.to_owned()), seen).await
+            }
             Err(failed) => return Err(failed.into()),
         };
         self.await_nodes(&session_token).await;

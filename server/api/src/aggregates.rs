@@ -9,17 +9,20 @@ use anabranch_core::aggregate::{
     Action, Definition, EVENT_TYPE, Kind, OPERATIONS, Operation, Operations,
 };
 use anabranch_core::atlas::access::{Streams, Verb};
+use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::json::Json;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
 use anabranch_core::rights;
 use anabranch_core::{Context, SessionToken};
+use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, Shards, seen_in};
 use anabranch_engine::shard::{Shard, ShardState};
 use anabranch_proto::convert::{self, Problem, invalid, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::aggregates_server::Aggregates as Service;
 use anabranch_views::aggregates::{AggregateError, Aggregates, Shown};
+use anabranch_views::read::Target;
 use bytes::Bytes;
 use futures_util::stream;
 use futures_util::stream::BoxStream;
@@ -266,7 +269,7 @@ impl Service for Api {
                     || (allowed.is_err() && !response.aggregates.is_empty());
                 if enough {
                     response.next = after.unwrap_or_default();
-                    response.session_token = token(&session, shards);
+                    response.session_token = token(&session, shards, &request.category).await;
                     account.check()?;
                     return Ok(Response::new(response));
                 }
@@ -279,7 +282,7 @@ impl Service for Api {
                 }
             }
             if !full {
-                response.session_token = token(&session, shards);
+                response.session_token = token(&session, shards, &request.category).await;
                 account.check()?;
                 return Ok(Response::new(response));
             }
@@ -338,9 +341,10 @@ impl Api {
             self.known_definition(shard, request.get_ref(), &definition.category).await?;
         if let Some(known) = known {
             if *known == *definition {
+                let target = Target::Stream(Definition::stream_of(&known.category));
                 return Ok(v1::DefineResponse {
                     repeated: true,
-                    session_token: token_of(shard, seen),
+                    session_token: token_of(shard, target, seen).await,
                     ..response
                 });
             }
@@ -557,10 +561,15 @@ fn session(token: Bytes, shard: &Shard) -> Result<Context, Status> {
     seen_in(&session_token(token)?.context, shard).map_err(write_lost)
 }
 
-/// Returns a token of everything that the reader may have seen: all that is here now.
-fn token(session: &Context, shards: &Shards) -> Bytes {
+/// Returns a token of all events that the aggregates of a category may have shown.
+async fn token(session: &Context, shards: &Shards, category: &str) -> Bytes {
     let mut context = session.clone();
-    shards.iter().for_each(|shard| context.merge(&shard.aggregates().seen()));
+    for shard in shards.iter() {
+        let shown = shard.aggregates().seen();
+        let definitions = Target::Stream(Definition::stream_of(category));
+        let targets = vec![Target::Category(category.to_owned()), definitions];
+        context.merge(&covering(shard, targets).await.meet(&shown));
+    }
     SessionToken { context }.encode()
 }
 

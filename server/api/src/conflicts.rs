@@ -278,11 +278,15 @@ struct Lists {
 }
 
 impl Lists {
-    fn new(shards: &Shards, all: Query) -> Result<Self, Status> {
+    fn new(shards: &Shards, mut all: Query) -> Result<Self, Status> {
         if let Some(after) = &all.after
             && !scope::has_streams(after.scope(), &all.target, "")
         {
             return Err(scope::refusal("after", after, "may skip conflicts"));
+        }
+        // No conflict was listed since the cursor stood at its given events, so the list can continue there.
+        if let Some(after) = all.after.as_mut().filter(|after| !shards.hold(&after.context)) {
+            *after = after.moved_to(after.context.given());
         }
         let part = |shard: &Shard| {
             let mut query = Query { session: seen_in(&all.session, shard)?, ..all.clone() };
@@ -304,6 +308,9 @@ impl Lists {
         let deadline = Instant::now() + within;
         let mut response = v1::ListConflictsResponse::default();
         let cursor = self.all.after.get_or_insert(Cursor::start(self.all.order));
+        let given = cursor.context.given();
+        let is_within_event =
+            self.of.iter().any(|(shard, _)| cursor.scope().listed(shard.id()).is_some());
         let scope = scope::of_target(&self.all.target);
         let seen = &mut self.all.session;
         for (shard, query) in &mut self.of {
@@ -325,10 +332,13 @@ impl Lists {
                 response.conflicts.push(conflict_wire(&shown));
             }
             replace_part(cursor, shard, &page.cursor, &scope);
-            seen.merge(&page.cursor.context);
             response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
         }
+        if response.conflicts.is_empty() && !is_within_event {
+            *cursor = cursor.clone().with_given(given.clone(), given);
+        }
+        seen.merge(&cursor.context.given());
         response.cursor = cursor.encode();
         response.session_token = SessionToken { context: seen.clone() }.encode();
         Ok(response)

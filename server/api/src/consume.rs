@@ -18,6 +18,7 @@ use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::settlement::Outcome as Asked;
 use anabranch_proto::{Message, v1};
+use anabranch_views::read::Target;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -108,6 +109,11 @@ impl Api {
         let turn = pass.account.step().await?;
         // The group or the permissions may have changed during the wait.
         self.gateway.renew(&mut pass).map_err(refusal_status)?;
+        let target = if settings.category.is_empty() {
+            Target::All
+        } else {
+            Target::Category(settings.category.clone())
+        };
         let filling =
             Filling { state, settings, pass: Arc::clone(&pass), takes_stored, if_withheld };
         let Filled { deliveries, deleted, returned, withheld } =
@@ -153,7 +159,7 @@ impl Api {
         }
         self.gateway.count_read(answer.deliveries.len());
         // The revisions count what this region holds (ADR 0013).
-        answer.session_token = token_of(shard, seen);
+        answer.session_token = token_of(shard, target, seen).await;
         Ok(answer)
     }
 
@@ -213,7 +219,7 @@ impl Api {
             credits,
         };
         let shard = self.shard_at(shard)?;
-        let seen = self.enter_as_member(shard, pass, &group, session_token).await?;
+        let mut seen = self.enter_as_member(shard, pass, &group, session_token).await?;
         if !returned.is_empty() {
             let returned = read_receipts("returned", returned).map_err(Failed::from)?;
             self.gateway.take_back(shard, &group, &request, &returned).map_err(refusal_status)?;
@@ -249,14 +255,14 @@ impl Api {
             receipt,
             attempt: one.attempt,
         };
+        if !taken.is_empty() {
+            // The member's node waits for these events. It gives the member a token of its own.
+            seen.merge(&shard.state().frontier());
+        }
         let answer = v1::FetchResponse {
             deliveries: Receipt::encode_all(&taken).zip(&taken).map(delivery).collect(),
             timeout_ms: short_ms(timeout),
-            session_token: if taken.is_empty() {
-                SessionToken { context: seen }.encode()
-            } else {
-                token_of(shard, seen)
-            },
+            session_token: SessionToken { context: seen }.encode(),
         };
         Ok((answer, taken))
     }

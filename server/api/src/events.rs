@@ -50,4 +50,11 @@ impl Events for Api {
         let pass = self.pass(request.extensions());
         self.handle_list_streams(pass, request.into_inner()).await.map(Response::new)
     }
+
+    async fn give_up(
+        &self,
+        request: Request<v1::GiveUpRequest>,
+    ) -> Result<Response<v1::GiveUpResponse>, Status> {
+        self.handle_give_up(request.into_inner()).map(Response::new)
+    }
 }

@@ -23,6 +23,7 @@ use anabranch_proto::v1;
 use anabranch_proto::v1::change_group_request::{Change as Asked, Parked};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::groups_server::Groups;
+use anabranch_views::read::Target;
 use anabranch_views::read::groups::{Lag, before_time, by_dots};
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
@@ -74,19 +75,22 @@ impl Groups for Api {
             after.merge(&self.place(shard, start.clone().unwrap_or_default()).await?);
         }
         let first = self.gateway.shards().first();
-        let created = self.write_record(first, call, name, None, seen, |region| {
-            match region.groups().named(name) {
-                Ok(known) if known.settings() == settings => Ok(None),
-                Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
-                Err(_) => Ok(Some(Record::Started {
-                    number: region.groups().next_number(name),
-                    settings: settings.clone(),
-                    home: home.clone(),
-                    after,
-                })),
-            }
-        });
-        self.copy_group(call, name, created.await?).await
+        let start = |region: &Region| match region.groups().named(name) {
+            Ok(known) if known.settings() == settings => Ok(None),
+            Ok(_) => Err(refusal_status(Why::Exists.of(name, None).into())),
+            Err(_) => Ok(Some(Record::Started {
+                number: region.groups().next_number(name),
+                settings: settings.clone(),
+                home: home.clone(),
+                after: after.clone(),
+            })),
+        };
+        let mut created = self.write_record(first, call, name, None, seen.clone(), start).await;
+        // Another region may have created the group meanwhile.
+        if created.is_err() && first.state().region(|region| region.groups().named(name).is_ok()) {
+            created = self.write_record(first, call, name, None, seen, start).await;
+        }
+        self.copy_group(call, name, created?).await
     }
 
     async fn change(
@@ -102,7 +106,7 @@ impl Groups for Api {
         if let (Some(Asked::Delete(_)), Some(id)) = (change, id)
             && shards::is_deleted_by(shards.first(), name, id).await?
         {
-            let session_token = token_of(shards.first(), seen);
+            let session_token = token_of_group(shards.first(), name, seen).await;
             return self
                 .copy_group(call, name, v1::GroupChanged { repeated: true, session_token })
                 .await;
@@ -345,8 +349,9 @@ impl Api {
             Some(From::Cursor(bytes)) => {
                 let cursor = Cursor::decode(bytes)
                     .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
-                let token = SessionToken { context: cursor.context }.encode();
-                Ok(self.await_session(shard, token, 0).await?.of_shard(shard.id()))
+                let token = SessionToken { context: cursor.context.given() }.encode();
+                self.await_session(shard, token, 0).await?;
+                Ok(cursor.context.meet(&state.frontier()))
             }
         }
     }
@@ -359,16 +364,21 @@ impl Api {
         call: &Call,
         name: &str,
         id: Option<EventId>,
-        mut seen: Context,
+        seen: Context,
         make: impl FnOnce(&Region) -> Result<Option<Record>, Status>,
     ) -> Result<v1::GroupChanged, Status> {
+        let mut held = seen.clone();
         let record = shard.state().region(|region| {
-            seen.merge(region.frontier());
+            held.merge(region.frontier());
             make(region)
         });
-        let repeated =
-            || v1::GroupChanged { repeated: true, session_token: token_of(shard, seen.clone()) };
-        let Some(mut record) = record? else { return Ok(repeated()) };
+        let repeated = async {
+            v1::GroupChanged {
+                repeated: true,
+                session_token: token_of_group(shard, name, seen).await,
+            }
+        };
+        let Some(mut record) = record? else { return Ok(repeated.await) };
         let mut metadata = BTreeMap::new();
         if let Record::Started { after, .. } = &mut record
             && self.gateway.shards().count() > 1
@@ -377,7 +387,7 @@ impl Api {
             *after = after.of_shard(shard.id());
         }
         let append = Append {
-            seen: seen.clone(),
+            seen: held,
             ..Submission::from(Event { id, metadata, ..record.event(name) }).into()
         };
         match self.gateway.append(call.clone().to(shard), append).await {
@@ -387,7 +397,7 @@ impl Api {
                 let _ = self.await_session(shard, appended.token.encode(), ARRIVAL_MS).await;
                 Ok(v1::GroupChanged { repeated: false, session_token: appended.token.encode() })
             }
-            Err(failed) if is_repeat(&failed.error) => Ok(repeated()),
+            Err(failed) if is_repeat(&failed.error) => Ok(repeated.await),
             Err(failed) => Err(match &*failed.error {
                 // It is this node that is out of date, so the caller may simply ask again.
                 AppendError::Refused(Refusal::Group(refused)) if refused.why == Why::Outdated => {
@@ -554,4 +564,9 @@ fn describe(
         failing: failing.into_iter().map(shown).collect(),
         ..answer
     })
+}
+
+/// Returns a token of what a caller has seen, and of the creation and the changes of a group.
+async fn token_of_group(shard: &Shard, name: &str, seen: Context) -> Bytes {
+    token_of(shard, Target::Stream(groups::stream_of(name)), seen).await
 }

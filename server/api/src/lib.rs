@@ -22,6 +22,7 @@ mod consume;
 mod declare;
 mod elsewhere;
 mod events;
+mod give_up;
 mod groups;
 mod guarded;
 mod keda;

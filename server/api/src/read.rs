@@ -10,7 +10,7 @@ use anabranch_core::limits::{
 };
 use anabranch_core::query::{Item, Query, Within};
 use anabranch_core::{Context, Cursor, SessionToken};
-use anabranch_engine::gateway::read::{NotRead, Plain, Reading, reveal};
+use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
 use anabranch_engine::gateway::validate::{HOLDERS_KEY, check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
 use anabranch_engine::shard::Shard;
@@ -256,9 +256,9 @@ pub(super) fn session_token(token: bytes::Bytes) -> Result<SessionToken, Status>
     Ok(wire::read_token(token).map_err(Failed::from)?)
 }
 
-/// Returns a token of what a caller has seen, and of all that a shard holds now.
-pub(super) fn token_of(shard: &Shard, mut context: Context) -> bytes::Bytes {
-    shard.state().region(|region| context.merge(region.frontier()));
+/// Returns a token of what a caller has seen, and of all events of a target that a shard holds now.
+pub(super) async fn token_of(shard: &Shard, target: Target, mut context: Context) -> bytes::Bytes {
+    context.merge(&covering(shard, vec![target]).await);
     SessionToken { context }.encode()
 }
 

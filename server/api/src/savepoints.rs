@@ -19,6 +19,7 @@ use anabranch_log::store::StoreError;
 use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1::group_start::From;
 use anabranch_proto::v1::{GroupStart, SavepointRequest, SavepointResponse};
+use anabranch_views::read::Target;
 use tonic::{Request, Status};
 
 use super::Api;
@@ -51,6 +52,7 @@ impl Api {
         let seen = self.await_session(shard, session_token, 0).await?;
         if cursor.is_empty() {
             let state = Arc::clone(shard.state());
+            let target = Target::Stream(stream.clone());
             let saved = call
                 .pass
                 .account
@@ -59,7 +61,10 @@ impl Api {
                 .map_err(|error| of_read(error.into()))?;
             let Saved { cursor, .. } = saved
                 .ok_or_else(|| invalid("name", &format!("there is no savepoint {name}"), 0, 0))?;
-            return Ok(SavepointResponse { cursor, session_token: token_of(shard, seen) });
+            return Ok(SavepointResponse {
+                cursor,
+                session_token: token_of(shard, target, seen).await,
+            });
         }
         Cursor::decode(cursor.clone())
             .map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
@@ -161,13 +166,13 @@ impl Api {
         };
         let cursor =
             Cursor::decode(cursor).map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
-        self.await_session_in_all(SessionToken { context: cursor.context.clone() }.encode())
+        self.await_session_in_all(SessionToken { context: cursor.context.given() }.encode())
             .await?;
         let shards: Vec<_> = self.gateway.shards().iter().cloned().collect();
         let wanted = Selection::of(group, settings);
         let fits = pass.account.long_work(move |_| {
             for shard in &shards {
-                let cut = cursor.context.of_shard(shard.id());
+                let cut = cursor.context.meet(&shard.state().frontier());
                 if wanted.waits_outside(shard.state(), &cut, cursor.scope())? {
                     return Ok(false);
                 }

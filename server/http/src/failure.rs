@@ -105,7 +105,7 @@ impl Failure {
             Reason::Clock(_) => called("clock"),
             Reason::Forgetful(_) => called("forgetful"),
             Reason::Forgotten(_) => called("forgotten"),
-            Reason::WriteLost(_) => called("write_lost"),
+            Reason::WriteLost(lost) => called("write_lost").with("lost", show::lost(&lost)),
             Reason::Producer(_) | Reason::NotLoggedIn(_) | Reason::Denied(_) => self,
         }
     }

@@ -99,13 +99,21 @@ fn frame(encoded: Bytes) -> Result<String, Status> {
 /// Gives each event a cursor of its own, because a connection can break after any of them. That is the cursor of the
 /// batch, taken back in each origin to just before the next event of that origin.
 fn messages(events: &[v1::RecordedEvent], end: Bytes) -> Result<String, Status> {
-    let mut cursor = Cursor::decode(end).map_err(|error| Status::internal(error.to_string()))?;
-    let mut messages = Vec::with_capacity(events.len());
+    let end = Cursor::decode(end).map_err(|error| Status::internal(error.to_string()))?;
+    let mut cut = end.context.clone();
+    let mut steps = Vec::with_capacity(events.len());
     for event in events.iter().rev() {
-        messages.push(format!("id: {}\n{}", to_hex(&cursor.encode()), data(&show::event(event))));
-        let Dot { origin, seq } = event.dot.clone().unwrap_or_default().try_into()?;
-        cursor = cursor.moved_to(cursor.context.without(&origin));
-        cursor.context.advance(&origin, Seq(seq.0.saturating_sub(1)));
+        let dot: Dot = event.dot.clone().unwrap_or_default().try_into()?;
+        let passed = cut.seq(&dot.origin);
+        cut = cut.without(&dot.origin);
+        cut.advance(&dot.origin, Seq(dot.seq.0.saturating_sub(1)));
+        steps.push((event, dot, passed));
     }
-    Ok(messages.into_iter().rev().collect())
+    let mut cursor = end.before_batch(cut);
+    let mut messages = String::new();
+    for (event, dot, passed) in steps.into_iter().rev() {
+        cursor.give(&dot, passed);
+        messages += &format!("id: {}\n{}", to_hex(&cursor.encode()), data(&show::event(event)));
+    }
+    Ok(messages)
 }

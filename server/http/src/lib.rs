@@ -11,6 +11,7 @@ mod condition;
 mod door;
 mod failure;
 mod follow;
+mod give_up;
 mod groups;
 mod query;
 mod read;
@@ -67,6 +68,7 @@ fn router(node: Arc<Node>) -> Router {
         )
         .route("/v1/groups/{group}/fetch", post(groups::fetch))
         .route("/v1/groups/{group}/ack", post(groups::acknowledge))
+        .route("/v1/give-up", post(give_up::give_up))
         .route("/v1/residency", get(residency::list))
         .route("/v1/residency/{category}", put(residency::set).delete(residency::remove))
         .route_layer(from_fn_with_state(Arc::clone(&node), door::users_only))

@@ -35,6 +35,12 @@ pub(crate) fn dot(dot: Option<&v1::Dot>) -> Option<String> {
     Some(Dot::try_from(dot?.clone()).ok()?.to_string())
 }
 
+/// Returns a range of dots. They differ only in the number after the `:`.
+pub(crate) fn lost(range: &v1::refusal::WriteLost) -> Value {
+    let last = range.first.clone().map(|first| v1::Dot { seq: range.last, ..first });
+    json!({ "first": dot(range.first.as_ref()), "last": dot(last.as_ref()) })
+}
+
 pub(crate) fn why(refused: &v1::refusal::Group) -> String {
     refused.why().as_str_name().to_lowercase()
 }

@@ -6,8 +6,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::carrier;
 use crate::codec::{Put, Reader};
-use crate::id::{Incarnation, Origin, RegionName, ShardId};
+use crate::id::{Origin, ShardId};
 
 /// Region name of the entries, and so the version of their format.
 const CARRIER: &str = "1";
@@ -182,27 +183,19 @@ impl Scope {
         self.admits(PREFIX, |prefix| starts_with(name, prefix))
     }
 
-    /// Returns the origins whose incarnations hold the conditions. Zeros fill the last one.
+    /// Returns the origins whose incarnations hold the conditions.
     pub(super) fn carriers(&self) -> Vec<Origin> {
         let mut bytes = Vec::new();
         for (tag, value) in self.conditions() {
             bytes.put_byte(*tag);
             bytes.put_varint(*value);
         }
-        bytes.resize(bytes.len().next_multiple_of(16), 0);
-        let carrier = |part: &[u8; 16]| Origin {
-            region: RegionName::new(CARRIER).expect("a digit is a valid name"),
-            incarnation: Incarnation(u128::from_le_bytes(*part)),
-            shard: ShardId(0),
-        };
-        bytes.as_chunks().0.iter().map(carrier).collect()
+        carrier::pack(CARRIER, bytes)
     }
 
     /// Reads what [`carriers`](Self::carriers) made.
     pub(super) fn carried_by<'a>(origins: impl Iterator<Item = &'a Origin>) -> Self {
-        let carriers = origins.filter(|one| one.region.as_str() == CARRIER).take(CARRIERS_MAX);
-        let mut reader =
-            Reader::new(carriers.flat_map(|one| one.incarnation.0.to_le_bytes()).collect());
+        let mut reader = Reader::new(carrier::unpack(CARRIER, origins, CARRIERS_MAX));
         let mut scope = Self::default();
         while let Ok(tag @ 1..) = reader.byte("scope")
             && let Ok(value) = reader.varint("scope")

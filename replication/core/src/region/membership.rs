@@ -207,6 +207,20 @@ impl Region {
         })
     }
 
+    /// Returns the events that outlive the loss of this region: all but its own that no other member is known to hold.
+    /// A region without another member has no such knowledge to wait for, and returns all.
+    pub fn held_elsewhere(&self) -> Context {
+        let Some(own) = self.origin() else { return self.frontier.clone() };
+        if self.members.names().iter().all(|member| self.is_own(member)) {
+            return self.frontier.clone();
+        }
+        let words = self.peers.values().filter(|word| self.members.has(&word.origin.region));
+        let held = words.map(|word| word.frontier.seq(own)).max().unwrap_or_default();
+        let mut surviving = self.frontier.without(own);
+        surviving.advance(own, held.min(self.frontier.seq(own)));
+        surviving
+    }
+
     /// Checks that no event of `seen` went down with a sealed region.
     ///
     /// # Errors

@@ -4,11 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::admission::Account;
+use anabranch_core::aggregate::Definition;
+use anabranch_core::declared::Declare;
+use anabranch_core::event::category;
 use anabranch_core::json::Json;
 use anabranch_core::{Context, SessionToken};
+use anabranch_engine::gateway::read::covering;
 use anabranch_engine::shard::Shard;
 use anabranch_proto::v1;
 use anabranch_views::aggregates::{AggregateError, Shown};
+use anabranch_views::read::{Target, revisions};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -51,10 +56,10 @@ impl Reading {
             let mut wire = self.shown(shown)?;
             // A token with more of the stream than is shown would let its holder take back what it has
             // not seen.
-            let (mut seen, events) = self.shard.state().region(|region| {
-                let events = region.stream(&self.stream).map_or(0, |head| head.next_revision);
-                (region.frontier().clone(), events)
-            });
+            let definitions = Target::Stream(Definition::stream_of(category(&self.stream)));
+            let targets = vec![Target::Stream(self.stream.clone()), definitions];
+            let mut seen = covering(&self.shard, targets).await;
+            let events = self.shard.state().region(|region| revisions(region, &self.stream));
             tries -= 1;
             if events == wire.events || tries == 0 {
                 seen.merge(&self.seen);

@@ -13,9 +13,8 @@ use anabranch_log::index::Direction;
 use anabranch_proto::v1::GroupChanged;
 use tonic::{Response, Status};
 
-use super::ARRIVAL_MS;
+use super::{ARRIVAL_MS, token_of_group};
 use crate::Api;
-use crate::read::token_of;
 use crate::refusal::{of_read, unknown};
 
 /// Returns true if an earlier attempt of the change `id` has deleted the group.
@@ -61,7 +60,7 @@ impl Api {
             let seen = copied.await.map_err(|failed| {
                 unknown(in_some_shards(shard.id(), failed.message()), Duration::ZERO)
             })?;
-            answer.session_token = token_of(shard, seen);
+            answer.session_token = token_of_group(shard, name, seen).await;
         }
         Ok(Response::new(answer))
     }

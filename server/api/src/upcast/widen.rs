@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_base::env::blocking;
-use anabranch_core::SessionToken;
 use anabranch_core::event::category;
 use anabranch_core::query::Condition;
+use anabranch_core::{Cursor, ReadOrder, SessionToken};
 use anabranch_engine::gateway::Failed;
 use anabranch_engine::gateway::validate::check_condition;
 use anabranch_proto::convert::refusal_status;
@@ -83,9 +83,10 @@ impl Api {
     pub(crate) async fn widen_condition(&self, condition: &mut Condition) -> Result<(), Status> {
         check_condition(condition, &self.gateway.settings().limits).map_err(Failed::from)?;
         // The scope has been checked, and does not name the added types.
-        condition.after = condition.after.iter().map(|(of, seq)| (of.clone(), seq)).collect();
-        // The cursor covers the schemas that the read has used.
-        self.await_session_in_all(SessionToken { context: condition.after.clone() }.encode())
+        let context = std::mem::take(&mut condition.after);
+        condition.after = Cursor { order: ReadOrder::Regional, context }.unscoped().context;
+        // The given events cover the schemas that the read has used.
+        self.await_session_in_all(SessionToken { context: condition.after.given() }.encode())
             .await?;
         let query = std::mem::take(&mut condition.query);
         let wanted = Filter { query, ..Filter::default() };

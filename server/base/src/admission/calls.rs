@@ -26,11 +26,12 @@ const KURRENTDB: [(&str, &str); 14] = [
 ];
 
 /// All methods with their services, the most frequent ones first.
-const METHODS: [(&str, &str); 55] = [
+const METHODS: [(&str, &str); 56] = [
     ("Events", "Append"),
     ("Events", "AppendMany"),
     ("Events", "Read"),
     ("Events", "ListStreams"),
+    ("Events", "GiveUp"),
     ("Groups", "Fetch"),
     ("Groups", "Settle"),
     ("Groups", "Claim"),

@@ -88,6 +88,11 @@ impl Connect {
         self.build(Client::builder().region(HOME, self.endpoint.clone()).session(self.kept.open()?))
     }
 
+    /// Returns the session that `--session` names.
+    pub fn kept(&self) -> &KeptSession {
+        &self.kept
+    }
+
     /// Returns a client of another region, with the same settings for TLS and a session of its own.
     pub fn other_client(&self, endpoint: &str) -> Result<Client> {
         check(endpoint, self.tls.can_verify(endpoint))?;

@@ -30,6 +30,16 @@ impl KeptSession {
         Ok(self.session.clone())
     }
 
+    /// Returns true if the session is kept in a file.
+    pub fn has_file(&self) -> bool {
+        self.session_file.is_some()
+    }
+
+    /// Saves the session as it is, also if the file covers more.
+    pub fn overwrite(&self) -> Result<()> {
+        self.session_file.iter().try_for_each(|file| replace(file, &self.session.token()))
+    }
+
     fn load(&self, file: &Path) -> Result<()> {
         load(file, "session", |token| Ok(self.session.merge(token)?)).map(drop)
     }

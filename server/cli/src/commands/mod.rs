@@ -14,6 +14,7 @@ mod connect;
 mod delete;
 mod export;
 mod forget;
+mod give_up;
 mod groups;
 mod health;
 mod import;
@@ -91,6 +92,7 @@ enum Command {
     #[command(subcommand)]
     Transactions(transactions::Command),
     Streams(streams::Args),
+    GiveUp(give_up::Args),
     Delete(delete::Args),
     Forget(forget::Args),
     #[command(subcommand)]
@@ -215,6 +217,7 @@ async fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Schemas(command) => schemas::run(command).await,
         Command::Transactions(command) => transactions::run(command).await,
         Command::Streams(args) => streams::run(args).await,
+        Command::GiveUp(args) => give_up::run(args).await,
         Command::Delete(args) => delete::run(args).await,
         Command::Forget(args) => forget::run(args).await,
         Command::Keys(command) => keys::run(command).await,

@@ -15,7 +15,7 @@ use crate::{anabranch, certificates};
 
 pub const ONE: &str = r#"{"events":[{"type":"T"}]}"#;
 
-fn start<const N: usize>(nodes: &mut [Region; N], shards: u16) -> [Http; N] {
+pub fn start<const N: usize>(nodes: &mut [Region; N], shards: u16) -> [Http; N] {
     let callers = nodes.each_mut().map(|node| {
         let mut config = Config::read(node.config().as_ref()).unwrap();
         let address = free_address().to_string();

@@ -1,6 +1,7 @@
 //! Regions that join, stand by, leave and are sealed: real processes, and the commands of docs/regions.md.
 
 mod fork;
+mod lost;
 mod witnesses;
 
 use std::path::Path;

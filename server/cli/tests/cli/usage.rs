@@ -18,6 +18,7 @@ fn help_names_every_command_and_the_exit_codes() {
         "read",
         "subscribe",
         "streams",
+        "give-up",
         "aggregate",
         "classes",
         "import",

@@ -16,10 +16,12 @@ use anabranch_core::system::SystemStream;
 use anabranch_core::{Context, Dot, Limits, Refusal, SessionToken, ShardId, Stamp};
 use anabranch_proto::convert::TRACEPARENT;
 use anabranch_raft::Passage;
+use anabranch_views::read::Target;
 use tokio::time::Instant;
 
 use super::carry::HOPS_MAX;
 use super::first_release::later_feature;
+use super::read::covering;
 use super::residency::check_holders;
 use super::retry::Sent;
 use super::rights::may_ask;
@@ -276,7 +278,7 @@ impl Gateway {
         let account = &call.pass.account;
         let hops = call.hops;
         if let Some(condition) = &append.submission.condition {
-            append.seen.merge(&condition.after);
+            append.seen.merge(&condition.after.given());
         }
         self.await_seen(&append, deadline).await?;
         check_holders(shard, &append)?;
@@ -374,23 +376,21 @@ impl Gateway {
         let for_regions = regions_within.map_or(for_regions, |asked| asked.min(for_regions));
         submission.grow_older(began.elapsed());
         let leader = self.leader_of(shard).unwrap_or_default();
-        let describe = |mut appended: shard::Appended| {
-            let token = &mut appended.token.context;
-            token.merge(&seen);
-            if appended.repeated {
-                // It may have come from another region, and its revisions count what was here by then.
-                shard.state().region(|region| token.merge(region.frontier()));
-            }
+        let describe = |mut appended: shard::Appended, streams| {
+            appended.token.context.merge(&seen);
             described(appended, streams, leader)
         };
         let appending = async {
-            let appended = if submission.condition.is_some() {
+            let mut appended = if submission.condition.is_some() {
                 Box::pin(self.append_on_condition(shard, call, deadline, submission)).await?
             } else {
                 shard.append_searched(Some(deadline), submission, None).await?
             };
             if appended.repeated {
                 Box::pin(sent.check(shard, account, &appended)).await?;
+                // It may have come from another region, and its revisions count what was here by then.
+                let written = streams.iter().cloned().map(Target::Stream).collect();
+                appended.token.context.merge(&covering(shard, written).await);
             }
             // The log has it: an append that waits for other regions takes no room from new ones.
             drop(place);
@@ -409,7 +409,7 @@ impl Gateway {
             spread
         };
         let error = match appending.await {
-            Ok(appended) => return Ok(describe(appended)),
+            Ok(appended) => return Ok(describe(appended, streams)),
             Err(error) => error,
         };
         log(&error, trace);
@@ -422,7 +422,7 @@ impl Gateway {
                 AppendError::Forgotten { until_unix_ms: until.unix_ms() }
             }
             shard::AppendError::RegionsShort { wanted, reached, appended } => {
-                let appended = Box::new(describe(*appended));
+                let appended = Box::new(describe(*appended, streams));
                 AppendError::RegionsShort { wanted, reached, appended }
             }
             shard::AppendError::Unknown { reason } => {

@@ -10,6 +10,7 @@ pub use anabranch_base::keys::Plain;
 
 use std::sync::Arc;
 
+use anabranch_base::env::blocking;
 use anabranch_base::keys::{may_be_encrypted, names_in, plain};
 use anabranch_core::atlas::access::Verb;
 use anabranch_core::planted::{self, Bug};
@@ -69,7 +70,10 @@ impl Gateway {
         let session = spec.session;
         spec.session = seen_in_all(&session, &shards)?;
         if let read::From::Cursor(cursor) = &mut spec.from {
-            cursor.context = seen_in_all(&cursor.context, &shards)?;
+            let given = seen_in_all(&cursor.context.given(), &shards)?;
+            let mut passed = Context::new();
+            shards.iter().for_each(|shard| passed.merge(&cursor.context.of_shard(shard.id())));
+            *cursor = cursor.moved_to(passed).with_given(given.clone(), given);
         }
         let states: Span<_> = shards.iter().map(|shard| Arc::clone(shard.state())).collect();
         let reader = Reader::open(states, spec, self.settings().reading.clone()).await?;
@@ -82,6 +86,21 @@ impl Gateway {
         // The count is shown for the node.
         self.shards().first().state().tally().read(events);
     }
+}
+
+/// Returns the cut of a session token for a caller who was shown the present state of these targets; see [`read::covering`].
+#[anabranch_base::boxed]
+pub async fn covering(shard: &Shard, targets: Vec<Target>) -> Context {
+    let state = shard.state();
+    let whole = state.region(|region| {
+        Some(region.held_elsewhere()).filter(|surviving| surviving == region.frontier())
+    });
+    if let Some(whole) = whole {
+        return whole;
+    }
+    let state = Arc::clone(state);
+    // A token may always cover more. The answer itself has been read, and need not fail for this.
+    blocking(move || read::covering(&*state, targets).unwrap_or_else(|_| state.frontier())).await
 }
 
 /// Returns the part of a session or a cursor that is in these shards.

@@ -11,6 +11,7 @@ use anabranch_log::store::StoreError;
 use tokio::time::Instant;
 
 use super::error::ReadError;
+use super::given::Given;
 use super::life::Life;
 use super::listen::Listening;
 use super::open::{open, open_regional, selection};
@@ -47,7 +48,7 @@ pub struct Frame {
     pub content: Content,
     /// Cursor after everything that was delivered or passed over. None in backward reads.
     pub cursor: Option<Cursor>,
-    /// Session token of the request, merged with everything that the consumer has seen since.
+    /// Session token of the request, merged with everything that the consumer was given since.
     pub token: SessionToken,
 }
 
@@ -74,9 +75,8 @@ pub struct Reader<V: View> {
     has_ended: bool,
     /// Progress of the cursor while the walk stood still.
     passed: Option<Passed>,
-    /// Walk through the events. None while a step is running.
-    walk: Option<Box<dyn Walk<Span<V>>>>,
-    token: Context,
+    /// Walk through the events, and the events that the consumer depends on. None while a step is running.
+    walk: Option<(Box<dyn Walk<Span<V>>>, Given)>,
     /// Number of events that may still be delivered.
     left: Option<u64>,
     phase: Phase,
@@ -97,7 +97,7 @@ enum Phase {
 }
 
 impl<V: View> Reader<V> {
-    /// Waits until this node holds everything in the session and the cursor, and finds the place to begin.
+    /// Waits until this node holds the session and the cursor's given events, and finds the place to begin.
     ///
     /// # Errors
     /// [`ReadError::Invalid`], [`ReadError::NotCaughtUp`] when `spec.session_wait` is over, or
@@ -121,7 +121,7 @@ impl<V: View> Reader<V> {
         let mut wanted =
             if planted::is(Bug::SessionIgnored) { Context::new() } else { spec.session.clone() };
         if let From::Cursor(cursor) = &spec.from {
-            wanted.merge(&cursor.context);
+            wanted.merge(&cursor.context.given());
         }
         let began = Instant::now();
         for (view, wanted) in Vec::from_iter(span.parts(&wanted)) {
@@ -145,11 +145,12 @@ impl<V: View> Reader<V> {
             blocking(move || open(&opened.0, &opened.1)).await
         };
         life.check(&span)?;
-        let token = spec.session.clone();
         let told = Context::new();
         let left = spec.max_events;
         let phase = Phase::CatchingUp;
-        let walk = Some(walk?);
+        let walk = walk?;
+        let given = Given::new(&spec, walk.covered());
+        let walk = Some((walk, given));
         let spoke = Instant::now();
         let account = None;
         let held = None;
@@ -165,7 +166,6 @@ impl<V: View> Reader<V> {
             has_ended: false,
             passed: None,
             walk,
-            token,
             left,
             phase,
             spoke,
@@ -184,7 +184,7 @@ impl<V: View> Reader<V> {
 
     /// Adds events to the session token that the read need not wait for, because they are in other shards.
     pub fn having_seen(mut self, seen: &Context) -> Self {
-        self.token.merge(seen);
+        self.given().token.merge(seen);
         self
     }
 
@@ -252,7 +252,7 @@ impl<V: View> Reader<V> {
 
     /// Waits until a step is needed. Returns false if a heartbeat is due, and needs none.
     async fn await_step(&mut self) -> Result<bool, ReadError> {
-        let awaited = self.walk.as_ref().and_then(|walk| walk.awaited());
+        let awaited = self.walk.as_ref().and_then(|(walk, _)| walk.awaited());
         let due = self.spoke + self.spec.heartbeat;
         let is_woken =
             sleep(&self.span, &mut self.listening, &mut self.applied, awaited, due).await?;
@@ -271,7 +271,7 @@ impl<V: View> Reader<V> {
             None => None,
         };
         self.life.check(&self.span)?;
-        let mut walk = self.walk.take().expect("the last step came to its end");
+        let (mut walk, mut given) = self.walk.take().expect("the last step came to its end");
         let room = self.left.and_then(|left| usize::try_from(left).ok());
         // A run is sent with its whole bundle, so only the reader's own limit cuts it short.
         let frame = if self.spec.sends_runs() { usize::MAX } else { self.tuning.batch_events };
@@ -283,8 +283,9 @@ impl<V: View> Reader<V> {
         let (walk, listening, held, result) = blocking(move || {
             listening.renew(&span);
             let result = walk.step(&span, &mut batch);
+            let result = result.and_then(|step| given.add(&span, &batch).map(|()| step));
             let held = turn.map(|turn| turn.end(batch.bytes()));
-            (walk, listening, held, result.map(|step| (step, batch)))
+            ((walk, given), listening, held, result.map(|step| (step, batch)))
         })
         .await;
         (self.walk, self.listening, self.held) = (Some(walk), listening, held);
@@ -293,31 +294,13 @@ impl<V: View> Reader<V> {
     }
 
     fn batch(&mut self, events: Vec<Delivered>) -> Frame {
-        self.see_revisions();
         self.count(events.len());
         self.frame(Content::Batch(events))
     }
 
     fn runs(&mut self, runs: Vec<Run>) -> Frame {
-        self.see_revisions();
         self.count(runs.iter().map(|run| run.slice.len()).sum());
         self.frame(Content::Runs(runs))
-    }
-
-    /// Adds the events to the session token that the delivered revisions count. An append that expects such a
-    /// revision then means the same events in every region (ADR 0013).
-    ///
-    /// A walk through one shard in regional order covers these events itself. For all other walks, the region's
-    /// frontier holds them.
-    fn see_revisions(&mut self) {
-        let is_covered = self.spec.order == ReadOrder::Regional
-            && self.covered().is_some()
-            && self.span.one().is_some();
-        if !is_covered && !planted::is(Bug::RevisionsNotInToken) {
-            self.span
-                .iter()
-                .for_each(|view| view.region(|region| self.token.merge(region.frontier())));
-        }
     }
 
     fn count(&mut self, events: usize) {
@@ -336,7 +319,7 @@ impl<V: View> Reader<V> {
     }
 
     fn heartbeat(&mut self) -> Frame {
-        let walk = self.walk.as_ref().expect("no step is under way");
+        let (walk, _) = self.walk.as_ref().expect("no step is under way");
         let is_blocked =
             self.passed.as_ref().map_or(walk.blocked(&self.span), |passed| passed.is_blocked);
         let blocked = self.span.iter().filter(|_| is_blocked);
@@ -352,27 +335,38 @@ impl<V: View> Reader<V> {
             if let Some(passed) = &self.passed {
                 covered.merge(&passed.cut);
             }
-            self.token.merge(covered);
             self.told.clone_from(covered);
         }
+        let (_, given) = self.walk.as_mut().expect("no step is under way");
         // The read may have passed over deleted events. They must not come back at a node that is behind.
         for view in self.span.iter() {
             view.region(|region| {
                 if !region.retention().deleted().is_empty() {
-                    self.token.merge(region.frontier());
+                    given.token.merge(&region.held_elsewhere());
                 }
             });
         }
-        let order = self.spec.order;
-        let cursor = covered.map(|context| Cursor { order, context });
-        Frame { content, cursor, token: SessionToken { context: self.token.clone() } }
+        let before = if content.events() > 0 { &given.before } else { &given.cursor };
+        let cursor = covered.map(|context| {
+            let cursor = Cursor { order: self.spec.order, context };
+            // A reader of everything moves through a batch faster without the note.
+            if self.spec.sends_runs() && given.cursor == cursor.context {
+                cursor
+            } else {
+                cursor.with_given(before.clone(), given.cursor.clone())
+            }
+        });
+        Frame { content, cursor, token: SessionToken { context: given.token.clone() } }
     }
 
+    fn given(&mut self) -> &mut Given {
+        &mut self.walk.as_mut().expect("no step is under way").1
+    }
     fn covered(&self) -> Option<&Context> {
-        self.walk.as_ref().and_then(|walk| walk.covered())
+        self.walk.as_ref().and_then(|(walk, _)| walk.covered())
     }
     fn behind(&self) -> u64 {
-        self.walk.as_ref().map_or(0, |walk| walk.behind(&self.span))
+        self.walk.as_ref().map_or(0, |(walk, _)| walk.behind(&self.span))
     }
     fn heartbeat_due(&self) -> bool {
         self.spoke.elapsed() >= self.spec.heartbeat

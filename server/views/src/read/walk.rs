@@ -41,6 +41,8 @@ pub(super) struct Batch {
     pub(super) payloads_required: bool,
     /// The event before which it has ended for that reason.
     pub(super) withheld: Option<Withheld>,
+    /// True if a deleted event was left out.
+    pub(super) has_passed_deleted: bool,
     bytes: usize,
     events_max: usize,
     bytes_max: usize,
@@ -57,6 +59,7 @@ impl Batch {
             is_decoded: false,
             payloads_required: false,
             withheld: None,
+            has_passed_deleted: false,
             bytes: 0,
             events_max,
             bytes_max,
@@ -112,6 +115,7 @@ impl Batch {
         global_position: Option<u64>,
     ) -> Option<PlacedEvent> {
         if is_deleted(view, &event) {
+            self.has_passed_deleted = true;
             return None;
         }
         let event = without_spent_payload(view, event);

@@ -126,6 +126,7 @@ fn of_writers(channel: &Channel) -> Vec<Asked> {
 /// Calls whose answers name wages only to those who may know of them.
 fn lists(channel: &Channel, region: Option<&str>) -> Vec<Asked> {
     let mut all: Vec<Asked> = calls! { channel, None;
+        Events.give_up GiveUpRequest {};
         Residency.list ListResidencyRequest {};
         Retention.list_rules ListRulesRequest {};
         Retention.deleted_ids DeletedIdsRequest { streams: ["wageslips-9".to_owned()] };

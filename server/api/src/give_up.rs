@@ -1,0 +1,62 @@
+//! GiveUp: removes lost events from a session token and a cursor.
+
+use anabranch_core::refusal::WriteLost;
+use anabranch_core::{Context, Cursor, Dot, SessionToken};
+use anabranch_proto::convert::invalid;
+use anabranch_proto::v1;
+use tonic::Status;
+
+use super::Api;
+use super::read::session_token;
+
+impl Api {
+    pub(super) fn handle_give_up(
+        &self,
+        request: v1::GiveUpRequest,
+    ) -> Result<v1::GiveUpResponse, Status> {
+        let mut session = session_token(request.session_token)?.context;
+        let cursor = Some(request.cursor).filter(|bytes| !bytes.is_empty()).map(Cursor::decode);
+        let mut cursor =
+            cursor.transpose().map_err(|error| invalid("cursor", &error.to_string(), 0, 0))?;
+        let mut given = session.clone();
+        let mut passed = session.clone();
+        if let Some(cursor) = &cursor {
+            given.merge(&cursor.context.given());
+            passed.merge(&cursor.context);
+        }
+        passed.merge(&given);
+        let mut lost = Vec::new();
+        for gone in self.gone_of(&passed, request.missing) {
+            gone.remove_from(&mut session);
+            cursor = cursor.map(|cursor| cursor.without(&gone));
+            let last = given.seq(&gone.first.origin);
+            if gone.first.seq <= last {
+                lost.push(v1::refusal::WriteLost {
+                    first: Some((&gone.first).into()),
+                    last: last.0,
+                });
+            }
+        }
+        Ok(v1::GiveUpResponse {
+            session_token: SessionToken { context: session }.encode(),
+            cursor: cursor.map(|cursor| cursor.encode()).unwrap_or_default(),
+            lost,
+        })
+    }
+
+    /// Returns the events of `seen` that are lost, and with `missing` all that this node lacks.
+    fn gone_of(&self, seen: &Context, missing: bool) -> Vec<WriteLost> {
+        let mut gone = Vec::new();
+        for (origin, last) in seen.iter() {
+            let Ok(shard) = self.gateway.shards().get(origin.shard) else { continue };
+            shard.state().region(|region| {
+                let first =
+                    Dot { origin: origin.clone(), seq: region.frontier().seq(origin).next() };
+                if first.seq <= last && (missing || region.has_ended(origin)) {
+                    gone.push(WriteLost { first, last });
+                }
+            });
+        }
+        gone
+    }
+}
