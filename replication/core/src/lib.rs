@@ -20,6 +20,7 @@ pub mod aggregate;
 pub mod atlas;
 pub mod bundle;
 mod chain;
+pub mod claim;
 pub mod class;
 pub mod codec;
 pub mod command;

@@ -328,6 +328,10 @@ bugs! {
     ExcludedRegionCounts = "excluded-region-counts",
     /// A withheld event is read with its own type and an empty payload (law 13).
     WithheldReadAsEmpty = "withheld-read-as-empty",
+    /// A region creates a group without asking the others (law of groups).
+    OwnerWithoutMajority = "owner-without-majority",
+    /// A region creates a group while another claimant may have done so (law of groups).
+    OwnerIgnoresRival = "owner-ignores-rival",
 }
 
 impl Bug {
@@ -457,6 +461,8 @@ impl Bug {
         Self::NewLifeIsFounder,
         Self::NameReusedEarly,
         Self::RightsTakenUnfenced,
+        Self::OwnerWithoutMajority,
+        Self::OwnerIgnoresRival,
     ];
 }
 

@@ -40,7 +40,7 @@ pub enum SystemStream<'a> {
     Savepoint,
     /// A two-phase append.
     Prepared,
-    /// Groups and transactions of Kafka's and KurrentDB's clients.
+    /// Groups and transactions of Kafka's and KurrentDB's clients, and claims to new groups and transactional ids.
     ProtocolState,
     /// A name that has no meaning to the store.
     Unknown,
@@ -75,7 +75,7 @@ impl<'a> SystemStream<'a> {
             ("$prepared", Some(_)) => Self::Prepared,
             (
                 "$kafka.group" | "$kafka.home" | "$kafka.transaction" | "$kafka.staged"
-                | "$kafka.commit" | "$subscription",
+                | "$kafka.commit" | "$subscription" | "$owner.claim",
                 _,
             ) => Self::ProtocolState,
             _ if stream.starts_with("$$") => Self::Metadata,

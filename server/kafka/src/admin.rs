@@ -5,20 +5,23 @@ use std::time::Duration;
 
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::Verb;
-use anabranch_core::class::{Change, ClassRefused};
+use anabranch_core::class::{self, Change, ClassRefused};
 use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::{
     declaring_stream, homed_for_topic, is_deleted, is_part, log_partitions, partitions_max,
 };
 use anabranch_core::kafka::{Code, Shape, category_of, topic_of};
 use anabranch_core::region::Region;
-use anabranch_core::sequencer::Submission;
+use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::topic::Configs;
 use anabranch_engine::gateway::{Append, AppendError, Call};
+use anabranch_views::read::revisions;
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::configs::{edited, entries, read_set};
 use super::connection::Session;
+use super::coordinator::frontier_of;
 use super::residency::home_for;
 use super::topics::permitted;
 use super::wire::{Fault, In, Out, Read};
@@ -192,6 +195,9 @@ impl Session {
         }
         let is_homed = |region: &Region| region.homes().of_category(name).is_some();
         let was_homed = state.region(is_homed);
+        if !was_homed {
+            self.check_all_answer().await?;
+        }
         let declare = |region: &Region| {
             let home = home_for(region, name, gateway.identity().region());
             let epoch = region.homes().next_epoch(name);
@@ -201,11 +207,26 @@ impl Session {
         self.change(self.admin_call(), &declare).await?;
         let add = |region: &Region| {
             let mut added = creation(region, name, partitions, configs)?;
+            // Another caller may have given up, and ended the home.
+            if !is_homed(region) {
+                return Err(Fault::new(
+                    Code::RequestTimedOut,
+                    "the regions have not confirmed its home",
+                ));
+            }
+            let stream = class::stream_of(name);
+            let expected = Expected::Revision(revisions(region, &stream).saturating_sub(1));
+            added.expectations.push(Expectation { stream, expected });
             added.request.events.extend((!was_homed).then(|| homed_for_topic(name)));
             Ok(Some(added))
         };
         // The settings of an empty topic need no permission to delete.
-        self.change(Call { is_checked: !configs.is_empty(), ..self.admin_call() }, &add).await?;
+        let call = Call { is_checked: !configs.is_empty(), ..self.admin_call() };
+        let added = self.change(call, &add).await;
+        if !was_homed && added.as_ref().is_err_and(|fault| fault.0 == Code::RequestTimedOut) {
+            self.end_unconfirmed_home(name).await;
+        }
+        added?;
         // Events can have been appended while the regions confirmed the home.
         let shape = state.region(|region| Shape::of(region, name));
         let (made, count) = (shape.topic.clone(), shape.partitions());
@@ -217,6 +238,35 @@ impl Session {
             });
         }
         Ok(())
+    }
+
+    /// Refuses unless all regions answer. Each of them can append to a category, so each must confirm a new home.
+    async fn check_all_answer(&self) -> Result<(), Fault> {
+        let gateway = self.gateway();
+        let mut others =
+            self.kafka.state().region(|region| Vec::from_iter(region.writers().cloned()));
+        others.retain(|name| name != gateway.identity().region());
+        let answers = join_all(others.iter().map(|name| frontier_of(gateway, name))).await;
+        let Some((silent, _)) = others.iter().zip(answers).find(|(_, answer)| answer.is_none())
+        else {
+            return Ok(());
+        };
+        let why = format!("a new topic needs all regions, and {silent} does not answer; try again");
+        Err(Fault::new(Code::RequestTimedOut, why))
+    }
+
+    /// Takes back the home of a topic that could not be created.
+    async fn end_unconfirmed_home(&self, name: &str) {
+        let end = |region: &Region| {
+            let declared = region.homes().of_category(name);
+            let is_open = declared.is_some_and(|home| !region.unconfirmed(home).is_empty());
+            let end =
+                Change::Ended { category: name.to_owned(), epoch: region.homes().next_epoch(name) };
+            Ok((is_open && log_partitions(region, name).is_none()).then(|| end.event().into()))
+        };
+        if self.change(self.admin_call(), &end).await.is_err() {
+            tracing::warn!(topic = topic_of(name), "a topic was not created, and its home remains");
+        }
     }
 
     /// Waits a moment until topics can have settings. Returns false if they cannot.
@@ -301,6 +351,9 @@ impl Session {
                     continue;
                 }
                 AppendError::Refused(Refusal::Denied(_)) => Code::TopicAuthorizationFailed,
+                AppendError::Refused(Refusal::Class(ClassRefused::Silent { .. })) => {
+                    Code::RequestTimedOut
+                }
                 AppendError::Refused(Refusal::Class(_) | Refusal::Invalid(_)) => {
                     Code::InvalidRequest
                 }

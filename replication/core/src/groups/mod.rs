@@ -26,7 +26,8 @@ pub use dispatch::{ANSWER_BYTES, CLIENT_GONE, Dispatch, Found, Request, is_suspe
 
 pub(crate) use record::SETTLED;
 pub use record::{
-    Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, is_name, name_in, stream_of,
+    Change, NAME_BYTES, Outcome, REASON_BYTES, Receipt, Record, STARTED, is_name, name_in,
+    stream_of,
 };
 pub use retrace::Retrace;
 

@@ -23,7 +23,8 @@ const VERSION: u8 = 1;
 /// Bytes that are enough for most encoded receipts.
 const RECEIPT_BYTES: usize = 64;
 
-const STARTED: &str = "GroupStarted";
+/// Type of the event that creates or resets a group.
+pub const STARTED: &str = "GroupStarted";
 const DELETED: &str = "GroupDeleted";
 pub(crate) const SETTLED: &str = "GroupSettled";
 const HANDED_OVER: &str = "GroupHandedOver";

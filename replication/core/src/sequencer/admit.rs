@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use super::overlay::{OnItsWay, Overlay};
 use super::{Draft, Expected, Sequencer, Submission};
 use crate::aggregate::Definition;
+use crate::claim;
 use crate::class::{self, Change, ClassRefused, Declared, Entry, Home, Lookup};
 use crate::declared::Declare;
 use crate::event::{Event, Request, category};
@@ -212,6 +213,7 @@ impl Sequencer {
         match SystemStream::of(&event.stream) {
             Some(Group(_)) => true,
             Some(ProtocolState) if kafka::is_ledger(&event.stream) => true,
+            Some(ProtocolState) if event.stream.starts_with(claim::PREFIX) => true,
             Some(Home(_)) => event.kind == class::RELEASED,
             None
             | Some(

@@ -13,6 +13,7 @@ mod heads;
 mod laws;
 mod lives;
 mod members;
+mod owners;
 mod purging;
 mod reads;
 mod rng;
@@ -149,6 +150,40 @@ fn regions_that_join_and_are_sealed_keep_the_laws() {
     assert!(seeds(60).count() < 60 || reached.iter().all(|count| *count >= 5));
 }
 
+/// Does a run in which regions try to create the same things. Returns the number of things that exist in the end.
+fn run_owners(seed: u64) -> usize {
+    let mut world = if seed.is_multiple_of(3) { World::mortal(seed) } else { World::new(seed) };
+    world.special = 0;
+    world.governed = [60, 20, 0][(seed % 3) as usize];
+    let mut owners = owners::Owners::default();
+    for _ in 0..3 {
+        for _ in 0..200 {
+            world.step();
+            let at = world.rng.below(world.sites.len());
+            let other = world.rng.below(world.sites.len());
+            world.try_to_own(&mut owners, at);
+            world.pull(at, other);
+            world.import(at);
+            world.commit(at);
+            world.send_digests(at, other);
+            world.receive_digest();
+        }
+        world.heal();
+    }
+    world.check_owners()
+}
+
+#[test]
+fn no_thing_gets_two_owners() {
+    let mut owned = 0;
+    for seed in seeds(24) {
+        let outcome = std::panic::catch_unwind(|| run_owners(seed));
+        assert!(outcome.is_ok(), "seed {seed} broke a law; repeat with ANABRANCH_SEED={seed}");
+        owned += outcome.unwrap_or_default();
+    }
+    assert!(owned >= seeds(24).count(), "only {owned} things were created");
+}
+
 /// Puts each bug back in a process of its own, because a planted bug stays for the rest of its process.
 /// `cargo test -p anabranch-core --features planted-bugs --test model planted` runs this.
 #[cfg(feature = "planted-bugs")]
@@ -162,6 +197,7 @@ fn planted_bugs_about_the_members_are_found() {
         for seed in seeds(400) {
             run_members(seed, true);
             run_lives(seed);
+            run_owners(seed);
         }
         return;
     }

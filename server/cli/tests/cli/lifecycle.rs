@@ -2,6 +2,7 @@
 
 mod fork;
 mod lost;
+mod owners;
 mod witnesses;
 
 use std::path::Path;

@@ -285,6 +285,7 @@ impl Gateway {
         self.check_schemas(shard, account, &mut append.submission).await?;
         self.check_receipts(shard, account, &append.submission.request.events).await?;
         self.decide_topics(shard, &mut append, deadline).await?;
+        let owned = self.own_new_group(shard, &mut append.submission, deadline).await?;
         let mut asked = Vec::new();
         loop {
             // The sequencer decides whether the stream is at home here, after it has looked for a retry of
@@ -296,6 +297,12 @@ impl Gateway {
                 Ok(appended) => return Ok(appended),
                 Err(error) => error,
             };
+            if let (AppendError::Refused(Refusal::WrongRevision { .. }), Some(owned)) =
+                (&error, &owned)
+            {
+                let category = owned.stream.clone();
+                return Err(Refusal::HomeUnconfirmed { category, waits_for: Vec::new() }.into());
+            }
             match (error, again) {
                 (AppendError::Refused(Refusal::NotHome { stream, home }), Some(mut again))
                     if hops < HOPS_MAX =>

@@ -39,6 +39,7 @@ mod hand_over;
 mod health;
 mod kafka_groups;
 mod neighbours;
+mod owners;
 pub mod read;
 mod residency;
 mod retry;

@@ -1,18 +1,15 @@
 //! Groups at their coordinator: storing what they decide, and changing their home.
 
-use anabranch_base::env::blocking;
 use anabranch_core::RegionName;
 use anabranch_core::kafka::Code;
 use anabranch_core::kafka::group;
 use anabranch_engine::gateway::Gateway;
 use tokio::time::Instant;
 
-use super::ledger::{self, Along, Head};
+use super::ledger::{self, Along};
 use super::question::{Place, Question};
 use super::{Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of};
 
-/// Longest time for which a new group waits until the other regions have heard of it.
-const HEARD_WITHIN_MS: u64 = 30_000;
 /// Distance between the epochs of two forced moves.
 const EPOCHS_OF_A_MOVE: u32 = 1 << 17;
 
@@ -64,14 +61,7 @@ impl Coordinator {
         } else if !is_harmless {
             open.confirm(gateway).await?;
         }
-        let open = slot.insert(open);
-        if !open.is_heard_of
-            && let Some(head) = open.ledger.head.clone()
-        {
-            let (gateway, name) = (gateway.clone(), question.ledger());
-            blocking(move || check_heard_of(&gateway, &name, &head)).await?;
-            open.is_heard_of = true;
-        }
+        *slot = Some(open);
         Ok(answer)
     }
 }
@@ -85,34 +75,9 @@ fn epoch_to_take_over(place: &Place, own: &RegionName) -> Option<u32> {
     is_due.then(|| place.forced.max(epoch / EPOCHS_OF_A_MOVE + 1).saturating_mul(EPOCHS_OF_A_MOVE))
 }
 
-/// Refuses while a region that is connected has not heard of a new group. That region would make itself the home too, and
-/// its members would handle everything again. May wait for the disk.
-fn check_heard_of(gateway: &Gateway, name: &str, head: &Head) -> Result<(), Trouble> {
-    let shard = gateway.shard_of_access();
-    if head.epoch > 1 {
-        return Ok(());
-    }
-    let first = ledger::read(shard.state(), &ledger::stream_of(name, &head.writer), 0)?;
-    if gateway.clock().unix_ms().abs_diff(first.stamp().unix_ms()) > HEARD_WITHIN_MS {
-        return Ok(());
-    }
-    let heard = shard.heard();
-    let has_heard = |name: &RegionName| {
-        heard
-            .iter()
-            .any(|digest| digest.origin.region == *name && digest.frontier.covers_dot(&first.dot()))
-    };
-    let is_member =
-        |name: &RegionName| shard.state().region(|region| region.members().contains(name));
-    let links = gateway.gossip().map(|gossip| gossip.links(shard.id())).unwrap_or_default();
-    let behind = links
-        .into_iter()
-        .find(|link| link.connected && is_member(&link.region) && !has_heard(&link.region));
-    behind.map_or(Ok(()), |link| Err(Trouble::Unheard(link.region)))
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::ledger::Head;
     use super::*;
 
     #[test]

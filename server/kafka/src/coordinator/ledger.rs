@@ -9,19 +9,22 @@
 
 use std::sync::Arc;
 
+use anabranch_core::claim::Owned;
 use anabranch_core::format::Feature;
 use anabranch_core::kafka::WHOLE_EVERY;
+use anabranch_core::region::Region;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_core::{Event, RegionName, Request};
-use anabranch_engine::gateway::{Call, Gateway, Pass};
+use anabranch_engine::gateway::{Call, Failed, Gateway, Pass};
 use anabranch_engine::shard::ShardState;
 use anabranch_log::store::PlacedEvent;
 use anabranch_views::read::revisions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use tokio::time::Instant;
 
-use super::Trouble;
+use super::{ANSWER_WITHIN, Trouble};
 
 const STATE: &str = "State";
 const CHANGE: &str = "Change";
@@ -184,10 +187,14 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         }
         let expected =
             self.own_events.checked_sub(1).map_or(Expected::NoStream, Expected::Revision);
+        let mut expectations = vec![Expectation { stream, expected }];
+        if self.head.is_none() && along.epoch.is_none() {
+            expectations.extend(self.become_owner(gateway).await?);
+        }
         let events = along.events.into_iter().chain([record]).collect();
         let submission = Submission {
             request: Request { producer: None, events },
-            expectations: vec![Expectation { stream, expected }],
+            expectations,
             condition: None,
             first_sent: None,
         };
@@ -201,6 +208,18 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         self.stored = state;
         self.own_events += 1;
         Ok(())
+    }
+
+    /// Waits until no other region can write the first state. Returns the expectations for writing it.
+    async fn become_owner(&self, gateway: &Gateway) -> Result<Vec<Expectation>, Trouble> {
+        let name = &self.name;
+        let exists = |region: &Region| {
+            let mut writers = region.membership().statuses();
+            writers.any(|(writer, _)| region.stream(&stream_of(name, writer)).is_some())
+        };
+        let owned = Owned { stream: name.clone(), life: 0 };
+        let claimed = gateway.become_owner(&owned, &exists, Instant::now() + ANSWER_WITHIN).await;
+        claimed.map_err(Failed::from)?.ok_or(Trouble::Elsewhere)
     }
 }
 

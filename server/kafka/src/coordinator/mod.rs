@@ -55,8 +55,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 enum Trouble {
     #[error("this node is not the coordinator")]
     Elsewhere,
-    #[error("region {0} has not heard of the new group yet")]
-    Unheard(RegionName),
     #[error("too many groups or transactional ids are in use")]
     Busy,
     #[error("the state does not fit into an event")]
@@ -135,8 +133,6 @@ struct Open<T> {
     ledger: Ledger<T>,
     /// Time from which the state counts its time-outs. `None` until its first request.
     began: Option<Instant>,
-    /// True once the other regions are known to have heard of the group.
-    is_heard_of: bool,
     /// Number of changes of regions that were decided at the last request.
     changes: Option<usize>,
 }
@@ -176,7 +172,6 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
                 term,
                 ledger: blocking(move || Ledger::load(&reader, &name, head)).await?,
                 began: None,
-                is_heard_of: false,
                 changes: None,
             },
             place,
