@@ -4,15 +4,19 @@ import os
 import subprocess
 import sys
 import time
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from threading import Barrier
 from uuid import uuid4
 
+import grpc
 from cluster import SOON, Cluster, eventually
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NotFoundError, WrongCurrentVersionError
+from kurrentdbclient.protos.v1.gossip_pb2_grpc import GossipStub
+from kurrentdbclient.protos.v1.shared_pb2 import Empty
 from residency import payloads_stay_with_their_holder
 
 RACES = 1_000
@@ -150,6 +154,20 @@ def expected_revisions_hold(us, asia):
     return f"{RACES} races, each with one winner"
 
 
+def strangers_learn_only_the_leader(cluster):
+    credentials = grpc.ssl_channel_credentials((cluster.folder / "ca.pem").read_bytes())
+    leader = cluster.ports["eu"][cluster.leader("eu") - 1]
+    for port in cluster.ports["eu"]:
+        with grpc.secure_channel(f"localhost:{port}", credentials) as channel:
+            read = GossipStub(channel).Read
+            assert {member.http_end_point.port for member in read(Empty(), timeout=SOON).members} == {port, leader}
+            append = channel.stream_unary("/event_store.client.streams.Streams/Append")
+            wrong = [("authorization", "Basic " + b64encode(b"ada:wrong").decode())]
+            for refused in [append.future(iter([b""]), timeout=SOON), read.future(Empty(), timeout=SOON, metadata=wrong)]:
+                assert refused.code() == grpc.StatusCode.UNAUTHENTICATED, refused
+    return "and may not append"
+
+
 def order_service(cluster):
     command = ["node", "orders.mjs", *map(cluster.address, cluster.ports)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as service:
@@ -183,6 +201,10 @@ def write_ledger(clients):
 def main(rust_suite=None):
     with Cluster() as cluster, ExitStack() as stack:
         cluster.start(*cluster.ports)
+        cluster.add_user()
+        logins = ["node", "--no-deprecation", "logins.mjs", cluster.address("eu"), str(cluster.leader("eu"))]
+        step(run, *logins, name="log-ins and discovery")
+        step(strangers_learn_only_the_leader, cluster)
         clients = eu, us, asia = [stack.enter_context(KurrentDBClient(cluster.address(region))) for region in cluster.ports]
         write_ledger(clients)
         step(a_position_means_one_place, ledger(asia), us, exact=False, name="positions with three writers")

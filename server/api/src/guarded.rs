@@ -25,6 +25,11 @@ use super::elsewhere::METHODS;
 
 /// Beginnings of the paths that need no log-in. They tell nothing about the data.
 const PUBLIC: [&str; 2] = ["/grpc.health.", "/grpc.reflection."];
+/// Calls that KurrentDB's client for Node makes without its password. A caller without credentials gets no pass.
+const BEFORE_LOG_IN: [&str; 2] = [
+    "/event_store.client.server_features.ServerFeatures/GetSupportedMethods",
+    "/event_store.client.gossip.Gossip/Read",
+];
 const APPEND_MANY: &str = "/anabranch.v1.Events/AppendMany";
 
 /// Serves what `inner` serves, to callers that are let in.
@@ -56,6 +61,9 @@ where
         async move {
             if let Err(status) = super::withheld::check(&gateway, request.uri().path()).await {
                 return Ok(status.into_http());
+            }
+            if BEFORE_LOG_IN.contains(&request.uri().path()) && is_anonymous(&gateway, &request) {
+                return inner.call(request).await;
             }
             let mut pass = match log_in(&gateway, &mut request).await {
                 Ok(pass) => pass,
@@ -95,6 +103,12 @@ fn check_unchanged(gateway: &Gateway, pass: &mut Arc<Pass>) -> Result<(), Status
         )));
     }
     Ok(())
+}
+
+fn is_anonymous(gateway: &Gateway, request: &Request<Body>) -> bool {
+    gateway.settings().access.is_some()
+        && !request.headers().contains_key(AUTHORIZATION)
+        && Remote::of(request.extensions()).certified.is_none()
 }
 
 async fn log_in(gateway: &Gateway, request: &mut Request<Body>) -> Result<Arc<Pass>, Refusal> {

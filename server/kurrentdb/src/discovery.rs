@@ -1,7 +1,9 @@
 //! The questions with which clients find a node, and learn what it can do.
 
+use std::sync::Arc;
+
 use anabranch_core::EventId;
-use anabranch_engine::gateway::Neighbour;
+use anabranch_engine::gateway::{Neighbour, Pass};
 use anabranch_proto::kurrentdb::gossip_server::Gossip;
 use anabranch_proto::kurrentdb::members::{Address, Member};
 use anabranch_proto::kurrentdb::projections_server::Projections;
@@ -49,6 +51,12 @@ pub(super) fn host_and_port(address: &str) -> (&str, u16) {
     (host.trim_matches(['[', ']']), port.parse().unwrap_or_default())
 }
 
+/// Returns a node's id as a UUID of version 4. The client for Node crashes without a version and a variant.
+fn instance_id(node: u64) -> EventId {
+    let [a, b, c, d, e, f, g, h] = node.to_be_bytes();
+    EventId([0, 0, 0, 0, a, b, 0x40, 0, 0x80, 0, c, d, e, f, g, h])
+}
+
 #[tonic::async_trait]
 impl ServerFeatures for KurrentDb {
     async fn get_supported_methods(
@@ -81,7 +89,11 @@ impl ServerFeatures for KurrentDb {
 impl Gossip for KurrentDb {
     /// Names the nodes of this region. At the global address, a node names only itself: it does not know if the others
     /// have such an address.
-    async fn read(&self, _: Request<Empty>) -> Result<Response<wire::Members>, Status> {
+    ///
+    /// A caller that has not logged in learns only what it needs to connect: this node and the leader.
+    async fn read(&self, request: Request<Empty>) -> Result<Response<wire::Members>, Status> {
+        let is_anonymous = self.gateway().settings().access.is_some()
+            && request.extensions().get::<Arc<Pass>>().is_none();
         self.gateway().check_member().map_err(super::error::refused)?;
         // During an election, the answer names no leader, and the client asks again. Only an error sends it to another node.
         if let Err(refusal) = self.gateway().await_leader(super::LEADER_WITHIN).await
@@ -95,6 +107,7 @@ impl Gossip for KurrentDb {
             let api = host_and_port(&node.address);
             let (state, (host, port)) = match self.port {
                 Port::Global(_) if node.id != own => return None,
+                Port::Api if is_anonymous && node.id != own && !node.is_leader => return None,
                 Port::Global(port) => {
                     (LEADER, global.as_deref().map_or((api.0, port), host_and_port))
                 }
@@ -102,7 +115,7 @@ impl Gossip for KurrentDb {
                 Port::Api => (if node.is_voter { FOLLOWER } else { REPLICA }, api),
             };
             Some(Member {
-                id: Uuids::Halves.write(EventId(u128::from(node.id).to_be_bytes())),
+                id: Uuids::Halves.write(instance_id(node.id)),
                 ticks: (self.gateway().clock().unix_ms() * TICKS_PER_MS).cast_signed(),
                 state,
                 is_alive: node.is_alive,
@@ -127,5 +140,16 @@ impl Projections for KurrentDb {
                 "Anabranch does not have the projection {other:.80}; only $by_category and $by_event_type are built in"
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_id_has_a_version_a_variant_and_the_whole_id_of_its_node() {
+        assert_eq!(instance_id(3).to_string(), "00000000-0000-4000-8000-000000000003");
+        assert_eq!(instance_id(u64::MAX).to_string(), "00000000-ffff-4000-8000-ffffffffffff");
     }
 }
