@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use anabranch_core::class::Home;
+use anabranch_core::event::Holders;
 use anabranch_core::refusal::{
-    ConditionFailed, Inactive, Invalid, Refusal, WriteLost, WrongRevision,
+    ConditionFailed, Inactive, Invalid, Refusal, Withheld, WriteLost, WrongRevision,
 };
 use anabranch_core::rights::Counter;
 use anabranch_core::sequencer::{Expectation, Expected};
@@ -68,10 +69,7 @@ pub fn invalid(field: &str, problem: &str, limit: u64, actual: u64) -> Status {
 /// Returns the same status with another code. Use it if the field is only wrong at the moment.
 pub fn invalid_as(code: Code, field: &str, problem: &str, limit: u64, actual: u64) -> Status {
     let message = format!("{field}: {problem}");
-    let field = field.to_owned();
-    let problem = problem.to_owned();
-    let reason = Reason::Invalid(v1::refusal::Invalid { field, problem, limit, actual });
-    refused(code, message, reason)
+    refused(code, message, Reason::Invalid(Invalid::new(field, problem, limit, actual).into()))
 }
 
 impl From<ConvertError> for Status {
@@ -307,13 +305,19 @@ pub fn read_refusal(status: &Status, reason: Reason) -> Option<Refusal> {
 
 impl From<Invalid> for refusal::Invalid {
     fn from(Invalid { field, problem, limit, actual }: Invalid) -> Self {
-        Self { field, problem, limit, actual }
+        let withheld = Withheld::read(&field, &problem).map(|Withheld { stream, holders }| {
+            refusal::Withheld { stream, holders: holders.names().map(str::to_owned).collect() }
+        });
+        Self { field, problem, limit, actual, withheld }
     }
 }
 impl From<refusal::Invalid> for Invalid {
     fn from(wire: refusal::Invalid) -> Self {
-        let refusal::Invalid { field, problem, limit, actual } = wire;
-        Self { field, problem, limit, actual }
+        let refusal::Invalid { field, problem, limit, actual, withheld } = wire;
+        let withheld = withheld.and_then(|refusal::Withheld { stream, holders }| {
+            Some(Withheld { stream, holders: Holders::new(regions(holders)).ok()? })
+        });
+        withheld.map_or(Self { field, problem, limit, actual }, Self::from)
     }
 }
 

@@ -15,7 +15,6 @@ use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::conflicts_server::Conflicts as Service;
-use anabranch_proto::v1::refusal::{Invalid, Reason};
 use anabranch_views::conflicts::{Query, Shown};
 use anabranch_views::moved::Moved;
 use anabranch_views::read::Target;
@@ -424,11 +423,7 @@ fn next_version(
 }
 
 fn precondition(field: &str, problem: &str, limit: u64, actual: u64) -> Status {
-    let message = format!("{field}: {problem}");
-    let field = field.to_owned();
-    let problem = problem.to_owned();
-    let reason = Reason::Invalid(Invalid { field, problem, limit, actual });
-    convert::refused(Code::FailedPrecondition, message, reason)
+    convert::invalid_as(Code::FailedPrecondition, field, problem, limit, actual)
 }
 
 /// Refuses a winner that does not exist, or is of another stream. It would leave the conflict open for ever.

@@ -2,10 +2,9 @@
 
 use std::fmt::Display;
 
-use anabranch_core::refusal::Withheld;
 use anabranch_proto::convert::refusal_of;
 use anabranch_proto::v1::refusal::group::Why;
-use anabranch_proto::v1::refusal::{Invalid, Reason};
+use anabranch_proto::v1::refusal::{Invalid, Reason, Withheld};
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
@@ -68,12 +67,10 @@ impl Failure {
     fn because(self, reason: Reason) -> Self {
         let called = |name: &str| self.clone().with("error", name);
         match reason {
-            Reason::Invalid(wrong) => match Withheld::read(&wrong.field, &wrong.problem) {
-                Some(Withheld { stream, holders }) => called("withheld")
-                    .with("stream", stream)
-                    .with("regions", Value::from_iter(holders.names())),
-                None => self.of_field(wrong),
-            },
+            Reason::Invalid(Invalid { withheld: Some(Withheld { stream, holders }), .. }) => {
+                called("withheld").with("stream", stream).with("regions", holders)
+            }
+            Reason::Invalid(wrong) => self.of_field(wrong),
             Reason::WrongRevisions(wrong) => called("wrong_revision")
                 .with("revision", wrong.found.first().and_then(|one| one.actual)),
             Reason::ConditionFailed(found) => called("condition_failed")

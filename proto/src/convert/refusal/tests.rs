@@ -159,3 +159,22 @@ fn of_hundreds_of_wrong_revisions_as_many_are_told_as_fit() {
     assert_eq!(told.found.len() + told.more as usize, 500);
     assert!(told.found.len() > 10);
 }
+
+#[test]
+fn the_fields_of_a_residency_refusal_count_and_not_its_text() {
+    let withheld = Withheld { stream: "chart-1".into(), holders: "ch,eu".parse().unwrap() };
+    let status = refusal_status(withheld.clone().into());
+    let text = "this region does not hold the payloads of chart-1; ask one of their holders: ch,eu";
+    assert_eq!(status.message(), format!("residency: {text}"), "clients of 0.3.0 read this");
+    let Some(Reason::Invalid(wrong)) = refusal_of(&status).unwrap().reason else {
+        panic!("{status:?}")
+    };
+    let holders = vec!["ch".to_owned(), "eu".to_owned()];
+    assert_eq!(wrong.withheld, Some(refusal::Withheld { stream: "chart-1".into(), holders }));
+    let reworded = refusal::Invalid { problem: "other words".into(), ..wrong.clone() };
+    let of_old_node = refusal::Invalid { withheld: None, ..wrong };
+    for wrong in [reworded, of_old_node] {
+        let read = read_refusal(&status, Reason::Invalid(wrong)).unwrap();
+        assert_eq!(read.withheld().as_ref(), Some(&withheld));
+    }
+}

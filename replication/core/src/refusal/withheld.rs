@@ -1,4 +1,7 @@
-//! The refusal of a region that lacks payloads, or may not hold them. It is a [`Refusal::NotNow`] whose text has all its facts.
+//! The refusal of a region that lacks payloads, or may not hold them.
+//!
+//! Programs match [`Refusal`] exhaustively, so within a process this is a [`Refusal::NotNow`] whose text has all its
+//! facts. The protocol has fields for them. Clients of release 0.3.0 read the text, so it cannot change.
 
 use super::{Invalid, Refusal};
 use crate::event::Holders;
@@ -26,9 +29,15 @@ impl Withheld {
     }
 }
 
+impl From<Withheld> for Invalid {
+    fn from(withheld: Withheld) -> Self {
+        Self::new(FIELD, withheld.to_string(), 0, 0)
+    }
+}
+
 impl From<Withheld> for Refusal {
     fn from(withheld: Withheld) -> Self {
-        Self::NotNow(Invalid::new(FIELD, withheld.to_string(), 0, 0))
+        Self::NotNow(withheld.into())
     }
 }
 
