@@ -1,7 +1,7 @@
 //! Appends: the request, and the loop that carries out the decisions of [`AppendRetry`].
 
 use std::collections::BTreeMap;
-use std::future::IntoFuture;
+use std::future::{IntoFuture, pending};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::nodes::Node;
 use crate::producer::{Line, Slot};
 use crate::query::Condition;
 use crate::retry::{ATTEMPT_MIN, AppendRetry, Policy, Step, Whom};
+use crate::watchdog::unless;
 
 /// Number of regions that must store an append durably before it is acknowledged, including its own
 /// region.
@@ -258,6 +259,9 @@ impl Append {
     ///
     /// That happens if the leader is busy, or if this producer has 256 appends in progress. It also happens after five
     /// such appends in a row found the store busy or away. The client then sends only ten a second, until one is answered.
+    ///
+    /// It also returns [`Refusal::HomeUnreachable`] at once, if the node knows that the stream's home is away. It returns
+    /// [`AppendError::Unknown`] as soon as the client leaves a region that may hold the events.
     pub fn fail_fast(self, fail_fast: bool) -> Self {
         Self { fail_fast, ..self }
     }
@@ -328,8 +332,12 @@ struct Sending {
     within: Duration,
     deadline: Instant,
     retry_key: RetryKey,
-    began: usize,
+    /// Region that later calls should leave if this one is answered elsewhere. A detour for one stream has none.
+    began: Option<usize>,
     region: usize,
+    may_move: bool,
+    /// True if the append gains from the end of an attempt in a silent region: it moves, or fails fast.
+    ends_at_silence: bool,
     at: usize,
     retry: AppendRetry,
     started: Instant,
@@ -384,6 +392,8 @@ impl Sending {
             done: append.done,
             traceparent: client.traceparent().unwrap_or_default().to_owned(),
         };
+        let may_move = policy.may_move;
+        let ends_at_silence = policy.move_in_doubt || !policy.waits_for_room;
         let retry = AppendRetry::new(now, chosen.size(), policy, retry_key.clone(), doubt);
         let at = chosen.turn();
         let within = append.within;
@@ -393,8 +403,10 @@ impl Sending {
             within,
             deadline,
             retry_key,
-            began: region,
+            began: Some(region),
             region,
+            may_move,
+            ends_at_silence,
             at,
             retry,
             started: now,
@@ -407,9 +419,17 @@ impl Sending {
         let mut node =
             self.region().leader(self.stream()).unwrap_or_else(|| self.region().node(self.at));
         loop {
-            let failure = match self.attempt(&node).await {
+            let silence = Self::silence(
+                self.client.clone(),
+                self.region,
+                self.may_move,
+                self.ends_at_silence,
+            );
+            let failure = match unless(silence, self.attempt(&node)).await.unwrap_or_else(Err) {
                 Ok(appended) => {
-                    self.client.base().settled(self.began, self.region);
+                    if let Some(began) = self.began {
+                        self.client.base().settled(began, self.region);
+                    }
                     return Ok(self.seen(appended));
                 }
                 Err(failure) => failure,
@@ -427,10 +447,7 @@ impl Sending {
             {
                 continue;
             }
-            let is_away = self.region != self.client.base().home();
-            let failure = if is_away { failure.in_fallback() } else { failure };
-            let jitter = self.client.jitter();
-            match self.retry.handle(Instant::now(), jitter, failure) {
+            match self.decide(failure).await {
                 Step::Stop(AppendError::RegionsShort { wanted, reached, appended }) => {
                     let appended = Box::new(self.seen(*appended));
                     return Err(AppendError::RegionsShort { wanted, reached, appended });
@@ -450,6 +467,35 @@ impl Sending {
                 }
             }
         }
+    }
+
+    /// Moves the client once no node of the region answers. Returns only with `ends_attempt`.
+    async fn silence(client: Client, region: usize, may_move: bool, ends_attempt: bool) -> Failure {
+        let status = client.clone().silence(region, may_move).await;
+        client.leave(region);
+        if ends_attempt { Failure::Silent(status) } else { pending().await }
+    }
+
+    /// Returns the step after a failure. Moves the client if the region has failed, even if this append has to stay.
+    async fn decide(&mut self, failure: Failure) -> Step<AppendError> {
+        let is_away = self.region != self.client.base().home();
+        let failure = if is_away { failure.in_fallback() } else { failure };
+        if matches!(failure, Failure::Excluded(_)) {
+            self.began = None;
+        }
+        if failure.may_be_of_the_home()
+            && let Some(failing) = self.retry.out_of_patience(Instant::now())
+        {
+            let check = self.client.may_wait_for_another_region(self.region, self.at + 1, failing);
+            if timeout_at(self.deadline, check).await.unwrap_or(true) {
+                self.retry.excuse();
+            }
+        }
+        let step = self.retry.handle(Instant::now(), self.client.jitter(), failure);
+        if self.retry.is_stranded() {
+            self.client.leave(self.region);
+        }
+        step
     }
 
     /// Gives up a learned address that has failed. Returns true if the attempt does not count: it wrote nothing, and

@@ -36,10 +36,13 @@ impl Base {
     pub(crate) fn home(&self) -> usize {
         self.home
     }
-    /// Notes that a call succeeded in `region` after it started in `began`.
-    pub(crate) fn settled(&self, began: usize, region: usize) {
-        if began != region {
-            *self.present.lock() = region;
+    /// Notes that a call succeeded in `region` after it had left `failed`. A client that has left `failed` before only goes home.
+    pub(crate) fn settled(&self, failed: usize, region: usize) {
+        if failed != region {
+            let mut present = self.present.lock();
+            if *present == failed || region == self.home {
+                *present = region;
+            }
         }
     }
 }
@@ -63,6 +66,14 @@ impl Client {
         present
     }
 
+    /// Lets calls start in the region after `failed`.
+    pub(crate) fn leave(&self, failed: usize) {
+        let mut present = self.base().present.lock();
+        if *present == failed {
+            *present = (failed + 1) % self.regions().len();
+        }
+    }
+
     async fn return_if_healthy(&self) {
         let seen = self.session().seen();
         tokio::time::sleep(CHECK_EVERY).await;
@@ -76,11 +87,15 @@ impl Client {
 
 /// Returns true if a region accepts appends, follows the global order, and holds `seen`.
 fn is_healthy(status: StatusResponse, seen: &Context) -> bool {
-    let own = status.regions.iter().find(|region| region.region == status.region);
+    let is_writing = is_writing(&status);
     let held = status.frontier.and_then(|held| Context::try_from(held).ok());
-    status.leader != 0
-        && own.is_some_and(|own| own.part == "member" && !own.held)
-        && held.is_some_and(|held| held.covers(seen))
+    is_writing && held.is_some_and(|held| held.covers(seen))
+}
+
+/// Returns true if a region accepts appends, and follows the global order.
+pub(crate) fn is_writing(status: &StatusResponse) -> bool {
+    let own = status.regions.iter().find(|region| region.region == status.region);
+    status.leader != 0 && own.is_some_and(|own| own.part == "member" && !own.held)
 }
 
 #[cfg(test)]

@@ -187,7 +187,8 @@ impl Builder {
     }
     /// Sets how long a region may fail before the client tries a fallback region. The default is 3 s.
     ///
-    /// If no node of a region accepts a connection, the client tries the next region at once.
+    /// If no node of a region accepts a connection, the client tries the next region at once. If no node answers a
+    /// health check, it leaves after about this time, whatever the time limit of an attempt.
     pub fn region_patience(mut self, patience: Duration) -> Self {
         self.options.region_patience = patience;
         self

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anabranch_proto::convert::{status_of_all, whole_status};
 use anabranch_proto::v1;
 use anabranch_proto::v1::cluster_client::ClusterClient;
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
@@ -16,10 +17,12 @@ use crate::failure::ReadFailure;
 use crate::login::Channel;
 use crate::nodes::Node;
 use crate::retry::{Policy, ReadRetry, Step, Whom};
+use crate::watchdog::unless;
 
 /// Position of a read among regions and nodes.
 pub(crate) struct Route {
-    began: usize,
+    /// Region that later calls should leave if this one is answered elsewhere. A detour for one stream has none.
+    began: Option<usize>,
     region: usize,
     at: usize,
     retry: ReadRetry,
@@ -33,13 +36,13 @@ impl Route {
         let region = if portable { client.first_region() } else { client.base().home() };
         let chosen = &client.regions()[region];
         let retry = ReadRetry::new(now, chosen.size(), policy(client, now, patience, portable));
-        Self { began: region, region, at: chosen.turn(), retry }
+        Self { began: Some(region), region, at: chosen.turn(), retry }
     }
     /// Forgets earlier failures.
     pub(crate) fn fresh(&mut self, client: &Client, patience: Option<Duration>, portable: bool) {
         let now = Instant::now();
         let nodes = client.regions()[self.region].size();
-        self.began = self.region;
+        self.began = Some(self.region);
         self.retry = ReadRetry::new(now, nodes, policy(client, now, patience, portable));
     }
     /// Returns the node to ask.
@@ -83,8 +86,17 @@ impl Route {
     /// Notes that the node has answered, so that other calls start there.
     pub(crate) fn settled(&mut self, client: &Client) {
         client.regions()[self.region].answered(self.at);
-        client.base().settled(self.began, self.region);
-        self.began = self.region;
+        if let Some(began) = self.began.replace(self.region) {
+            client.base().settled(began, self.region);
+        }
+    }
+    /// Returns once no node of the region answers, if the read is `portable`.
+    pub(crate) fn silence(
+        &self,
+        client: &Client,
+        portable: bool,
+    ) -> impl Future<Output = ReadFailure> + use<> {
+        client.clone().silence(self.region, portable).map(ReadFailure::Silent)
     }
     /// Handles a failure and chooses the next node. Returns the time to wait before the next attempt.
     pub(crate) fn after(
@@ -94,6 +106,9 @@ impl Route {
     ) -> Result<Duration, ReadError> {
         let now = Instant::now();
         let failure = if self.is_away(client) { failure.in_fallback() } else { failure };
+        if matches!(failure, ReadFailure::Excluded(_)) {
+            self.began = None;
+        }
         match self.retry.handle(now, client.jitter(), self.region(client), failure) {
             Step::Stop(error) => Err(error),
             Step::Try { whom, after } => {
@@ -219,19 +234,27 @@ impl Client {
         loop {
             let node = route.node(self);
             let limit = asking.answer_within;
-            let failure = match timeout(limit, ask(Arc::clone(&node))).await {
-                Ok(Ok(answer)) => {
+            let silence = route.silence(self, asking.portable);
+            let failure = match unless(silence, timeout(limit, ask(Arc::clone(&node)))).await {
+                Ok(Ok(Ok(answer))) => {
                     route.settled(self);
                     return Ok(answer.into_inner());
                 }
-                Ok(Err(status)) => ReadFailure::of(status),
-                Err(_) => {
+                Ok(Ok(Err(status))) => ReadFailure::of(status),
+                Err(silent) => silent,
+                Ok(Err(_)) => {
                     node.renew(self.dialer());
                     ReadFailure::Broken(Status::deadline_exceeded(format!(
                         "no answer within {limit:?}"
                     )))
                 }
             };
+            if matches!(failure, ReadFailure::Broken(_))
+                && let Some(failing) = route.retry.out_of_patience(Instant::now())
+                && self.may_wait_for_another_region(route.region, route.at + 1, failing).await
+            {
+                route.retry.excuse();
+            }
             let is_told = matches!(failure, ReadFailure::Later { .. });
             let pause = route.after(self, failure)?;
             sleep(if is_told { pause } else { pause.min(asking.pause_max) }).await;

@@ -4,20 +4,20 @@ use std::io;
 use std::time::Duration;
 
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Invalid;
 use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{never_sent, read_refusal, refusal_of, sources};
+use anabranch_proto::v1::refusal::Reason;
 use anabranch_proto::v1::refusal::producer_fault::Kind;
-use anabranch_proto::v1::refusal::{Invalid, Reason};
 use tonic::{Code, ConnectError, Status};
 
 use crate::append::{Appended, RetryKey};
 use crate::error::{AppendError, ReadError};
 use crate::plain::SPEAKS_TLS;
 
-/// Explanation for a node that takes a query for a missing field. This client never leaves such a field out.
+/// Explanation for a node that refuses the field that holds a query. This client never leaves such a field out.
 const KNOWS_NO_QUERIES: &str =
     "the node is of a release before 0.3.0, which has no queries; upgrade it";
-const MISSING: &str = "is missing";
 
 /// Failure of one attempt to append.
 #[derive(Debug)]
@@ -27,8 +27,10 @@ pub(crate) enum Failure {
     /// Nothing was written by this attempt; the same may succeed later.
     Later { error: AppendError, after: Duration },
     /// Nothing was written by this attempt: the home of the stream moves, or cannot be asked from this
-    /// region. Or the region accepts no appends at all.
+    /// region. The region itself works.
     Homeless { error: AppendError },
+    /// Nothing was written by this attempt: the region accepts no appends at all.
+    Inactive { error: AppendError },
     /// Nothing was written by this attempt: the region does not hold what the session has seen.
     Behind { error: AppendError },
     /// Nothing was written by this attempt: a fallback region may not hold the payloads.
@@ -44,6 +46,8 @@ pub(crate) enum Failure {
     Misfit(Status),
     /// It may have been written.
     NoAnswer(Status),
+    /// It may have been written, and no node of the region answers.
+    Silent(Status),
 }
 
 /// Failure of one attempt to read.
@@ -55,6 +59,8 @@ pub(crate) enum ReadFailure {
     NotCaughtUp { missing: Context },
     /// A fallback region does not hold a payload that the call needs.
     Excluded(ReadError),
+    /// The home of a stream or a group moves. The region itself works.
+    Homeless(Status),
     /// The node asks for some time.
     Later { status: Status, after: Duration },
     /// The attempt never left: no connection.
@@ -66,6 +72,8 @@ pub(crate) enum ReadFailure {
     Damaged(Status),
     /// The node went away.
     Broken(Status),
+    /// No node of the region answers.
+    Silent(Status),
 }
 
 /// Alerts by which a node says that it does not like our certificate, or that it wants one. It says
@@ -147,8 +155,13 @@ impl Failure {
 
     /// Returns true if only the region's leader gives this answer.
     pub(crate) fn is_of_the_leader(&self) -> bool {
-        use Failure::{Behind, Final, Homeless, Later};
-        matches!(self, Final(_) | Later { .. } | Homeless { .. } | Behind { .. })
+        use Failure::{Behind, Final, Homeless, Inactive, Later};
+        matches!(self, Final(_) | Later { .. } | Homeless { .. } | Inactive { .. } | Behind { .. })
+    }
+
+    /// Returns true if a region that works also fails this way, when the stream's home does not.
+    pub(crate) fn may_be_of_the_home(&self) -> bool {
+        matches!(self, Self::NoAnswer(_) | Self::Unable { .. })
     }
 
     /// Reads what the server answered. `retry_key` names the append, for results that carry one.
@@ -158,9 +171,7 @@ impl Failure {
         };
         match reason {
             Reason::Unknown(_) => Self::NoAnswer(status),
-            Reason::Invalid(wrong)
-                if wrong.field.ends_with(".expected") && wrong.problem == MISSING =>
-            {
+            Reason::Invalid(wrong) if wrong.field.ends_with("].expected") => {
                 Self::Final(AppendError::invalid("condition", KNOWS_NO_QUERIES))
             }
             Reason::Forgotten(forgotten) => {
@@ -202,9 +213,10 @@ impl Failure {
                 let region = retry_key.region.clone();
                 Self::Behind { error: AppendError::NotCaughtUp { region, missing, waited } }
             }
-            Refusal::NotHome { .. }
-            | Refusal::HomeUnreachable { .. }
-            | Refusal::Inactive { .. } => Self::Homeless { error: refusal.into() },
+            Refusal::NotHome { .. } | Refusal::HomeUnreachable { .. } => {
+                Self::Homeless { error: refusal.into() }
+            }
+            Refusal::Inactive { .. } => Self::Inactive { error: refusal.into() },
             // A leader whose clock is wrong does not propose; another one may be elected.
             Refusal::HomeUnconfirmed { .. } | Refusal::ClockWrong { .. } => {
                 Self::Later { error: refusal.into(), after: Duration::ZERO }
@@ -241,11 +253,12 @@ impl ReadFailure {
     /// Reads what the server answered.
     pub(crate) fn of(status: Status) -> Self {
         match refusal_of(&status).and_then(|refusal| refusal.reason) {
-            Some(Reason::Invalid(wrong)) if wrong.field == "target" && wrong.problem == MISSING => {
+            Some(Reason::Invalid(wrong)) if wrong.field == "target" => {
                 let problem = KNOWS_NO_QUERIES.into();
                 Self::Final(ReadError::Invalid { field: "query".into(), problem })
             }
-            Some(Reason::Invalid(Invalid { field, problem, .. })) => {
+            Some(Reason::Invalid(wrong)) => {
+                let Invalid { field, problem, .. } = wrong.into();
                 Self::Final(ReadError::Invalid { field, problem })
             }
             Some(Reason::NotCaughtUp(behind)) => {
@@ -255,6 +268,7 @@ impl ReadFailure {
             Some(Reason::Overload(overload)) => {
                 Self::Later { status, after: ms(overload.retry_after_ms) }
             }
+            Some(Reason::NotHome(_) | Reason::HomeUnconfirmed(_)) => Self::Homeless(status),
             Some(Reason::NotMember(_)) => Self::Misfit(status),
             // Another node of the region says the same, and the region will for a while.
             Some(

@@ -29,6 +29,7 @@ use crate::failure::ReadFailure;
 use crate::nodes::Node;
 use crate::progress::{self, Mark};
 use crate::read::From;
+use crate::watchdog::unless;
 
 /// Duration after which a connection counts as good, even if it brought no event.
 pub(crate) const LASTING: Duration = Duration::from_secs(1);
@@ -233,7 +234,11 @@ impl Feed {
             if self.finished() {
                 return None;
             }
-            let failure = match self.step().await {
+            let portable = self.portable();
+            let (client, patience) = (&self.client, self.plan.patience);
+            let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));
+            let silence = route.silence(client, portable);
+            let failure = match unless(silence, self.step()).await.unwrap_or_else(Err) {
                 Ok(Some(wire)) => return Some(self.accept(wire)),
                 Ok(None) if !self.plan.follow => return None,
                 Ok(None) => ReadFailure::Broken(Status::unavailable("the node ended the stream")),

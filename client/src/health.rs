@@ -27,12 +27,15 @@ impl Client {
         &self,
         patience: Duration,
     ) -> Result<v1::StatusResponse, ReadError> {
-        let ask = |channel: Channel| async move {
-            let ask = |request| status_of_leader(ClusterClient::new(channel.clone()), request);
-            status_of_all(ask).await.map(whole_status).map(Response::new)
-        };
+        let ask = |channel| async move { leaders_view_at(channel).await.map(Response::new) };
         self.ask(Asking { patience, ..self.asking(false) }, ask).await
     }
+}
+
+/// Returns one status for all shards of a node's region.
+pub(crate) async fn leaders_view_at(channel: Channel) -> Result<v1::StatusResponse, Status> {
+    let ask = |request| status_of_leader(ClusterClient::new(channel.clone()), request);
+    status_of_all(ask).await.map(whole_status)
 }
 
 /// Returns the status of a shard's leader. The node passes the call on, since the caller may not reach the leader.

@@ -78,6 +78,7 @@ pub mod testing;
 mod tls;
 mod transactions;
 mod update;
+mod watchdog;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{

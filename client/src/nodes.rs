@@ -21,6 +21,7 @@ use crate::lane::Lane;
 use crate::learned::Trust;
 use crate::login::{Channel, Login};
 use crate::tls::Tls;
+use crate::watchdog::Watchdog;
 
 /// Most addresses of leaders that a region remembers in addition to its configured nodes. The oldest is
 /// forgotten first.
@@ -160,6 +161,7 @@ pub(crate) struct Region {
     /// Leader of each shard. There is one place until an answer tells the number of shards.
     leaders: Mutex<Vec<Option<Arc<Node>>>>,
     turn: AtomicUsize,
+    pub(crate) watchdog: Watchdog,
 }
 
 impl Region {
@@ -168,7 +170,9 @@ impl Region {
     pub(crate) fn new(name: String, nodes: Vec<Arc<Node>>, first: usize) -> Self {
         let configured = nodes.len();
         let turn = AtomicUsize::new(first);
-        Self { name, configured, nodes: Mutex::new(nodes), leaders: Mutex::new(vec![None]), turn }
+        let nodes = Mutex::new(nodes);
+        let leaders = Mutex::new(vec![None]);
+        Self { name, configured, nodes, leaders, turn, watchdog: Watchdog::default() }
     }
     /// Returns the number of configured nodes, which is at least 1.
     pub(crate) fn size(&self) -> usize {

@@ -11,9 +11,9 @@
 
 use std::time::Duration;
 
-use anabranch_core::Context;
 use anabranch_core::event::ProducerTag;
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::{Context, Refusal};
 use anabranch_proto::convert::{cause, refusal_of};
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -82,7 +82,7 @@ pub(crate) struct Policy {
     pub(crate) may_move: bool,
     /// True if another region may be tried even after an unanswered attempt.
     pub(crate) move_in_doubt: bool,
-    /// True if a node that is busy is asked again.
+    /// True if a node that is busy, or cannot reach a home, is asked again.
     pub(crate) waits_for_room: bool,
 }
 
@@ -98,6 +98,10 @@ struct Tour {
     /// Reason of the last node that was reached, if it could not serve.
     reason: Option<Status>,
     backoff: Backoff,
+    /// True if the latest failure may lie in another region, so that it is no reason to leave this one.
+    is_excused: bool,
+    /// True once the region counts as failed.
+    has_failed: bool,
 }
 
 impl Tour {
@@ -114,6 +118,8 @@ impl Tour {
             hopeless_in_row,
             reason: None,
             backoff,
+            is_excused: false,
+            has_failed: false,
         }
     }
 
@@ -136,8 +142,10 @@ impl Tour {
     /// asked.
     fn next(&mut self, now: Instant, jitter: f64, in_doubt: bool) -> (Whom, Duration) {
         let unreachable = self.not_sent_in_row >= self.nodes || self.is_hopeless();
-        let failing = now.duration_since(self.region_since) >= self.policy.region_patience;
-        if self.may_move(in_doubt) && (unreachable || failing) {
+        let is_excused = std::mem::take(&mut self.is_excused);
+        let failing = self.out_of_patience(now).is_some() && !is_excused;
+        self.has_failed = self.policy.may_move && (unreachable || failing);
+        if self.may_move(in_doubt) && self.has_failed {
             return (Whom::NextRegion, Duration::ZERO);
         }
         let after = self.backoff.next(jitter);
@@ -145,7 +153,23 @@ impl Tour {
         (Whom::Next, if another_is_fresh { Duration::ZERO } else { after })
     }
 
-    /// Returns another region if one may be tried, since it may reach what this one cannot.
+    /// Returns the time for which the region has failed, if that is a reason to leave it.
+    fn out_of_patience(&self, now: Instant) -> Option<Duration> {
+        let failing = now.duration_since(self.region_since);
+        (self.policy.may_move && failing >= self.policy.region_patience).then_some(failing)
+    }
+
+    /// Does as [`next`](Self::next), for a region in which no node answers.
+    fn after_silence(&mut self, now: Instant, jitter: f64, in_doubt: bool) -> (Whom, Duration) {
+        if self.may_move(in_doubt) {
+            return (Whom::NextRegion, Duration::ZERO);
+        }
+        let next = self.next(now, jitter, in_doubt);
+        self.has_failed = self.policy.may_move;
+        next
+    }
+
+    /// Returns another region if one may be tried.
     fn elsewhere(&self, after: Duration, in_doubt: bool) -> (Whom, Duration) {
         (if self.may_move(in_doubt) { Whom::NextRegion } else { Whom::Same }, after)
     }
@@ -158,6 +182,7 @@ impl Tour {
         (self.nodes, self.region_since) = (nodes, now);
         self.count(false, false);
         self.backoff = Backoff::default();
+        self.has_failed = false;
     }
 
     fn too_late(&self, now: Instant, after: Duration) -> bool {
@@ -215,6 +240,21 @@ impl AppendRetry {
         self.unanswered.is_some()
     }
 
+    /// Returns the time for which the region has failed, if the next failure would be a reason to leave it.
+    pub(crate) fn out_of_patience(&self, now: Instant) -> Option<Duration> {
+        self.tour.out_of_patience(now)
+    }
+
+    /// Notes that the next failure is no reason to leave the region.
+    pub(crate) fn excuse(&mut self) {
+        self.tour.is_excused = true;
+    }
+
+    /// Returns true if the region has failed, but this append has to stay there.
+    pub(crate) fn is_stranded(&self) -> bool {
+        self.tour.has_failed && !self.tour.may_move(self.is_in_doubt())
+    }
+
     /// Notes that the append continues with another sequence. Nothing was written with the last one.
     pub(crate) fn renamed(&mut self, tag: ProducerTag) {
         self.retry_key.tag = tag;
@@ -243,7 +283,7 @@ impl AppendRetry {
         self.tour
             .count(matches!(failure, Failure::NotSent(_)), matches!(failure, Failure::Misfit(_)));
         let in_doubt = self.unanswered.is_some();
-        if !matches!(failure, Failure::Homeless { .. }) {
+        if !matches!(failure, Failure::Homeless { .. } | Failure::Inactive { .. }) {
             self.homeless_since = None;
         }
         let (whom, after) = match failure {
@@ -266,9 +306,17 @@ impl AppendRetry {
                 (Whom::Same, backoff.max(after.mul_f64(1.0 + jitter / 4.0)))
             }
             Failure::Homeless { error } => {
-                let since = *self.homeless_since.get_or_insert(now);
-                self.last = Some(error);
-                if now.duration_since(since) >= self.tour.policy.region_patience {
+                let is_away = matches!(error.refusal(), Some(Refusal::HomeUnreachable { .. }));
+                if !self.may_wait(now, error) || (is_away && !self.tour.policy.waits_for_room) {
+                    return Step::Stop(self.give_up(now));
+                }
+                // A region that reaches the home would add events to the session that this region cannot get.
+                self.tour.region_since = now;
+                self.tour.has_failed = false;
+                (Whom::Same, self.homeless.next(jitter))
+            }
+            Failure::Inactive { error } => {
+                if !self.may_wait(now, error) {
                     return Step::Stop(self.give_up(now));
                 }
                 self.tour.elsewhere(self.homeless.next(jitter), in_doubt)
@@ -300,12 +348,24 @@ impl AppendRetry {
                 self.unanswered = Some(status);
                 self.tour.next(now, jitter, true)
             }
+            Failure::Silent(status) => {
+                self.unanswered = Some(status);
+                self.tour.after_silence(now, jitter, true)
+            }
         };
         let hopeless = self.tour.is_hopeless() && whom != Whom::NextRegion;
-        if hopeless || self.tour.too_late(now, after + ATTEMPT_MIN) {
+        let ends_early = self.is_stranded() && !self.tour.policy.waits_for_room;
+        if hopeless || ends_early || self.tour.too_late(now, after + ATTEMPT_MIN) {
             return Step::Stop(self.give_up(now));
         }
         Step::Try { whom, after }
+    }
+
+    /// Notes a refusal that may last long. Returns false once such refusals have used up the patience.
+    fn may_wait(&mut self, now: Instant, error: AppendError) -> bool {
+        let since = *self.homeless_since.get_or_insert(now);
+        self.last = Some(error);
+        now.duration_since(since) < self.tour.policy.region_patience
     }
 
     /// Returns the error for an append that is given up. The deadline has come, or no node would give
@@ -362,6 +422,16 @@ impl ReadRetry {
         self.tour.entered(now, nodes);
     }
 
+    /// Does as [`AppendRetry::out_of_patience`].
+    pub(crate) fn out_of_patience(&self, now: Instant) -> Option<Duration> {
+        self.tour.out_of_patience(now)
+    }
+
+    /// Does as [`AppendRetry::excuse`].
+    pub(crate) fn excuse(&mut self) {
+        self.tour.is_excused = true;
+    }
+
     /// Takes the result of an attempt in `region` and returns the next step. `jitter` is in `[0, 1)`.
     pub(crate) fn handle(
         &mut self,
@@ -391,6 +461,11 @@ impl ReadRetry {
                 let backoff = self.tour.backoff.next(jitter);
                 (status, (Whom::Same, backoff.max(after.mul_f64(1.0 + jitter / 4.0))))
             }
+            ReadFailure::Homeless(status) => {
+                self.tour.region_since = now;
+                (status, (Whom::Same, self.tour.backoff.next(jitter)))
+            }
+            ReadFailure::Silent(status) => (status, self.tour.after_silence(now, jitter, false)),
             ReadFailure::NotSent(status)
             | ReadFailure::Misfit(status)
             | ReadFailure::Damaged(status)

@@ -173,6 +173,50 @@ async fn an_unanswered_append_is_not_sent_to_another_region_unless_that_is_allow
 }
 
 #[tokio::test]
+async fn a_home_that_is_away_moves_neither_the_append_nor_the_client() {
+    let own = Node::start().await;
+    let other = Node::start().await;
+    let client = Client::builder()
+        .region("us", [own.address.clone()])
+        .fallback_region("eu", [other.address.clone()])
+        .region_patience(Duration::from_secs(60))
+        .build()
+        .unwrap();
+    let away = || {
+        let away = refusal::HomeUnreachable {
+            stream: "user-1".into(),
+            home: "eu".into(),
+            epoch: 1,
+            region: "us".into(),
+        };
+        Answer::Refuse(refused(Code::Unavailable, "", Reason::HomeUnreachable(away)))
+    };
+    own.on_append(away()).on_append(away());
+    let error = client.append("user-1", event("Named")).fail_fast(true).await.unwrap_err();
+    assert!(matches!(error.refusal(), Some(Refusal::HomeUnreachable { .. })), "{error}");
+    assert_eq!(client.append("user-1", event("Named")).await.unwrap().region(), "us");
+    assert!(other.appended().is_empty());
+}
+
+#[tokio::test]
+async fn new_appends_leave_a_frozen_region_while_one_in_doubt_stays() {
+    // The system accepts connections, and nothing reads them.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = Node::start().await;
+    let client = Client::builder()
+        .region("us", [frozen.local_addr().unwrap().to_string()])
+        .fallback_region("eu", [other.address.clone()])
+        .attempt_timeout(Duration::from_secs(600))
+        .region_patience(Duration::ZERO)
+        .build()
+        .unwrap();
+    let first = client.append("cart-1", event("First")).timeout(Duration::from_secs(600));
+    assert!(first.fail_fast(true).await.unwrap_err().is_unknown());
+    assert_eq!(client.append("cart-1", event("Second")).await.unwrap().region(), "eu");
+    assert_eq!(other.appended().len(), 1);
+}
+
+#[tokio::test]
 async fn an_append_without_a_condition_moves_to_a_fallback_region_if_it_was_never_sent() {
     let other = Node::start().await;
     let (_kept, address) = support::vacant();

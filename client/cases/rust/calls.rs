@@ -173,7 +173,8 @@ pub fn append(client: &Client, step: &Step) -> Append {
         .acknowledge(Regions(step["regions"].as_u64().unwrap_or(1) as u32), Duration::from_secs(60))
         .timeout(step.seconds("timeout", 60.0))
         .expect_elsewhere(step["expect_elsewhere"] == true)
-        .retry_elsewhere(step["retry_elsewhere"] == true);
+        .retry_elsewhere(step["retry_elsewhere"] == true)
+        .fail_fast(step["fail_fast"] == true);
     match step["first_sent_ago"].as_u64() {
         Some(ago) => append.first_sent(Duration::from_secs(ago)),
         None => append,

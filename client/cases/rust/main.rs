@@ -173,6 +173,9 @@ fn failure(error: Error) -> Json {
         (Some(AppendError::Refused(Refusal::WrongRevision { .. })), _) => ("Conflict", ""),
         (Some(AppendError::Refused(Refusal::Tombstoned { .. })), _) => ("Refused", "tombstoned"),
         (Some(AppendError::Refused(Refusal::RightsShort { .. })), _) => ("Refused", "rights_short"),
+        (Some(AppendError::Refused(Refusal::HomeUnreachable { .. })), _) => {
+            ("Unavailable", "home_unreachable")
+        }
         (Some(AppendError::Unknown { .. }), _) => ("Unknown", ""),
         (Some(AppendError::Unavailable { .. } | AppendError::NotCaughtUp { .. }), _)
         | (_, Some(ReadError::Unavailable { .. })) => ("Unavailable", ""),

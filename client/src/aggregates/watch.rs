@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::error::ReadError;
 use crate::failure::ReadFailure;
 use crate::feed::LASTING;
+use crate::watchdog::unless;
 
 /// Stream of aggregates. It sends its first request when it is polled. An error ends it.
 pub struct Aggregates {
@@ -84,7 +85,10 @@ struct Open {
 impl Watch {
     async fn next(&mut self) -> Result<ExactAggregate, ReadError> {
         loop {
-            match self.step().await {
+            let client = &self.of.client;
+            let route = self.route.get_or_insert_with(|| Route::new(client, None, true));
+            let silence = route.silence(client, true);
+            match unless(silence, self.step()).await.unwrap_or_else(Err) {
                 Ok(wire) => {
                     if let Some(route) = &mut self.route {
                         route.settled(&self.of.client);

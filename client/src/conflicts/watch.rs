@@ -17,6 +17,7 @@ use crate::call::Route;
 use crate::error::ReadError;
 use crate::failure::ReadFailure;
 use crate::feed::LASTING;
+use crate::watchdog::unless;
 
 /// Interval at which a node without news sends a heartbeat. If it is silent for three intervals and 2 s
 /// more, it counts as failed.
@@ -95,7 +96,10 @@ impl Watch {
             if let Some(news) = self.news.pop_front() {
                 return Ok(news);
             }
-            match self.step().await {
+            let client = &self.of.client;
+            let route = self.route.get_or_insert_with(|| Route::new(client, None, true));
+            let silence = route.silence(client, true);
+            match unless(silence, self.step()).await.unwrap_or_else(Err) {
                 Ok(wire) => self.accept(wire)?,
                 Err(failure) => self.recover(failure).await?,
             }

@@ -145,7 +145,7 @@ fn a_node_that_names_a_time_is_asked_again_then() {
 }
 
 #[test]
-fn an_unreachable_home_is_tried_for_a_while_and_through_another_region_at_once() {
+fn an_unreachable_home_is_tried_for_a_while_and_never_through_another_region() {
     let now = Instant::now();
     let homeless = || Failure::Homeless {
         error: AppendError::Refused(Refusal::HomeUnreachable {
@@ -179,14 +179,57 @@ fn an_unreachable_home_is_tried_for_a_while_and_through_another_region_at_once()
 
     let moving = Policy { may_move: true, ..policy(now) };
     let mut moving = retry(moving, now);
-    assert_eq!(tried(moving.handle(now, 0.0, homeless())).0, Whom::NextRegion);
+    assert_eq!(tried(moving.handle(now, 0.0, homeless())).0, Whom::Same);
+    assert_eq!(tried(moving.handle(early, 0.0, homeless())).0, Whom::Same);
+    let (whom, _) = tried(moving.handle(now + PATIENCE, 0.0, no_answer()));
+    assert_eq!(whom, Whom::Next);
+    assert!(!moving.is_stranded(), "the refusals have shown that the region works");
+
+    let mut fast = retry(Policy { waits_for_room: false, ..policy(now) }, now);
+    assert!(stopped(fast.handle(now, 0.0, homeless())).is_refused());
+}
+
+#[test]
+fn an_append_in_doubt_tells_that_its_region_has_failed_unless_the_region_is_excused() {
+    let now = Instant::now();
+    let mut retry = retry(Policy { may_move: true, ..policy(now) }, now);
+    retry.excuse();
+    tried(retry.handle(now + PATIENCE, 0.0, no_answer()));
+    assert!(!retry.is_stranded());
+    assert_eq!(tried(retry.handle(now + PATIENCE, 0.0, no_answer())).0, Whom::Next);
+    assert!(retry.is_stranded());
+}
+
+#[test]
+fn a_read_stays_while_a_home_moves_and_leaves_a_silent_region_at_once() {
+    let now = Instant::now();
+    let mut retry = ReadRetry::new(now, 3, Policy { may_move: true, ..policy(now) });
+    let home = Home { region: "eu".parse().unwrap(), epoch: 2 };
+    let moving = Refusal::NotHome { stream: "bed-1".into(), home };
+    let moving = ReadFailure::of(anabranch_proto::convert::refusal_status(moving));
+    let step = retry.handle(now + PATIENCE, 0.0, "us", moving);
+    assert!(matches!(step, Step::Try { whom: Whom::Same, .. }), "{step:?}");
+    let silent = ReadFailure::Silent(Status::deadline_exceeded(""));
+    let step = retry.handle(now + PATIENCE, 0.0, "us", silent);
+    assert!(matches!(step, Step::Try { whom: Whom::NextRegion, .. }), "{step:?}");
+}
+
+#[test]
+fn a_region_that_accepts_no_appends_is_left_at_once() {
+    let now = Instant::now();
+    let inactive = || {
+        let why = anabranch_core::refusal::Inactive::Standby;
+        Failure::Inactive { error: Refusal::Inactive { region: "us".parse().unwrap(), why }.into() }
+    };
+    let mut moving = retry(Policy { may_move: true, ..policy(now) }, now);
+    assert_eq!(tried(moving.handle(now, 0.0, inactive())).0, Whom::NextRegion);
     moving.entered_region(now, 1, "asia");
-    let (whom, after) = tried(moving.handle(now, 0.0, homeless()));
+    let (whom, after) = tried(moving.handle(now, 0.0, inactive()));
     assert_eq!((whom, after), (Whom::NextRegion, BACKOFF_MIN), "the waits start again");
     moving.entered_region(now, 3, "us");
     tried(moving.handle(now, 0.0, no_answer()));
     assert_eq!(
-        tried(moving.handle(now, 0.0, homeless())).0,
+        tried(moving.handle(now, 0.0, inactive())).0,
         Whom::Same,
         "not after an unanswered attempt"
     );
