@@ -12,7 +12,7 @@ from threading import Barrier
 from uuid import uuid4
 
 import grpc
-from cluster import SOON, Cluster, eventually
+from cluster import SOON, Cluster, Regions, eventually
 from kurrentdbclient import KurrentDBClient, NewEvent, StreamState
 from kurrentdbclient.exceptions import KurrentDBClientError, NotFoundError, WrongCurrentVersionError
 from kurrentdbclient.protos.v1.gossip_pb2_grpc import GossipStub
@@ -187,6 +187,14 @@ def run(*command, **variables):
     return " ".join((done.stdout + done.stderr).split()[-10:])
 
 
+def rust_crate(suite, cluster):
+    with Regions("open", first=21220, sizes={"eu": 1, "us": 1}) as unguarded:
+        unguarded.start(*unguarded.ports)
+        unguarded.must("us", "append", "settle-1", "Settled", "--regions=2", "--within=60")
+        unguarded.must("us", "classes", "declare", "*", "eu", f"--wait={SOON}")
+        return run(suite, f"kurrentdb://127.0.0.1:{unguarded.ports['us'][0]}?tls=false", cluster.address("us"))
+
+
 def step(work, *args, name=None, **named):
     began = time.monotonic()
     said = work(*args, **named)
@@ -223,7 +231,7 @@ def main(rust_suite=None):
         step(order_service, cluster)
         step(a_position_means_one_place, read_in_asia, us, exact=True, name="positions of the dead region")
         if rust_suite:
-            step(run, rust_suite, cluster.address("us"), name="the Rust crate, in us")
+            step(rust_crate, rust_suite, cluster, name="the Rust crate, in us")
         step(run, "node", "doubles.mjs", cluster.address("us"), name="positions as doubles")
 
         cluster.start("asia")

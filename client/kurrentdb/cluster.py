@@ -5,7 +5,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).parents[1]))
 from regions import SOON, Regions, eventually
 
-__all__ = ["SOON", "Cluster", "eventually"]
+__all__ = ["SOON", "Cluster", "Regions", "eventually"]
 
 PASSWORD = "correct-horse-battery"
 

@@ -6,10 +6,14 @@ mod streams;
 
 #[tokio::main]
 async fn main() -> eyre::Result<()> {
-    let address = std::env::args().nth(1).ok_or_else(|| eyre::eyre!("pass a connection string"))?;
-    let client = kurrentdb::Client::new(address.parse()?)?;
-    streams::tests(client.clone()).await?;
-    persistent_subscriptions::tests(client).await?;
+    let client = |nth: usize| -> eyre::Result<kurrentdb::Client> {
+        let address = std::env::args().nth(nth);
+        let address = address.ok_or_else(|| eyre::eyre!("pass two connection strings"))?;
+        Ok(kurrentdb::Client::new(address.parse()?)?)
+    };
+    // One test sets `$acl`, which nodes with access control refuse. So the first nodes have none.
+    streams::tests(client(1)?).await?;
+    persistent_subscriptions::tests(client(2)?).await?;
     println!("the tests of streams and of persistent subscriptions pass");
     Ok(())
 }
