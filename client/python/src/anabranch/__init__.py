@@ -3,13 +3,14 @@ from ._asyncio import AsyncClasses, AsyncClient, AsyncConflicts
 from ._classes import Classes
 from ._client import Client
 from ._conflicts import Conflicts, EventRun, FoundConflict, Policy
+from ._dots import Dot, LostEvents
 from ._errors import (
     AnabranchError, ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Park, Refused,
     RegionsShort, Unavailable, Unknown, Withheld, WriteLost,
 )
 from ._query import Condition, EventQuery, QueryItem
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Dot, Event, Expected, Login, NewEvent, Order, Placeholder,
+    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, Placeholder,
     RetryKey, Standing, Tls, event,
 )
 from .v1.classes_pb2 import HomedCategory
@@ -21,8 +22,8 @@ from .v1.transactions_pb2 import Transaction
 __all__ = [
     "Aggregate", "AnabranchError", "Appended", "AsyncClasses", "AsyncClient", "AsyncConflicts", "Batch", "Classes",
     "Client", "Comparison", "Condition", "ConditionFailed", "Conflict", "Conflicts", "Delivery", "Dot", "Erasure",
-    "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GroupRefused", "HomedCategory",
-    "Invalid", "Login", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder", "Policy", "QueryItem", "Refused",
-    "RegionsShort", "ResidencyRule", "RetentionRule", "RetryKey", "Standing", "Tls", "Transaction", "Unavailable",
-    "Unknown", "Withheld", "WriteLost", "event",
+    "Event", "EventQuery", "EventRun", "Expected", "Forgotten", "FoundConflict", "GivenUp", "GroupRefused",
+    "HomedCategory", "Invalid", "Login", "LostEvents", "NewEvent", "NoDefinition", "Order", "Park", "Placeholder",
+    "Policy", "QueryItem", "Refused", "RegionsShort", "ResidencyRule", "RetentionRule", "RetryKey", "Standing", "Tls",
+    "Transaction", "Unavailable", "Unknown", "Withheld", "WriteLost", "event",
 ]

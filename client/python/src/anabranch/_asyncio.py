@@ -8,12 +8,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from ._awaited import awaited, call, iterated
 from ._classes import Classes
 from ._client import Client
 from ._conflicts import Conflicts
 from ._errors import AnabranchError
 from ._query import EventQuery
-from ._threads import awaited, endless_work, iterated, run, start
+from ._threads import start
 from ._types import Appended, Delivery, Event, NewEvent
 from ._update import Update
 
@@ -111,7 +112,7 @@ class AsyncClient:
         """Does as `Client.update`. `decide` runs in this task, and may be a coroutine function."""
         update = Update(self._blocking, stream, upcast, strict, options)
         while not update.is_done:
-            await run(update.append, await _result(decide, await run(update.read)))
+            await call(update.append, await _result(decide, await call(update.read)))
         return update.appended
 
     async def consume(
@@ -133,7 +134,7 @@ class AsyncClient:
             return asyncio.run_coroutine_threadsafe(_result(handler, delivery), loop)
 
         consume = partial(self._blocking.consume, group, handle, stopping, upcast=upcast, at_once=at_once)
-        member = start(endless_work, consume)
+        member = start(consume)
         try:
             await asyncio.shield(member)
         except asyncio.CancelledError:

@@ -3,12 +3,18 @@
 The most important rule: a refusal counts only if every earlier attempt was answered. An attempt without an
 answer may still be on its way. After such an attempt, a write either succeeds or is unknown. It also stays in its
 region, because another region may not know the first attempt yet, and would write again.
+
+A client leaves a region only if the region itself fails. A call that fails because of its stream stays: a region
+that reaches the stream's home would add events to the session that the own region cannot get.
 """
 import math
 import random
 import re
 import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
+from typing import Any
 
 import grpc
 from google.rpc.status_pb2 import Status
@@ -19,9 +25,11 @@ from ._errors import (
     ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
     WriteLost,
 )
-from ._nodes import Nodes
+from ._health import may_wait_for_another_region
+from ._nodes import Node, Nodes
 from ._regions import Regions
 from ._types import RetryKey
+from ._waits import sleep, unary
 from .v1.events_pb2 import Refusal
 
 # Codes that mean a refusal even without details. A proxy can send the others after the node has written.
@@ -31,13 +39,20 @@ REFUSING = {
 }
 # Only the text tells that gRPC had no connection. If gRPC changes it, the outcome is unknown, which is safe.
 NEVER_SENT = ("failed to connect to all addresses", "errors resolving")
-# An old node does not see a query or a condition.
-TOO_OLD = re.compile(r"(target|expectations\[\d+\]\.expected): is missing")
+# Fields that hold a query or a condition. Only a node that is too old to see those refuses such a field.
+QUERY_FIELDS = re.compile(r"target|expectations\[\d+\]\.expected")
 # Reasons that a short wait at the same node does not mend.
-ASK_ELSEWHERE = {"inactive", "home_unreachable", "not_member"}
-WITHHELD = re.compile(r"residency: this region does not hold the payloads of .*; ask one of their holders: \S+")
+ASK_ELSEWHERE = {"inactive", "not_member"}
+# Reasons that concern the home of one stream or group. The region that gives them works.
+OF_THE_HOME = {"home_unreachable", "not_home", "home_unconfirmed"}
+# Reasons that a working region also gives while a home does not work. None stands for no answer.
+MAYBE_OF_THE_HOME = {None, "unknown", "not_leader"}
+# Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text.
+WITHHELD_IN_0_3 = re.compile(r"this region does not hold the payloads of (.*); ask one of their holders: (\S+)", re.S)
 # Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
 EXCLUDED_PAUSE = 0.25
+# Longest wait for the status of a region that is about to be left.
+STATUS_WITHIN = 3
 KINDS = {
     "wrong_revisions": Conflict, "condition_failed": ConditionFailed, "invalid": Invalid, "group": GroupRefused,
     "write_lost": WriteLost,
@@ -51,6 +66,10 @@ def refusal_of(error: grpc.RpcError) -> Refusal:
         if key == "grpc-status-details-bin":
             for detail in Status.FromString(value).details:
                 detail.Unpack(refusal)
+    wrong = refusal.invalid
+    if wrong.field == "residency" and not wrong.HasField("withheld"):
+        if facts := WITHHELD_IN_0_3.fullmatch(wrong.problem):
+            wrong.withheld.MergeFrom(Refusal.Withheld(stream=facts[1], holders=facts[2].split(",")))
     return refusal
 
 
@@ -66,8 +85,15 @@ class Attempts:
         self.in_doubt = False  # true once an attempt may have written
         self.key: RetryKey | None = None
         self.pause_max = math.inf
+        self.fails_fast = False
+        self.waits_if_behind = False
+        self.is_side_session = False  # true if other sessions share the region in which calls begin
+        self._is_silent = False  # true if no node of the region has answered during the last attempt
+        self._limit: float | None = None  # time limit of the last attempt, unless it was a stream
+        self._call: Any = None
         self._regions = regions
-        self._began = self.region
+        # Region that later calls should leave if this one is answered elsewhere. A detour for one call has none.
+        self._began: Nodes | None = self.region
         self._writes = writes
         self._timeout = timeout
         self.restart()
@@ -88,27 +114,58 @@ class Attempts:
 
     def answered(self) -> None:
         """Lets later calls begin in the region that this call has moved to."""
-        if self.region is not self._began:
-            self._regions.present = self._began = self.region
+        if self._began and self._began is not self.region:
+            self._regions.leave(self._began, self.region)
+        self._began = self.region
 
-    def failed(self, error: grpc.RpcError) -> None:
+    async def send(self, method: Callable[[Node], Any], request: Any, limit: float, **options: Any) -> Any:
+        """Makes one attempt of a call that has one answer."""
+        self._limit = limit
+        # A write without an answer gains nothing from an early end, unless it may move or should fail fast.
+        may_end = self._is_watched() and (self.move_in_doubt or self.fails_fast or not self._writes)
+        with self.watching():
+            return await unary(method(self.node), request, self._note if may_end else None, timeout=limit, **options)
+
+    def watching(self, call: Any = None) -> AbstractContextManager[None]:
+        """Moves the client and cancels `call`, if the whole region is silent while the block waits."""
+        self._is_silent = False
+        self._call = call
+        if not self._is_watched():
+            return nullcontext()
+        return self._regions.watchdogs[self.region].get().watching(self._on_silence)
+
+    def _is_watched(self) -> bool:
+        return self.may_move and len(self._regions.all) > 1
+
+    def _note(self, call: Any) -> None:
+        self._call = call
+
+    def _on_silence(self) -> None:
+        self._is_silent = True
+        self._regions.leave(self.region, self._regions.after(self.region))
+        if self._call is not None:
+            self._call.cancel()
+
+    async def failed(self, error: grpc.RpcError) -> None:
         """Waits until the next attempt is due, or raises the error of the whole call."""
         _cancel.check()
         refusal = refusal_of(error)
         reason = refusal.WhichOneof("reason")
         message = error.details() or error.code().name
         never_sent = message.startswith(NEVER_SENT)
+        if self._is_silent and error.code() == Code.CANCELLED:
+            message = f"no node of region {self.region.name!r} answers"
         if reason == "forgotten":
             raise Forgotten(message) from None
-        if WITHHELD.fullmatch(message):
-            self._excluded(Withheld(message, refusal))
+        if refusal.invalid.HasField("withheld"):
+            await self._excluded(Withheld(message, refusal))
             return
         if reason == "unknown" or (reason is None and error.code() not in REFUSING):
             if self._writes and not never_sent and not self.in_doubt:
                 self.in_doubt = True
                 self.key = self.key and replace(self.key, _endpoints=self.region.endpoints)
         elif error.code() not in (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED):
-            if TOO_OLD.fullmatch(message):
+            if QUERY_FIELDS.fullmatch(refusal.invalid.field):
                 message += "; queries and conditions need nodes of release 0.3.0 or later"
             other = NoDefinition if error.code() == Code.NOT_FOUND else Refused
             raise self._outcome(KINDS.get(reason, other)(message, refusal)) from None
@@ -116,9 +173,12 @@ class Attempts:
         damaged = error.code() == Code.DATA_LOSS
         if damaged and self._failures + 1 >= len(self.region.all) and not (self._is_free() and self._untried_regions):
             raise self._outcome(Refused(message)) from None
-        self.move_on(Unavailable(message, refusal), hopeless=never_sent or damaged or reason in ASK_ELSEWHERE)
+        failure = Unavailable(message, refusal)
+        if self.fails_fast and (reason == "home_unreachable" or (reason == "overload" and not self.in_doubt)):
+            raise self._outcome(failure) from None
+        await self.move_on(failure, hopeless=never_sent or damaged or self._is_silent or reason in ASK_ELSEWHERE)
 
-    def move_on(self, failure: Unavailable, *, hopeless: bool = False) -> None:
+    async def move_on(self, failure: Unavailable, *, hopeless: bool = False) -> None:
         """Chooses the next node and waits. Raises the error of the whole call if no time is left."""
         nodes = self.region.all
         self.node = self.region.current = nodes[(nodes.index(self.node) + 1) % len(nodes)]
@@ -130,25 +190,40 @@ class Attempts:
             self._unable = failure if failure.reason == "not_leader" else None
         # A node that is behind, or names a cause, explains more than one that is away.
         self.failure = (self._behind or self._unable or failure) if hopeless else failure
-        failing = failure.reason != "overload" and time.monotonic() - self._entered >= self._regions.patience
-        if self.may_move and (failing or self._hopeless_in_row >= len(nodes)):
+        if failure.reason in OF_THE_HOME or (failure.reason == "not_caught_up" and self.waits_if_behind):
+            self._entered = time.monotonic()
+        elif self.may_move and await self._has_region_failed(failure):
+            if failure.reason == "not_caught_up" and self.is_side_session and not self.is_away():
+                self._began = None
             self._leave_region()
         backoff = min(0.005 * 2 ** min(self._failures, 7), self.pause_max)
-        self._wait(max(backoff, failure.refusal.overload.retry_after_ms / 1000))
+        await self._wait(max(backoff, failure.refusal.overload.retry_after_ms / 1000))
 
-    def _excluded(self, refused: Withheld) -> None:
+    async def _has_region_failed(self, failure: Unavailable) -> bool:
+        if self._is_silent or self._hopeless_in_row >= len(self.region.all):
+            return True
+        failing = time.monotonic() - self._entered
+        if failure.reason == "overload" or failing < self._regions.patience:
+            return False
+        # Streams never wait for another region.
+        if self._limit is None or failure.reason not in MAYBE_OF_THE_HOME or not self._is_watched():
+            return True
+        return not await may_wait_for_another_region(self.node, min(self._limit, STATUS_WITHIN), failing)
+
+    async def _excluded(self, refused: Withheld) -> None:
         """Leaves a fallback region that does not hold the payloads. The own region's refusal is final."""
         if not (self.is_away() and self._is_free()):
             raise self._outcome(refused) from None
         self.failure = self._behind = Unavailable(f"in a fallback region: {refused}", refused.refusal)
+        self._began = None
         self._leave_region()
-        self._wait(EXCLUDED_PAUSE)
+        await self._wait(EXCLUDED_PAUSE)
 
-    def _wait(self, at_least: float) -> None:
+    async def _wait(self, at_least: float) -> None:
         pause = at_least * random.uniform(1, 1.5)
         if time.monotonic() + pause >= self._deadline:
             raise self._outcome(self.failure) from None
-        time.sleep(pause)
+        await sleep(pause)
         _cancel.check()
 
     def _is_free(self) -> bool:
@@ -158,8 +233,9 @@ class Attempts:
         following = self._regions.after(self.region)
         if not self._is_free():
             # This write has to stay. Later ones need not end in doubt too.
-            if self._regions.present is self.region:
-                self._regions.present = following
+            self._regions.leave(self.region, following)
+            if self.fails_fast:
+                raise self._outcome(self.failure) from None
             return
         self.region = following
         self.node = following.current

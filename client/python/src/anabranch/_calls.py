@@ -4,17 +4,19 @@ import time
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import grpc
 
-from . import _cancel
+from . import _cancel, _threads
 from ._attempts import Attempts
 from ._errors import AnabranchError, Unavailable
 from ._health import is_healthy
 from ._nodes import Node, Nodes
 from ._regions import Regions
 from ._session import Session
+from ._waits import Wait, finish
 from .v1.events_pb2 import ReadRequest
 
 Method = Callable[[Node], Any]
@@ -30,49 +32,66 @@ class Calls:
     session: Session
     timeout: float
     attempt_timeout: float
+    is_side_session: bool = False  # true for a client from `with_session`
 
     def attempts(self, *, only: Nodes | None = None, writes: bool = False, timeout: float | None = None) -> Attempts:
         """Begins a call. If the client has moved, this also checks the own region, without putting the call at risk."""
         if self.regions.present is not self.regions.own and self.regions.checking.get().acquire(blocking=False):
             threading.Thread(target=self._return_if_healthy, daemon=True).start()
-        return Attempts(self.regions, self.timeout if timeout is None else timeout, only=only, writes=writes)
+        attempts = Attempts(self.regions, self.timeout if timeout is None else timeout, only=only, writes=writes)
+        attempts.is_side_session = self.is_side_session
+        return attempts
 
-    def tokens(self) -> list[bytes]:
-        return self.session.tokens(self._combine)
+    async def tokens(self) -> list[bytes]:
+        first, *more = self.session.parts()
+        if not more:
+            return first
+        combined = partial(self.session.tokens, self._combine)
+        return await Wait(combined, partial(_threads.run, combined, self.session.combiner))
 
-    def write(self, method: Method, request: Any) -> Any:
+    async def write(self, method: Method, request: Any, **options: Any) -> Any:
         """Makes a change in any region."""
-        return self.call(method, request, self.attempts(writes=True))
+        return await self.call(method, request, self.attempts(writes=True), **options)
 
-    def write_here(self, method: Method, request: Any) -> Any:
+    async def decide(self, request: Any) -> None:
+        """Commits or aborts. Prepared events that the region lacks concern one transaction, so the call stays."""
+        attempts = self.attempts(writes=True)
+        attempts.waits_if_behind = True
+        await self.call(lambda node: node.transactions.Decide, request, attempts)
+
+    async def write_here(self, method: Method, request: Any) -> Any:
         """Makes a change in the own region."""
-        return self.call(method, request, self.attempts(only=self.regions.own, writes=True))
+        return await self.call(method, request, self.attempts(only=self.regions.own, writes=True))
 
-    def call(self, method: Method, request: Any, attempts: Attempts | None = None) -> Any:
+    async def call(self, method: Method, request: Any, attempts: Attempts | None = None, **options: Any) -> Any:
         """Returns the answer to a request, and adds its token to the session."""
-        answer, tokens = self.ask(method, request, attempts)
+        answer, tokens = await self.ask(method, request, attempts, **options)
         self.session.add(answer.session_token, tokens)
         return answer
 
-    def ask(self, method: Method, request: Any, attempts: Attempts | None = None) -> tuple[Any, list[bytes]]:
+    async def ask(
+        self, method: Method, request: Any, attempts: Attempts | None = None, **options: Any
+    ) -> tuple[Any, list[bytes]]:
         """Returns the answer to a request, and the session tokens that were sent with it."""
-        tokens = self.tokens()
+        tokens = await self.tokens()
         if hasattr(request, "session_token"):
             request.session_token = b"".join(tokens)
-        attempts = attempts or self.attempts()
+        return await self._repeat(method, request, attempts or self.attempts(), **options), tokens
+
+    async def _repeat(self, method: Method, request: Any, attempts: Attempts, **options: Any) -> Any:
         attempts.restart()
         while True:
             try:
-                answer = method(attempts.node)(request, timeout=self.attempt_timeout)
+                answer = await attempts.send(method, request, self.attempt_timeout, **options)
                 attempts.answered()
-                return answer, tokens
+                return answer
             except grpc.RpcError as error:
-                attempts.failed(error)
+                await attempts.failed(error)
 
     def pages(self, method: Method, request: Any) -> Generator[Any, None, None]:
         """Yields each page of a list."""
         while True:
-            page, _ = self.ask(method, request)
+            page, _ = finish(self.ask(method, request))
             yield page
             if not page.next:
                 return
@@ -85,7 +104,7 @@ class Calls:
 
         With `gaps`, it also yields None after each failure.
         """
-        tokens = self.tokens()
+        tokens = finish(self.tokens())
         attempts.restart()
         while True:
             request.session_token = b"".join(tokens)
@@ -93,7 +112,8 @@ class Calls:
             try:
                 _cancel.check(call)
                 if len(self.regions.all) > 1:
-                    self._await_acceptance(call)
+                    with attempts.watching(call):
+                        self._await_acceptance(call)
                 for answer in _counted(call, attempts):
                     if tokens != [answer.session_token]:
                         self.session.add(answer.session_token, tokens)
@@ -101,22 +121,24 @@ class Calls:
                     yield answer
                 if not endless:
                     return
-                attempts.move_on(Unavailable("the node ended the call"))
+                finish(attempts.move_on(Unavailable("the node ended the call")))
             except grpc.RpcError as error:
-                attempts.failed(error)
+                finish(attempts.failed(error))
             finally:
                 call.cancel()
             if gaps:
                 yield None
 
     def _await_acceptance(self, call: Any) -> None:
-        """Cancels a call to a silent node. Pings would notice it only when no time is left for another region."""
+        """Cancels a call to a silent node. Pings would notice it only when no time is left for another one."""
         timer = threading.Timer(min(self.attempt_timeout, threading.TIMEOUT_MAX), call.cancel)
         timer.start()
         try:
             call.initial_metadata()
         finally:
             timer.cancel()
+        if call.cancelled():
+            raise call
 
     def _combine(self, tokens: bytes, only: Nodes | None = None) -> bytes:
         """Returns one token that covers several. A subscription at the end answers with one at once."""
@@ -129,7 +151,7 @@ class Calls:
         try:
             # A closed connection raises ValueError.
             with suppress(AnabranchError, ValueError):
-                seen = b"".join(self.tokens())
+                seen = b"".join(finish(self.tokens()))
                 time.sleep(CHECK_EVERY)
                 # Only a node that holds the session answers this.
                 self._combine(seen, own)
@@ -143,7 +165,11 @@ def _counted(call: Any, attempts: Attempts) -> Generator[Any, None, None]:
     """Yields the answers of one attempt. If there were any, the time limits begin anew at its end."""
     answered = False
     try:
-        for answer in call:
+        while True:
+            with attempts.watching(call):
+                answer = next(call, None)
+            if answer is None:
+                return
             answered = True
             attempts.answered()
             yield answer

@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
-from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -18,7 +17,8 @@ from . import _cursors, _regions
 from ._attempts import Attempts, refusal_of
 from ._calls import Calls, Method
 from ._classes import Classes
-from ._conflicts import STANDINGS, Conflicts, dot_of
+from ._conflicts import STANDINGS, Conflicts
+from ._dots import dot_of
 from ._errors import RegionsShort
 from ._health import Health
 from ._member import HELD_MAX, Member
@@ -30,6 +30,7 @@ from ._types import (
     Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
 )
 from ._update import Update
+from ._waits import blocking, finish, nested
 from .v1 import aggregates_pb2, events_pb2, groups_pb2, residency_pb2, retention_pb2, transactions_pb2, types_pb2
 
 # Default of a name. It differs from None, which is usually a value that is missing by mistake.
@@ -73,14 +74,15 @@ class Client:
             for node in region.all:
                 node.channel.close()
 
-    def session_token(self) -> bytes:
+    @blocking
+    async def session_token(self) -> bytes:
         """Returns a token for everything that this client has written and seen. It is valid in every region."""
-        return b"".join(self._calls.tokens())
+        return b"".join(await self._calls.tokens())
 
     def with_session(self, token: bytes = b"") -> "Client":
         """Returns a client with the same connections and its own session, which begins at `token`."""
         client = copy.copy(self)
-        client._calls = replace(self._calls, session=Session(token))
+        client._calls = replace(self._calls, session=Session(token), is_side_session=True)
         return client
 
     def in_region(self, name: str) -> "Client":
@@ -89,7 +91,8 @@ class Client:
         client._calls = replace(self._calls, regions=self._calls.regions.based_in(name))
         return client
 
-    def append(
+    @blocking
+    async def append(
         self,
         events: Iterable[NewEvent],
         *,
@@ -103,6 +106,7 @@ class Client:
         expect_elsewhere: bool = False,
         retry_elsewhere: bool = False,
         own_rights_only: bool = False,
+        fail_fast: bool = False,
     ) -> Appended:
         """Writes all events or none. Raises `Refused`, `Unknown` or `RegionsShort`.
 
@@ -119,6 +123,9 @@ class Client:
         A strict `condition` needs no `expect_elsewhere`, because its home checks it.
 
         With `own_rights_only`, a bounded counter does not ask other regions for more rights.
+
+        With `fail_fast`, this raises `Unavailable` at once if the node is overloaded, or knows that the home is away.
+        It raises `Unknown` as soon as the client leaves a region that may hold the events.
         """
         if expect is not None and not isinstance(expect, Mapping):
             raise TypeError(f"expect must map streams to conditions, such as {{'order-1': 0}}, not {expect!r}")
@@ -128,7 +135,7 @@ class Client:
         except IndexError:
             producer = events_pb2.Producer(id=os.urandom(16), epoch=1)
         producer.sequence += 1
-        tokens = self._calls.tokens()
+        tokens = await self._calls.tokens()
         request = events_pb2.AppendRequest(
             events=map(_new_event, events),
             expectations=[_expectation(*each) for each in (expect or {}).items()],
@@ -148,12 +155,14 @@ class Client:
         timeout = self._calls.timeout if timeout is None else timeout
         attempts = self._attempts(key, own if stays else None, timeout)
         attempts.move_in_doubt = retry_elsewhere
+        attempts.fails_fast = fail_fast
         try:
-            return self._send(key, tokens, timeout, attempts)
+            return await self._send(key, tokens, timeout, attempts)
         finally:
             idle.append(producer)
 
-    def retry(self, key: RetryKey, *, retry_elsewhere: bool = False) -> Appended:
+    @blocking
+    async def retry(self, key: RetryKey, *, retry_elsewhere: bool = False) -> Appended:
         """Repeats an append whose outcome is unknown, in the region that may hold it. It never raises `Refused`.
 
         It never writes twice, unless `retry_elsewhere` lets an append without a condition move to another region.
@@ -164,7 +173,7 @@ class Client:
         attempts = self._attempts(key, region, self._calls.timeout)
         attempts.in_doubt = True
         attempts.may_move = attempts.move_in_doubt = retry_elsewhere and not _is_checked_here(key._request)
-        return self._send(key, [], self._calls.timeout, attempts)
+        return await self._send(key, [], self._calls.timeout, attempts)
 
     def update(
         self, stream: str | EventQuery, decide: Callable[[list[Event]], Iterable[NewEvent]], *, upcast: bool = False,
@@ -182,7 +191,8 @@ class Client:
             update.append(decide(update.read()))
         return update.appended
 
-    def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
+    @blocking
+    async def prepare_transaction(self, name: str, events: Iterable[NewEvent]) -> bytes:
         """Stores events durably, without appending them yet. Returns the ticket for `commit` and `abort`.
 
         Raises `Invalid` while the name has a transaction in doubt.
@@ -190,17 +200,20 @@ class Client:
         request = transactions_pb2.PrepareTransactionRequest(
             name=name, events=map(_new_event, events), id=os.urandom(16)
         )
-        return self._calls.write_here(lambda node: node.transactions.Prepare, request).ticket
+        answer = await self._calls.write_here(lambda node: node.transactions.Prepare, request)
+        return answer.ticket
 
-    def commit(self, ticket: bytes) -> None:
+    @blocking
+    async def commit(self, ticket: bytes) -> None:
         """Appends the prepared events, once. It may be repeated in any region. Raises `Invalid` after an abort."""
         request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=True)
-        self._calls.write(lambda node: node.transactions.Decide, request)
+        await self._calls.decide(request)
 
-    def abort(self, ticket: bytes) -> None:
+    @blocking
+    async def abort(self, ticket: bytes) -> None:
         """Gives the prepared events up. It may be repeated in any region. Raises `Invalid` after a commit."""
         request = transactions_pb2.DecideTransactionRequest(ticket=ticket, commit=False)
-        self._calls.write(lambda node: node.transactions.Decide, request)
+        await self._calls.decide(request)
 
     def in_doubt(self, prefix: str = "") -> Generator[transactions_pb2.Transaction, None, None]:
         """Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`."""
@@ -305,19 +318,23 @@ class Client:
                 list(health.cut_off_from), health.problem,
             )
 
-    def save(self, name: str, cursor: bytes) -> None:
+    @blocking
+    async def save(self, name: str, cursor: bytes) -> None:
         """Saves a cursor under a name, for all regions. It replaces an earlier one of that name."""
         if not cursor:
             raise ValueError("the cursor is empty")
         request = groups_pb2.SavepointRequest(name=name, cursor=cursor)
         metadata = _cursors.metadata_for(cursor)
-        self._calls.write(lambda node: partial(node.groups.Savepoint, metadata=metadata), request)
+        await self._calls.write(lambda node: node.groups.Savepoint, request, metadata=metadata)
 
-    def savepoint(self, name: str) -> bytes:
+    @blocking
+    async def savepoint(self, name: str) -> bytes:
         """Returns the cursor that was saved under a name. Raises `Invalid` if there is none."""
-        return self._calls.call(lambda node: node.groups.Savepoint, groups_pb2.SavepointRequest(name=name)).cursor
+        answer = await self._calls.call(lambda node: node.groups.Savepoint, groups_pb2.SavepointRequest(name=name))
+        return answer.cursor
 
-    def create_group(
+    @blocking
+    async def create_group(
         self, group: str, *, category: str = "", regional: bool = False, timeout: float = 30, attempts: int = 10,
         home: str = "",
     ) -> None:
@@ -330,7 +347,7 @@ class Client:
             raise TypeError("category is None; leave it out to select all streams")
         settings = {"category": category, "regional": regional, "timeout_ms": _ms(timeout), "attempts": attempts}
         request = groups_pb2.CreateGroupRequest(group=group, settings=settings, home=home)
-        self._calls.write(lambda node: node.groups.Create, request)
+        await self._calls.write(lambda node: node.groups.Create, request)
 
     def consume(
         self, group: str, handler: Callable[[Delivery], object], stop: threading.Event, *, upcast: bool = False,
@@ -352,31 +369,36 @@ class Client:
         member = Member(group, self._calls, stop, at_once=at_once, upcast=upcast)
         member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
 
-    def define(self, definition: Mapping[str, Any]) -> None:
+    @blocking
+    async def define(self, definition: Mapping[str, Any]) -> None:
         """Declares the aggregates of a category, for all regions. Repeating it has no effect."""
         request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode())
-        self._calls.write_here(lambda node: node.aggregates.Define, request)
+        await self._calls.write_here(lambda node: node.aggregates.Define, request)
 
-    def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
+    @blocking
+    async def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
         """Checks operations on an aggregate, and returns their event. Append the event to apply them.
 
         With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
         """
         texts = [json.dumps(each) for each in operations]
         request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
-        answer, _ = self._calls.ask(lambda node: node.aggregates.Prepare, request)
+        answer, _ = await self._calls.ask(lambda node: node.aggregates.Prepare, request)
         return NewEvent(stream, answer.event.type, answer.event.payload, dict(answer.event.metadata))
 
-    def operate(
+    @blocking
+    async def operate(
         self, /, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"", **options: Any
     ) -> Appended:
         """Prepares operations and appends their event. `options` are those of `append`."""
-        return self.append([self.prepare(stream, operations, observed=observed)], **options)
+        prepared = await nested(self.prepare, stream, operations, observed=observed)
+        return await nested(self.append, [prepared], **options)
 
-    def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
+    @blocking
+    async def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
         """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order."""
         request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final)
-        answer, tokens = self._calls.ask(lambda node: node.aggregates.Get, request)
+        answer, tokens = await self._calls.ask(lambda node: node.aggregates.Get, request)
         # The token of a final aggregate does not cover the session.
         self._calls.session.add(answer.session_token, [] if final else tokens)
         return _aggregate(answer, answer.session_token)
@@ -402,28 +424,32 @@ class Client:
             text = str(value) if isinstance(value, Decimal) else json.dumps(value)
             request.conditions.add(field=field, comparison=comparison, value=text.encode())
         while True:
-            page = self._calls.call(lambda node: node.aggregates.Query, request)
+            page = finish(self._calls.call(lambda node: node.aggregates.Query, request))
             yield from (_aggregate(each, page.session_token) for each in page.aggregates)
             if not page.next:
                 return
             request.after = page.next
 
-    def delete(self, /, stream: str, **options: Any) -> Appended:
+    @blocking
+    async def delete(self, /, stream: str, **options: Any) -> Appended:
         """Deletes the events of a stream that the region holds, by appending a marker with the options of `append`."""
-        return self.append([NewEvent(stream, "$stream-deleted")], **options)
+        return await nested(self.append, [NewEvent(stream, "$stream-deleted")], **options)
 
-    def tombstone(self, /, stream: str, **options: Any) -> Appended:
+    @blocking
+    async def tombstone(self, /, stream: str, **options: Any) -> Appended:
         """Does as `delete`. Later appends raise `Refused` with the reason `tombstoned`."""
-        return self.append([NewEvent(stream, "$stream-tombstoned")], **options)
+        return await nested(self.append, [NewEvent(stream, "$stream-tombstoned")], **options)
 
-    def truncate(self, stream: str, before: int) -> None:
+    @blocking
+    async def truncate(self, stream: str, before: int) -> None:
         """Deletes the events of a stream before a revision of the client's own region."""
         if type(before) is not int:
             raise TypeError(f"before must be a revision, not {before!r}")
         request = retention_pb2.TruncateRequest(stream=stream, before=before)
-        self._calls.write_here(lambda node: node.retention.Truncate, request)
+        await self._calls.write_here(lambda node: node.retention.Truncate, request)
 
-    def set_retention(
+    @blocking
+    async def set_retention(
         self, *, stream: str | None = None, category: str | None = None, max_events: int | None = None,
         max_age: float | None = None,
     ) -> None:
@@ -434,27 +460,32 @@ class Client:
             raise ValueError(f"max_age must be a positive number of seconds, not {max_age!r}")
         age = None if max_age is None else _ms(max_age)
         rule = retention_pb2.RetentionRule(stream=stream, category=category, max_events=max_events, max_age_ms=age)
-        self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
+        await self._calls.write(lambda node: node.retention.SetRule, retention_pb2.SetRuleRequest(rule=rule))
 
-    def retention(self) -> list[retention_pb2.RetentionRule]:
+    @blocking
+    async def retention(self) -> list[retention_pb2.RetentionRule]:
         """Returns the rules of retention that apply."""
-        answer, _ = self._calls.ask(lambda node: node.retention.ListRules, retention_pb2.ListRulesRequest())
+        answer, _ = await self._calls.ask(lambda node: node.retention.ListRules, retention_pb2.ListRulesRequest())
         return list(answer.rules)
 
-    def forget(self, /, subject: str, **options: Any) -> Appended:
+    @blocking
+    async def forget(self, /, subject: str, **options: Any) -> Appended:
         """Makes every node destroy the keys of a subject, for good. `options` are those of `append`."""
         if not isinstance(subject, str):
             raise TypeError(f"subject must be a string, not {subject!r}")
-        return self.append([NewEvent(f"$forgotten-{subject}", "SubjectForgotten")], **options)
+        return await nested(self.append, [NewEvent(f"$forgotten-{subject}", "SubjectForgotten")], **options)
 
-    def erasure(self, subject: str) -> retention_pb2.ErasureResponse:
+    @blocking
+    async def erasure(self, subject: str) -> retention_pb2.ErasureResponse:
         """Returns the streams of a subject, and the nodes that have and have not destroyed its keys."""
         calls = replace(self._calls, attempt_timeout=self._calls.attempt_timeout + _ERASURE_WITHIN)
         attempts = calls.attempts(timeout=calls.timeout + _ERASURE_WITHIN)
         request = retention_pb2.ErasureRequest(subject=subject)
-        return calls.ask(lambda node: node.retention.Erasure, request, attempts)[0]
+        answer, _ = await calls.ask(lambda node: node.retention.Erasure, request, attempts)
+        return answer
 
-    def set_residency(self, category: str, regions: Sequence[str], *, keep_existing: bool = False) -> None:
+    @blocking
+    async def set_residency(self, category: str, regions: Sequence[str], *, keep_existing: bool = False) -> None:
         """Keeps the payloads of new events of a category in these regions.
 
         If other regions hold earlier events, this raises `Invalid`. With `keep_existing`, those events stay there.
@@ -462,16 +493,18 @@ class Client:
         request = residency_pb2.SetResidencyRequest(
             category=category, regions=texts("regions", regions), keep_existing=keep_existing
         )
-        self._calls.write_here(lambda node: node.residency.Set, request)
+        await self._calls.write_here(lambda node: node.residency.Set, request)
 
-    def remove_residency(self, category: str) -> None:
+    @blocking
+    async def remove_residency(self, category: str) -> None:
         """Removes the rule of a category. Earlier events keep their holders."""
         request = residency_pb2.RemoveResidencyRequest(category=category)
-        self._calls.write_here(lambda node: node.residency.Remove, request)
+        await self._calls.write_here(lambda node: node.residency.Remove, request)
 
-    def residency(self) -> list[residency_pb2.ResidencyRule]:
+    @blocking
+    async def residency(self) -> list[residency_pb2.ResidencyRule]:
         """Returns the residency rules. All regions follow a rule once its `waits_for` is empty."""
-        answer, _ = self._calls.ask(lambda node: node.residency.List, residency_pb2.ListResidencyRequest())
+        answer, _ = await self._calls.ask(lambda node: node.residency.List, residency_pb2.ListResidencyRequest())
         return list(answer.rules)
 
     def conflicts(self) -> Conflicts:
@@ -509,20 +542,20 @@ class Client:
         attempts.key = key
         return attempts
 
-    def _send(self, key: RetryKey, tokens: list[bytes], timeout: float, attempts: Attempts) -> Appended:
+    async def _send(self, key: RetryKey, tokens: list[bytes], timeout: float, attempts: Attempts) -> Appended:
         request = key._request
         limit = min(timeout, self._calls.attempt_timeout) + request.regions_deadline_ms / 1000
         while True:
             if attempts.in_doubt or request.first_sent_ms_ago:
                 request.first_sent_ms_ago = _ms(time.monotonic() - key._first_sent) + 1
             try:
-                answer = attempts.node.events.Append(request, timeout=limit)
+                answer = await attempts.send(lambda node: node.events.Append, request, limit)
                 return self._appended(answer, tokens, attempts)
             except grpc.RpcError as error:
                 short = refusal_of(error).regions_short
                 if short.HasField("appended"):
                     raise RegionsShort(self._appended(short.appended, tokens, attempts)) from None
-                attempts.failed(error)
+                await attempts.failed(error)
 
     def _appended(self, answer: events_pb2.AppendResponse, tokens: list[bytes], attempts: Attempts) -> Appended:
         attempts.answered()

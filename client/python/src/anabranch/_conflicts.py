@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ._calls import Calls
-from ._types import Dot, Order, Standing
+from ._dots import Dot, dot_of
+from ._types import Order, Standing
+from ._waits import blocking, finish
 from .v1 import conflicts_pb2, types_pb2
 
 Policy = Literal["keep-all", "last-writer-wins", "first-writer-wins", "region-priority", "resolver"]
@@ -49,12 +51,13 @@ class Conflicts:
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
 
-    def set_policy(self, category: str, policy: Policy, regions: Sequence[str] = ()) -> None:
+    @blocking
+    async def set_policy(self, category: str, policy: Policy, regions: Sequence[str] = ()) -> None:
         """Declares which of several concurrent events counts. `region-priority` needs `regions`, highest first."""
         if isinstance(regions, str):
             raise TypeError(f"regions must be a list, such as [{regions!r}]")
         request = conflicts_pb2.SetPolicyRequest(category=category, policy=policy, regions=regions)
-        self._calls.write_here(lambda node: node.conflicts.SetPolicy, request)
+        await self._calls.write_here(lambda node: node.conflicts.SetPolicy, request)
 
     def list(
         self, stream: str = "", *, category: str = "", order: Order = "regional", open_only: bool = False
@@ -63,7 +66,7 @@ class Conflicts:
         request = conflicts_pb2.ListConflictsRequest(**_selection(stream, category, order), open_only=open_only)
         attempts = self._calls.attempts()
         while True:
-            page = self._calls.call(lambda node: node.conflicts.List, request, attempts)
+            page = finish(self._calls.call(lambda node: node.conflicts.List, request, attempts))
             yield from (_conflict(each, page.session_token) for each in page.conflicts)
             if not page.more:
                 return
@@ -83,7 +86,8 @@ class Conflicts:
             yield from (_conflict(each, page.session_token) for each in page.conflicts)
             request.after = page.cursor
 
-    def resolve(self, stream: str, winner: Dot, observed: bytes = b"") -> None:
+    @blocking
+    async def resolve(self, stream: str, winner: Dot, observed: bytes = b"") -> None:
         """Decides which event counts, under the policy `resolver`.
 
         With the token of a conflict as `observed`, events that arrived later stay undecided.
@@ -94,11 +98,7 @@ class Conflicts:
         request = conflicts_pb2.ResolveRequest(
             stream=stream, winner={"origin": origin, "seq": winner.seq}, observed=observed, id=os.urandom(16)
         )
-        self._calls.write(lambda node: node.conflicts.Resolve, request)
-
-
-def dot_of(origin: types_pb2.Origin, seq: int) -> Dot:
-    return Dot(origin.region, origin.incarnation, origin.shard, seq)
+        await self._calls.write(lambda node: node.conflicts.Resolve, request)
 
 
 def _selection(stream: str, category: str, order: Order) -> dict[str, Any]:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ._dots import Dot, LostEvents, dot_of, lost_of
 from .v1.events_pb2 import Refusal
 
 if TYPE_CHECKING:
@@ -46,7 +47,12 @@ class Withheld(Refused):
     @property
     def regions(self) -> list[str]:
         """The holders of the payloads, sorted."""
-        return str(self).rpartition(" ")[2].split(",")
+        return list(self.refusal.invalid.withheld.holders)
+
+    @property
+    def stream(self) -> str:
+        """The stream or the category of the payloads."""
+        return self.refusal.invalid.withheld.stream
 
 
 class NoDefinition(Refused):
@@ -63,11 +69,21 @@ class GroupRefused(Refused):
 
 
 class WriteLost(Refused):
-    """The session or the cursor covers events that were lost with a sealed region. `refusal.write_lost` names them."""
+    """The session or the cursor covers events that were lost with a sealed region. `Client.give_up` drops them."""
+
+    @property
+    def lost(self) -> LostEvents:
+        """The lost events. If there are several ranges, this is one of them."""
+        return lost_of(self.refusal.write_lost)
 
 
 class Unavailable(Refused):
     """No node accepted the call in time. The same call may succeed later."""
+
+    @property
+    def missing(self) -> list[Dot]:
+        """If the region lacks events of the session or the cursor: the newest of each origin. Otherwise empty."""
+        return [dot_of(each.origin, each.seq) for each in self.refusal.not_caught_up.missing.dots]
 
 
 class Unknown(AnabranchError):

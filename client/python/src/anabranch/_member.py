@@ -14,6 +14,7 @@ from ._calls import Calls, Method
 from ._errors import GroupRefused, Park, Refused, Unavailable
 from ._handler import Finisher, NotRun
 from ._nodes import Node
+from ._waits import finish
 from .v1.groups_pb2 import Delivery, FetchRequest, Settlement, SettleRequest
 
 # Pause between the calls of a busy member, and after a failed call. A new leader waits only 300 ms for members.
@@ -131,7 +132,7 @@ class Member:
             attempts = self._calls.attempts()
             attempts.pause_max = PAUSE
             try:
-                return self._calls.call(method, request, attempts)
+                return finish(self._calls.call(method, request, attempts))
             except Unavailable as error:
                 if gives_up():
                     raise

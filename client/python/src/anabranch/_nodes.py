@@ -1,13 +1,13 @@
 """Connections to the nodes of one region."""
 import os
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import grpc
 
-from ._types import Login, Tls
+from ._types import Login, Tls, _Password
 from .v1.aggregates_pb2_grpc import AggregatesStub
 from .v1.classes_pb2_grpc import ClassesStub
 from .v1.cluster_pb2_grpc import ClusterStub
@@ -56,7 +56,9 @@ class Node:
         stubs = [each for each in vars(self).values() if each is not self.channel]
         # gRPC's own credentials for calls would start a thread for each call.
         for stub in stubs if login else ():
-            vars(stub).update({name: logged_in(method, login) for name, method in vars(stub).items()})
+            vars(stub).update({name: LoggedIn(method, login) for name, method in vars(stub).items()})
+        # It needs no log-in and no disk, so a busy node answers it too.
+        self.health_check = self.channel.unary_unary("/grpc.health.v1.Health/Check")
 
 
 def system_roots() -> bytes | None:
@@ -65,10 +67,22 @@ def system_roots() -> bytes | None:
     return Path(file).read_bytes() if file and "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH" not in os.environ else None
 
 
-def logged_in(method: Callable, login: Login) -> Callable:
-    return lambda *args, metadata=(), **options: method(
-        *args, metadata=[*metadata, ("authorization", login.authorization())], **options
-    )
+class LoggedIn:
+    """Method of a stub that sends a password or a token."""
+
+    def __init__(self, method: Any, login: Login) -> None:
+        self._method = method
+        self._login = login
+        self.may_block = not isinstance(login, _Password)
+
+    def __call__(self, request: Any, **options: Any) -> Any:
+        return self._method(request, **self._with_login(**options))
+
+    def future(self, request: Any, **options: Any) -> Any:
+        return self._method.future(request, **self._with_login(**options))
+
+    def _with_login(self, metadata: Sequence[Any] = (), **options: Any) -> dict[str, Any]:
+        return {"metadata": [*metadata, ("authorization", self._login.authorization())], **options}
 
 
 class Nodes:

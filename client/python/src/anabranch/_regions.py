@@ -1,10 +1,12 @@
 """The regions of a client, and the one in which its calls begin."""
 from collections.abc import Mapping, Sequence
+from functools import partial
 from threading import Lock
 
 from ._nodes import Nodes
 from ._process import PerProcess
 from ._types import Login, Tls
+from ._watchdog import Watchdog
 
 
 class Regions:
@@ -17,15 +19,23 @@ class Regions:
         self.patience = patience
         # A running check of the own region holds this lock.
         self.checking = PerProcess(Lock)
+        self.watchdogs = {region: PerProcess(partial(Watchdog, region, patience)) for region in all}
 
     def after(self, region: Nodes) -> Nodes:
         return self.all[(self.all.index(region) + 1) % len(self.all)]
+
+    def leave(self, failed: Nodes, to: Nodes) -> None:
+        """Lets calls begin in another region, unless they have left the failed one before."""
+        if self.present is failed:
+            self.present = to
 
     def based_in(self, name: str) -> "Regions":
         """Returns the same regions with another own region."""
         for region in self.all:
             if region.name == name:
-                return Regions(self.all, region, self.patience)
+                regions = Regions(self.all, region, self.patience)
+                regions.watchdogs = self.watchdogs
+                return regions
         raise ValueError(f"this client has no region {name!r}, only {[each.name for each in self.all]}")
 
 

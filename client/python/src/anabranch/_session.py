@@ -4,6 +4,7 @@ Tokens are opaque, but several tokens in a row are a valid token. The token of a
 its request, and replaces them. So a session holds one token for each call that ran at the same time.
 """
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from threading import Lock
 
 from ._process import PerProcess
@@ -23,12 +24,25 @@ class Session:
         # A fork copies a lock, but not the thread that would release it.
         self._changing = PerProcess(Lock)
         self._combining = PerProcess(Lock)
+        # Under asyncio, calls queue for this thread, so that none holds a thread while it waits for the lock.
+        self.combiner = PerProcess(lambda: ThreadPoolExecutor(1, "anabranch-session"))
 
     def add(self, token: bytes, covered: Iterable[bytes]) -> None:
         """Adds the token of an answer, and removes the tokens that it covers."""
         if token:
             with self._changing.get():
                 self._tokens = self._tokens.difference(covered) | {token}
+
+    def replace(self, old: Iterable[bytes], token: bytes) -> None:
+        """Removes tokens, even if the new one covers less or is empty."""
+        with self._changing.get():
+            self._tokens = self._tokens.difference(old) | ({token} if token else set())
+
+    def parts(self) -> list[list[bytes]]:
+        """Returns all tokens, as one list for each request that they need. There is at least one list."""
+        tokens = list(self._tokens)
+        most = _most(tokens)
+        return [tokens[at : at + most] for at in range(0, len(tokens) or 1, most)]
 
     def tokens(self, combine: Callable[[bytes], bytes]) -> list[bytes]:
         """Returns the tokens for a request. If there are too many, `combine` makes one out of several."""

@@ -8,6 +8,7 @@ from types import EllipsisType
 from typing import Any, Literal
 from uuid import UUID
 
+from ._dots import Dot, LostEvents
 from ._errors import Withheld
 from ._query import TAG_PREFIX, texts
 from .v1 import events_pb2
@@ -39,12 +40,16 @@ class Login:
     def password(user: str, password: str) -> "Login":
         """Logs in as a built-in user."""
         value = "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
-        return Login(lambda: value)
+        return _Password(lambda: value)
 
     @staticmethod
     def token(newest: Callable[[], str]) -> "Login":
         """Logs in with a JWT. Each call asks `newest`, which should return a new token before the old one expires."""
         return Login(lambda: "Bearer " + newest().strip())
+
+
+class _Password(Login):
+    """Log-in whose function never blocks."""
 
 
 @dataclass(frozen=True)
@@ -75,16 +80,6 @@ def event(
         metadata = {**(metadata or {}), "$subject": subject}
     payload = json.dumps(data, separators=(",", ":"), allow_nan=False).encode()
     return NewEvent(stream, type, payload, {"content-type": "application/json", **(metadata or {})}, id, tags)
-
-
-@dataclass(frozen=True)
-class Dot:
-    """Identity of an event: number `seq` among the events that one shard of a region wrote."""
-
-    region: str
-    incarnation: bytes
-    shard: int
-    seq: int
 
 
 @dataclass(frozen=True)
@@ -133,7 +128,8 @@ class Event:
         """Parses the payload as JSON. Raises `Withheld` if the event is a placeholder."""
         if placeholder := self.withheld:
             problem = f"this region does not hold the payloads of {self.stream}"
-            raise Withheld(f"{problem}; ask one of their holders: {','.join(placeholder.regions)}")
+            refusal = events_pb2.Refusal(invalid={"withheld": {"stream": self.stream, "holders": placeholder.regions}})
+            raise Withheld(f"{problem}; ask one of their holders: {','.join(placeholder.regions)}", refusal)
         return json.loads(self.payload)
 
 
@@ -169,6 +165,14 @@ class Appended:
     regions: int  # number of regions that are known to hold the events
     repeated: bool  # true if an earlier attempt wrote the events
     region: str = ""  # the client's name for the region that answered
+
+
+@dataclass(frozen=True)
+class GivenUp:
+    """Result of `Client.give_up`."""
+
+    cursor: bytes | None  # the given cursor without the lost events
+    lost: list[LostEvents]  # events that the session or the cursor had covered
 
 
 @dataclass(frozen=True, repr=False)

@@ -8,6 +8,7 @@ from ._errors import Conflict
 from ._nodes import Nodes
 from ._query import Condition, EventQuery
 from ._types import Appended, Event, NewEvent
+from ._waits import blocking, finish, nested, sleep
 from .v1.retention_pb2 import DeletedIdsRequest
 
 if TYPE_CHECKING:
@@ -55,26 +56,28 @@ class Update:
         self._unchanged = {"expect": {self._stream: count - 1 if count else "no_stream"}}
         return history
 
-    def append(self, decided: Iterable[NewEvent]) -> None:
+    @blocking
+    async def append(self, decided: Iterable[NewEvent]) -> None:
         """Ends the update, unless the history has changed since `read`."""
         if not isinstance(decided, Iterable):
             raise TypeError(f"decide must return a list of events, not {type(decided).__name__}")
         events = list(decided)
         try:
-            self.appended = self._client.append(events, **self._unchanged, **self._options) if events else None
+            if events:
+                self.appended = await nested(self._client.append, events, **self._unchanged, **self._options)
             self.is_done = True
         except Conflict:
             if time.monotonic() >= self._deadline:
                 raise
             self._rounds += 1
-            time.sleep(random.uniform(0, 0.005 * 2 ** min(self._rounds, 6)))
+            await sleep(random.uniform(0, 0.005 * 2 ** min(self._rounds, 6)))
 
     def _count_deleted(self, revision: int, only: Nodes | None) -> int:
         calls = self._client._calls
         request = DeletedIdsRequest(streams=[self._stream], revision=revision)
         count = 0
         while True:
-            page, _ = calls.ask(lambda node: node.retention.DeletedIds, request, calls.attempts(only=only))
+            page, _ = finish(calls.ask(lambda node: node.retention.DeletedIds, request, calls.attempts(only=only)))
             count += sum(len(each.ids) + each.purged for each in page.streams)
             if page.streams_done:
                 return count
