@@ -3,13 +3,17 @@
 // The most important rule: a refusal counts only if every earlier attempt was answered. An attempt without an
 // answer may still be on its way. After such an attempt, a write either succeeds or is unknown. It also stays in its
 // region, because another region may not know the first attempt yet, and would write again.
+//
+// A client leaves a region only if the region itself fails. A call that fails because of its stream stays: a region
+// that reaches the stream's home would add events to the session that the own region cannot get.
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client as Node, status as Code, type ServiceError } from "@grpc/grpc-js";
+import { type Client as Node, type Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
 import {
   ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
   WriteLost,
 } from "./errors.js";
-import { type Nodes, refusalOf } from "./nodes.js";
+import { mayWaitForAnotherRegion } from "./health.js";
+import { type Method, type Nodes, refusalOf, unary } from "./nodes.js";
 import type { Regions } from "./regions.js";
 import type { RetryKey } from "./types.js";
 
@@ -21,10 +25,15 @@ const REFUSING = [
 /** Only the text tells that gRPC had no connection. If gRPC changes it, the outcome is unknown, which is safe. */
 const NEVER_SENT = /^(No connection established|Name resolution failed)/;
 /** Reasons that a short wait at the same node does not mend. */
-const ASK_ELSEWHERE = ["inactive", "homeUnreachable", "notMember"];
-/** An old node does not see a query or a condition. */
-const TOO_OLD = /^(target|expectations\[\d+\]\.expected): is missing$/;
-const WITHHELD = /^residency: this region does not hold the payloads of .*; ask one of their holders: \S+$/s;
+const ASK_ELSEWHERE = ["inactive", "notMember"];
+/** Reasons that concern the home of one stream or group. The region that gives them works. */
+const OF_THE_HOME = ["homeUnreachable", "notHome", "homeUnconfirmed"];
+/** Reasons that a working region also gives while a home does not work. The empty one stands for no answer. */
+const MAYBE_OF_THE_HOME = ["", "unknown", "notLeader"];
+/** Fields that hold a query or a condition. Only a node that is too old to see those refuses such a field. */
+const QUERY_FIELDS = /^(target|expectations\[\d+\]\.expected)$/;
+/** Longest wait for the status of a region that is about to be left. */
+const STATUS_WITHIN_MS = 3000;
 /** Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down. */
 const EXCLUDED_PAUSE_MS = 250;
 const KINDS: Record<string, typeof Refused | undefined> = {
@@ -40,6 +49,11 @@ export interface Policy {
   key?: RetryKey;
   moveInDoubt?: boolean;
   pauseMsMax?: number;
+  failFast?: boolean;
+  /** True: the call stays in a region that lacks events which it needs. */
+  waitsIfBehind?: true;
+  /** True if other sessions share the region in which calls begin. */
+  isSideSession?: boolean;
 }
 
 /** Attempts of one call. */
@@ -54,7 +68,12 @@ export class Attempts {
   failure?: Unavailable;
   private behind?: Unavailable;
   private key?: RetryKey;
-  private began: Nodes;
+  /** Region that later calls should leave if this one is answered elsewhere. A detour for one call has none. */
+  private began?: Nodes;
+  /** True if no node of the region has answered during the last attempt. */
+  private isSilent = false;
+  /** Time limit of the last attempt, unless it was a stream. */
+  private limitMs?: number;
   private started = 0;
   private entered = 0;
   private failures = 0;
@@ -85,19 +104,42 @@ export class Attempts {
 
   /** Lets later calls begin in the region that this call has moved to. */
   answered(): void {
-    if (this.region !== this.began) this.regions.present = this.began = this.region;
+    if (this.began) this.regions.leave(this.began, this.region);
+    this.began = this.region;
+  }
+
+  /** Makes one attempt of a call that has one answer. */
+  send<R, A>(method: Method<R, A>, request: R, limitMs: number, metadata?: Metadata): Promise<A> {
+    this.limitMs = limitMs;
+    let call: { cancel(): void } | undefined;
+    const answer = unary(this.node, method, request, limitMs, metadata, (started) => (call = started));
+    // A write without an answer gains nothing from an early end, unless it may move or should fail fast.
+    const { moveInDoubt, failFast, writes } = this.policy;
+    return this.watching(answer, moveInDoubt || failFast || !writes ? call : undefined);
+  }
+
+  /** Returns the result of `work`. If the whole region is silent before, this moves the client and cancels `call`. */
+  watching<T>(work: Promise<T>, call?: { cancel(): void }): Promise<T> {
+    this.isSilent = false;
+    if (!this.isWatched()) return work;
+    return this.region.watchdog.watching(work, () => {
+      this.isSilent = true;
+      this.regions.leave(this.region, this.regions.after(this.region));
+      call?.cancel();
+    });
   }
 
   /** Waits until the next attempt is due, or throws the error of the whole call. */
   async failed(error: unknown): Promise<void> {
-    const { code, details } = error as ServiceError;
+    const { code, details: told } = error as ServiceError;
+    const details = this.isSilent && code === Code.CANCELLED ? `no node of region "${this.region.name}" answers` : told;
     // An error without a code is not from a node. For example, the client was closed.
     if (typeof code !== "number") throw this.outcome(error as Error);
     const refusal = refusalOf(error);
     const reason = refusal.reason ?? "";
     const neverSent = NEVER_SENT.test(details);
     if (refusal.forgotten) throw new Forgotten(details);
-    if (WITHHELD.test(details)) return this.excluded(new Withheld(details, refusal));
+    if (refusal.invalid?.withheld) return this.excluded(new Withheld(details, refusal));
     if (refusal.unknown || (!reason && !REFUSING.includes(code))) {
       if (this.policy.writes && !neverSent && !this.inDoubt) {
         this.inDoubt = true;
@@ -105,7 +147,8 @@ export class Attempts {
       }
     } else if (code !== Code.UNAVAILABLE && code !== Code.RESOURCE_EXHAUSTED) {
       const Kind = KINDS[reason] ?? (code === Code.NOT_FOUND ? NoDefinition : Refused);
-      const hint = TOO_OLD.test(details) ? "; queries and conditions need nodes of release 0.3.0 or later" : "";
+      const isTooOld = QUERY_FIELDS.test(refusal.invalid?.field ?? "");
+      const hint = isTooOld ? "; queries and conditions need nodes of release 0.3.0 or later" : "";
       throw this.outcome(new Kind(details + hint, refusal));
     }
     // Waiting does not repair damaged data, so each node is asked only once.
@@ -113,13 +156,16 @@ export class Attempts {
     if (damaged && this.failures + 1 >= this.region.all.length && !(this.isFree() && this.untriedRegions > 0)) {
       throw this.outcome(new Refused(details, refusal));
     }
-    const hopeless = neverSent || damaged || ASK_ELSEWHERE.includes(reason);
-    await this.moveOn(new Unavailable(details, refusal), { hopeless });
+    const failure = new Unavailable(details, refusal);
+    if (this.policy.failFast && (refusal.homeUnreachable || (refusal.overload && !this.inDoubt))) {
+      throw this.outcome(failure);
+    }
+    await this.moveOn(failure, { hopeless: neverSent || damaged || this.isSilent || ASK_ELSEWHERE.includes(reason) });
   }
 
   /** Chooses the next node and waits. Throws the error of the whole call if no time is left. */
   async moveOn(failure: Unavailable, { hopeless = false } = {}): Promise<void> {
-    const { overload, notCaughtUp, notLeader } = failure.refusal;
+    const { overload, notCaughtUp, notLeader, reason = "" } = failure.refusal;
     const nodes = this.region.all;
     this.node = this.region.current = nodes[(nodes.indexOf(this.node) + 1) % nodes.length];
     this.failures += 1;
@@ -128,16 +174,30 @@ export class Attempts {
     if (!hopeless || this.hopelessInRow >= nodes.length) this.unable = notLeader ? failure : undefined;
     // A node that is behind, or names a cause, explains more than one that is away.
     this.failure = hopeless ? (this.behind ?? this.unable ?? failure) : failure;
-    const failing = !overload && performance.now() - this.entered >= this.regions.patienceMs;
-    if (this.mayMove && (failing || this.hopelessInRow >= nodes.length)) this.leaveRegion();
+    if (OF_THE_HOME.includes(reason) || (notCaughtUp && this.policy.waitsIfBehind)) {
+      this.entered = performance.now();
+    } else if (this.mayMove && (await this.hasRegionFailed(reason))) {
+      if (notCaughtUp && this.policy.isSideSession && !this.isAway()) this.began = undefined;
+      this.leaveRegion();
+    }
     const backoff = Math.min(5 * 2 ** Math.min(this.failures, 7), this.policy.pauseMsMax ?? Infinity);
     await this.wait(Math.max(backoff, overload?.retryAfterMs ?? 0), this.failure);
+  }
+
+  private async hasRegionFailed(reason: string): Promise<boolean> {
+    if (this.isSilent || this.hopelessInRow >= this.region.all.length) return true;
+    const failingMs = performance.now() - this.entered;
+    if (reason === "overload" || failingMs < this.regions.patienceMs) return false;
+    // Streams never wait for another region.
+    if (this.limitMs === undefined || !MAYBE_OF_THE_HOME.includes(reason) || !this.isWatched()) return true;
+    return !(await mayWaitForAnotherRegion(this.node, Math.min(this.limitMs, STATUS_WITHIN_MS), failingMs));
   }
 
   /** Leaves a fallback region that does not hold the payloads. The own region's refusal is final. */
   private async excluded(refused: Withheld): Promise<void> {
     if (!(this.isAway() && this.isFree())) throw this.outcome(refused);
     this.failure = this.behind = new Unavailable(`in a fallback region: ${refused.message}`, refused.refusal);
+    this.began = undefined;
     this.leaveRegion();
     await this.wait(EXCLUDED_PAUSE_MS, this.failure);
   }
@@ -148,6 +208,10 @@ export class Attempts {
     await sleep(pause);
   }
 
+  private isWatched(): boolean {
+    return this.mayMove && this.regions.all.length > 1;
+  }
+
   private isFree(): boolean {
     return this.mayMove && (this.policy.moveInDoubt || !this.inDoubt);
   }
@@ -156,7 +220,8 @@ export class Attempts {
     const following = this.regions.after(this.region);
     if (!this.isFree()) {
       // This write has to stay. Later ones need not end in doubt too.
-      if (this.regions.present === this.region) this.regions.present = following;
+      this.regions.leave(this.region, following);
+      if (this.policy.failFast) throw this.outcome(this.failure!);
       return;
     }
     this.region = following;

@@ -4,7 +4,7 @@ import type { Metadata } from "@grpc/grpc-js";
 import { Attempts, type Policy } from "./attempts.js";
 import { Unavailable } from "./errors.js";
 import { isHealthy } from "./health.js";
-import { Events, type Method, unary } from "./nodes.js";
+import { Events, type Method } from "./nodes.js";
 import type { Regions } from "./regions.js";
 import { Session } from "./session.js";
 
@@ -22,27 +22,29 @@ export class Calls {
     readonly session: Session,
     readonly timeoutMs: number,
     readonly attemptTimeoutMs: number,
+    /** True for a client from `withSession`. */
+    readonly isSideSession = false,
   ) {}
 
   with(changes: Partial<Calls>): Calls {
-    const { regions, session, timeoutMs, attemptTimeoutMs } = { ...this, ...changes };
-    return new Calls(regions, session, timeoutMs, attemptTimeoutMs);
+    const { regions, session, timeoutMs, attemptTimeoutMs, isSideSession } = { ...this, ...changes };
+    return new Calls(regions, session, timeoutMs, attemptTimeoutMs, isSideSession);
   }
 
   withSession(token?: Uint8Array): Calls {
     const session = new Session();
     if (token) session.add(Buffer.from(token), []);
-    return this.with({ session });
+    return this.with({ session, isSideSession: true });
   }
 
   /** Begins a call. If the client has moved, this also checks the own region, without putting the call at risk. */
   attempts(policy: Partial<Policy> = {}): Attempts {
-    const { regions, timeoutMs } = this;
+    const { regions, timeoutMs, isSideSession } = this;
     if (regions.present !== regions.own && !regions.checking) {
       regions.checking = true;
       this.returnIfHealthy().catch(() => {}).finally(() => (regions.checking = false));
     }
-    return new Attempts(regions, { timeoutMs, ...policy });
+    return new Attempts(regions, { timeoutMs, isSideSession, ...policy });
   }
 
   tokens(): Promise<Buffer[]> {
@@ -73,17 +75,7 @@ export class Calls {
     method: Method<R, A>, request: Request<R>, attempts = this.attempts(), metadata?: Metadata,
   ): Promise<{ answer: A; tokens: Buffer[] }> {
     const tokens = await this.tokens();
-    attempts.restart();
-    for (;;) {
-      const message = { ...(request instanceof Function ? request() : request), sessionToken: Buffer.concat(tokens) };
-      try {
-        const answer = await unary(attempts.node, method, message, this.attemptTimeoutMs, metadata);
-        attempts.answered();
-        return { answer, tokens };
-      } catch (error) {
-        await attempts.failed(error);
-      }
-    }
+    return { answer: await this.repeat(method, request, tokens, attempts, metadata), tokens };
   }
 
   /** Yields answers. After a failure it yields `gap`, if given, and calls `request` for the place to continue. */
@@ -105,7 +97,10 @@ export class Calls {
       call.on("metadata", () => clearTimeout(connecting));
       let answered = false;
       try {
-        for await (const answer of call as AsyncIterable<A>) {
+        const answers: AsyncIterator<A> = call[Symbol.asyncIterator]();
+        for (;;) {
+          const { done, value: answer } = await attempts.watching(answers.next(), call);
+          if (done) break;
           answered = true;
           attempts.answered();
           if (!answer.sessionToken.equals(Buffer.concat(tokens))) {
@@ -123,9 +118,27 @@ export class Calls {
       } finally {
         clearTimeout(connecting);
         reads.delete(call);
+        // The cancellation is an error of the stream, which nobody reads any more.
+        call.on("error", () => {});
         call.cancel();
       }
       if (gap !== undefined) yield gap;
+    }
+  }
+
+  private async repeat<R, A>(
+    method: Method<R, A>, request: Request<R>, tokens: Buffer[], attempts: Attempts, metadata?: Metadata,
+  ): Promise<A> {
+    attempts.restart();
+    for (;;) {
+      const message = { ...(request instanceof Function ? request() : request), sessionToken: Buffer.concat(tokens) };
+      try {
+        const answer = await attempts.send(method, message, this.attemptTimeoutMs, metadata);
+        attempts.answered();
+        return answer;
+      } catch (error) {
+        await attempts.failed(error);
+      }
     }
   }
 

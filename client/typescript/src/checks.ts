@@ -2,7 +2,7 @@
 import { inspect, types } from "node:util";
 import type {
   AppendOptions, ClientOptions, Condition, ConsumeOptions, CursorReadOptions, Dot, Event, EventQuery, FollowOptions,
-  GroupOptions, QueryItem, ReadOptions, Selection, Tls,
+  GiveUpOptions, GroupOptions, QueryItem, ReadOptions, Selection, Tls,
 } from "./types.js";
 
 /** Check that throws a `TypeError` if the value does not fit. `name` says where the value stands. */
@@ -98,9 +98,10 @@ export const clientOptions = shape<ClientOptions>({
 });
 export const appendOptions = shape<AppendOptions>({
   expect: object, done: delivery, regions: count, regionsWithinMs: time, firstSentMsAgo: time, timeoutMs: time,
-  expectElsewhere: flag, retryElsewhere: flag, ownRightsOnly: flag,
+  expectElsewhere: flag, retryElsewhere: flag, ownRightsOnly: flag, failFast: flag,
   condition: shape<Condition>({ query, after: bytes, strict: flag }, ["query"]),
 });
+export const giveUpOptions = shape<GiveUpOptions>({ cursor: bytes, missing: flag });
 export const retryOptions = shape({ retryElsewhere: flag });
 export const readOptions = selecting(
   shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),

@@ -5,7 +5,8 @@ import type { Attempts, Policy } from "./attempts.js";
 import { Calls } from "./calls.js";
 import * as check from "./checks.js";
 import { Classes } from "./classes.js";
-import { Conflicts, STANDINGS, toDot } from "./conflicts.js";
+import { Conflicts, STANDINGS } from "./conflicts.js";
+import { toDot } from "./dots.js";
 import { RegionsShort, Withheld } from "./errors.js";
 import type { Aggregate__Output } from "./generated/anabranch/v1/Aggregate.js";
 import type { AppendResponse__Output } from "./generated/anabranch/v1/AppendResponse.js";
@@ -14,13 +15,13 @@ import type { ReadRequest } from "./generated/anabranch/v1/ReadRequest.js";
 import type { RecordedEvent__Output } from "./generated/anabranch/v1/RecordedEvent.js";
 import { Health } from "./health.js";
 import { Member } from "./member.js";
-import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactions, unary } from "./nodes.js";
+import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactions } from "./nodes.js";
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
   Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide, Delivery,
-  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent, ReadOptions,
-  ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
+  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent,
+  ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
 
@@ -91,11 +92,12 @@ export class Client {
     // The copy keeps retries equal if the caller changes its query.
     if (options.condition) request.expectations.push({ condition: structuredClone(options.condition) });
     const { own } = this.calls.regions;
-    const { expectElsewhere, retryElsewhere } = options;
+    const { expectElsewhere, retryElsewhere, failFast } = options;
     const stays = (isCheckedHere(request) && !expectElsewhere) || (firstSentMsAgo > 0 && !retryElsewhere);
     const key = { request, firstSent: performance.now() - firstSentMsAgo, endpoints: own.endpoints };
     const timeoutMs = options.timeoutMs ?? this.calls.timeoutMs;
-    const attempts = this.attempts(key, { only: stays ? own : undefined, timeoutMs, moveInDoubt: retryElsewhere });
+    const only = stays ? own : undefined;
+    const attempts = this.attempts(key, { only, timeoutMs, moveInDoubt: retryElsewhere, failFast });
     try {
       return await this.send(key, tokens, timeoutMs, attempts);
     } finally {
@@ -140,12 +142,12 @@ export class Client {
 
   /** Appends the prepared events, once. It may be repeated in any region. Throws `Invalid` after an abort. */
   async commit(ticket: Uint8Array): Promise<void> {
-    await this.calls.write(Transactions.Decide, { ticket, commit: true });
+    await this.decide(ticket, true);
   }
 
   /** Gives the prepared events up. It may be repeated in any region. Throws `Invalid` after a commit. */
   async abort(ticket: Uint8Array): Promise<void> {
-    await this.calls.write(Transactions.Decide, { ticket, commit: false });
+    await this.decide(ticket, false);
   }
 
   /** Yields the transactions that are neither committed nor aborted, and whose names begin with `prefix`. */
@@ -412,6 +414,12 @@ export class Client {
     }
   }
 
+  private async decide(ticket: Uint8Array, commit: boolean): Promise<void> {
+    // Prepared events that the region lacks concern one transaction, so the call stays.
+    const attempts = this.calls.attempts({ writes: true, waitsIfBehind: true });
+    await this.calls.call(Transactions.Decide, { ticket, commit }, attempts);
+  }
+
   private using(calls: Calls): Client {
     return Object.assign(Object.create(Client.prototype), this, { calls });
   }
@@ -429,7 +437,7 @@ export class Client {
         request.firstSentMsAgo = Math.min(Math.ceil(performance.now() - key.firstSent) + 1, 2 ** 53);
       }
       try {
-        return this.appended(await unary(attempts.node, Events.Append, request, attemptMs), tokens, attempts);
+        return this.appended(await attempts.send(Events.Append, request, attemptMs), tokens, attempts);
       } catch (error) {
         const short = refusalOf(error).regionsShort;
         if (short?.appended) throw new RegionsShort(this.appended(short.appended, tokens, attempts));
@@ -507,7 +515,9 @@ function toEvent(wire: RecordedEvent__Output): Event {
     read.withheld = { type: json().type, regions: metadata.$withheld.split(",") };
     read.json = () => {
       const problem = `this region does not hold the payloads of ${stream}`;
-      throw new Withheld(`${problem}; ask one of their holders: ${metadata.$withheld}`, {});
+      const withheld = { stream, holders: metadata.$withheld.split(",") };
+      const invalid = { field: "residency", problem, limit: 0, actual: 0, withheld };
+      throw new Withheld(`${problem}; ask one of their holders: ${metadata.$withheld}`, { reason: "invalid", invalid });
     };
   }
   return read;

@@ -2,10 +2,10 @@
 import { randomBytes } from "node:crypto";
 import type { Calls } from "./calls.js";
 import * as check from "./checks.js";
+import { toDot } from "./dots.js";
 import type { EventRun__Output } from "./generated/anabranch/v1/EventRun.js";
 import type { ListConflictsRequest } from "./generated/anabranch/v1/ListConflictsRequest.js";
 import type { ListConflictsResponse__Output } from "./generated/anabranch/v1/ListConflictsResponse.js";
-import type { Origin__Output } from "./generated/anabranch/v1/Origin.js";
 import { Conflicts as Service } from "./nodes.js";
 import type { Dot, Selection, Standing } from "./types.js";
 
@@ -94,10 +94,6 @@ export class Conflicts {
     const origin = { region, incarnation: Buffer.from(incarnation, "hex"), shard };
     await this.calls.write(Service.Resolve, { stream, winner: { origin, seq }, observed, id: randomBytes(16) });
   }
-}
-
-export function toDot({ region, incarnation, shard }: Origin__Output, seq: number): Dot {
-  return { region, incarnation: incarnation.toString("hex"), shard, seq };
 }
 
 function toRequest({ stream, category, order, openOnly }: ConflictOptions): ListConflictsRequest {

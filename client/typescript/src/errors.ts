@@ -1,6 +1,7 @@
 // Errors of the client. No error is both `Refused` and `Unknown`.
+import { toDot, toLost } from "./dots.js";
 import type { Refusal__Output as Refusal } from "./generated/anabranch/v1/Refusal.js";
-import type { Appended, RetryKey } from "./types.js";
+import type { Appended, Dot, LostEvents, RetryKey } from "./types.js";
 
 export type { Refusal };
 
@@ -34,7 +35,9 @@ export class Invalid extends Refused {}
 /** A residency rule keeps the payloads out of this region. */
 export class Withheld extends Refused {
   /** The holders of the payloads, sorted. */
-  readonly regions: string[] = this.message.split(" ").at(-1)!.split(",");
+  readonly regions: string[] = this.refusal.invalid?.withheld?.holders ?? [];
+  /** The stream or the category of the payloads. */
+  readonly stream: string = this.refusal.invalid?.withheld?.stream ?? "";
 }
 
 /** The category has no definition of aggregates. */
@@ -48,11 +51,21 @@ export class GroupRefused extends Refused {
   }
 }
 
-/** The session or the cursor covers events that were lost with a sealed region. `refusal.writeLost` names them. */
-export class WriteLost extends Refused {}
+/** The session or the cursor covers events that were lost with a sealed region. `Client.giveUp` drops them. */
+export class WriteLost extends Refused {
+  /** The lost events. If there are several ranges, this is one of them. */
+  get lost(): LostEvents {
+    return toLost(this.refusal.writeLost!);
+  }
+}
 
 /** No node accepted the call in time. The same call may succeed later. */
-export class Unavailable extends Refused {}
+export class Unavailable extends Refused {
+  /** Events of the session or the cursor that the region lacks, if that is the reason: the newest of each origin. */
+  get missing(): Dot[] {
+    return (this.refusal.notCaughtUp?.missing?.dots ?? []).map(({ origin, seq }) => toDot(origin!, seq));
+  }
+}
 
 /**
  * The events may have been written. `Client.retry(retryKey)` cannot write them twice.

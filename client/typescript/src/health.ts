@@ -6,6 +6,8 @@ import type { Batch } from "./types.js";
 
 /** Least time between two questions of a subscription, and the longest wait for an answer. */
 const ASK_EVERY_MS = 1000;
+/** Time after which a region has noticed that another one is silent. */
+const LINK_DOWN_WITHIN_MS = 8000;
 
 async function statusOf(node: Node, timeoutMs: number): Promise<Status> {
   let status = await unary(node, Cluster.Status, {}, timeoutMs);
@@ -21,7 +23,19 @@ async function statusOf(node: Node, timeoutMs: number): Promise<Status> {
 
 /** Returns true if the node's region accepts appends and follows the global order. Throws if no leader answers. */
 export async function isHealthy(node: Node, timeoutMs: number): Promise<boolean> {
-  const { region, regions } = await statusOf(node, timeoutMs);
+  return isWriting(await statusOf(node, timeoutMs));
+}
+
+/** Returns true if the node's region works, and another one may be the reason why a call has failed for so long. */
+export async function mayWaitForAnotherRegion(node: Node, timeoutMs: number, failingMs: number): Promise<boolean> {
+  const status = await statusOf(node, timeoutMs).catch(() => undefined);
+  if (!status) return false;
+  const others = status.regions.filter((each) => each.region !== status.region && each.part !== "sealed");
+  // A disk that hangs shows in no status, so a region with all its links is not excused for ever.
+  return isWriting(status) && (others.some((each) => each.link !== "direct") || failingMs < LINK_DOWN_WITHIN_MS);
+}
+
+function isWriting({ region, regions }: Status): boolean {
   return regions.some((each) => each.region === region && each.part === "member" && !each.held);
 }
 

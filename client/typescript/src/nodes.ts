@@ -14,6 +14,7 @@ import type { TransactionsDefinition } from "./generated/anabranch/v1/Transactio
 import { schema } from "./generated/schema.js";
 import type { Status__Output as Status } from "./generated/Status.js";
 import type { ClientOptions, Login } from "./types.js";
+import { Watchdog } from "./watchdog.js";
 
 // Numbers are exact up to 2^53. Only stamps are larger, and the client does not show them.
 const proto = fromJSON(schema, {
@@ -32,6 +33,9 @@ export const Conflicts = proto["anabranch.v1.Conflicts"] as unknown as Conflicts
 export const Residency = proto["anabranch.v1.Residency"] as unknown as ResidencyDefinition;
 export const Retention = proto["anabranch.v1.Retention"] as unknown as RetentionDefinition;
 export type Method<Request, Answer> = MethodDefinition<Request, never, unknown, Answer>;
+
+/** Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text. */
+const WITHHELD_IN_0_3 = /^this region does not hold the payloads of (.*); ask one of their holders: (\S+)$/s;
 
 const OPTIONS = {
   "grpc.max_receive_message_length": 64 << 20,
@@ -66,24 +70,29 @@ export class Nodes {
   readonly all: Node[];
   /** Open reads. Closing a connection does not end them. */
   readonly reads = new Set<{ cancel(): void }>();
+  readonly watchdog: Watchdog;
   current: Node;
 
-  constructor(readonly name: string, endpoints: string[], options: ClientOptions) {
+  constructor(readonly name: string, endpoints: string[], options: ClientOptions, patienceMs: number) {
     if (endpoints.length === 0) throw new TypeError("endpoints must be a list of at least one address");
     this.endpoints = endpoints.join();
     this.all = endpoints.map((endpoint) => connect(endpoint, options));
     this.current = this.all[0];
+    this.watchdog = new Watchdog(this.all, patienceMs);
   }
 }
 
-/** Makes one attempt of a call that has one answer. */
+/** Makes one attempt of a call that has one answer. `onStart` gets the attempt, so that it can cancel it. */
 export function unary<R, A>(
   node: Node, method: Method<R, A>, request: R, timeoutMs: number, metadata = new Metadata(),
+  onStart?: (call: { cancel(): void }) => void,
 ): Promise<A> {
   const options = { deadline: Date.now() + timeoutMs };
   return new Promise((resolve, reject) => {
     const done = (error: Error | null, answer?: A) => (error ? reject(error) : resolve(answer!));
-    node.makeUnaryRequest(method.path, method.requestSerialize, method.responseDeserialize, request, metadata, options, done);
+    const { path, requestSerialize, responseDeserialize } = method;
+    const call = node.makeUnaryRequest(path, requestSerialize, responseDeserialize, request, metadata, options, done);
+    onStart?.(call);
   });
 }
 
@@ -93,5 +102,11 @@ export function refusalOf(error: unknown): Refusal {
   const status = (error as ServiceError).metadata?.get("grpc-status-details-bin")[0];
   const details = status ? decode<Status>("Status", status as Buffer).details : [];
   const detail = details.find((each) => each.url.endsWith("/anabranch.v1.Refusal"));
-  return detail ? decode<Refusal>("anabranch.v1.Refusal", detail.value) : {};
+  const refusal = detail ? decode<Refusal>("anabranch.v1.Refusal", detail.value) : {};
+  const wrong = refusal.invalid;
+  if (wrong?.field === "residency" && !wrong.withheld) {
+    const facts = WITHHELD_IN_0_3.exec(wrong.problem);
+    wrong.withheld = facts && { stream: facts[1], holders: facts[2].split(",") };
+  }
+  return refusal;
 }

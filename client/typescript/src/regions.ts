@@ -16,6 +16,11 @@ export class Regions {
     return this.all[(this.all.indexOf(region) + 1) % this.all.length];
   }
 
+  /** Lets calls begin in another region, unless they have left the failed one before. */
+  leave(failed: Nodes, to: Nodes): void {
+    if (this.present === failed) this.present = to;
+  }
+
   /** Returns the same regions with another own region. */
   basedIn(name: string): Regions {
     const own = this.all.find((each) => each.name === name);
@@ -25,10 +30,11 @@ export class Regions {
 }
 
 export function connect(endpoints: string[], options: ClientOptions): Regions {
-  const own = new Nodes(options.region ?? "", endpoints, options);
+  const patienceMs = options.regionPatienceMs ?? 3000;
+  const own = new Nodes(options.region ?? "", endpoints, options, patienceMs);
   const fallbacks = Object.entries(options.fallbackRegions ?? {}).map(([name, nodes]) => {
     if (name === own.name) throw new TypeError(`"${name}" is the own region, and cannot be a fallback region`);
-    return new Nodes(name, nodes, options);
+    return new Nodes(name, nodes, options, patienceMs);
   });
-  return new Regions([own, ...fallbacks], own, options.regionPatienceMs ?? 3000);
+  return new Regions([own, ...fallbacks], own, patienceMs);
 }

@@ -13,9 +13,21 @@ export class Session {
 
   /** Adds the token of an answer, and removes the tokens that it covers. */
   add(token: Buffer, covered: Buffer[]): void {
-    if (token.length === 0) return;
-    for (const each of covered) this.held.delete(each.toString("hex"));
-    this.held.set(token.toString("hex"), token);
+    if (token.length > 0) this.replace(covered, token);
+  }
+
+  /** Removes tokens, even if the new one covers less or is empty. */
+  replace(old: Buffer[], token: Buffer): void {
+    for (const each of old) this.held.delete(each.toString("hex"));
+    if (token.length > 0) this.held.set(token.toString("hex"), token);
+  }
+
+  /** Returns all tokens, as one list for each request that they need. There is at least one list. */
+  parts(): Buffer[][] {
+    const tokens = [...this.held.values()];
+    const most = this.most();
+    const length = Math.ceil(tokens.length / most) || 1;
+    return Array.from({ length }, (_, nth) => tokens.slice(nth * most, (nth + 1) * most));
   }
 
   /** Returns the tokens for a request. If there are too many, `combine` makes one out of several. */

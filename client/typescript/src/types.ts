@@ -86,6 +86,11 @@ export interface AppendOptions {
   retryElsewhere?: boolean;
   /** True: a bounded counter does not ask other regions for more rights. */
   ownRightsOnly?: boolean;
+  /**
+   * True: the append throws `Unavailable` at once if the node is overloaded, or knows that the home is away.
+   * It throws `Unknown` as soon as the client leaves a region that may hold the events.
+   */
+  failFast?: boolean;
 }
 
 /** Function that takes the events that were read, and returns those to append. It may be called several times. */
@@ -165,6 +170,28 @@ export interface Dot {
   incarnation: string;
   shard: number;
   seq: number;
+}
+
+/** Events `first` to `last`, both included, of one shard of a region. */
+export interface LostEvents extends Omit<Dot, "seq"> {
+  first: number;
+  last: number;
+  /** Returns true if the event with this dot is one of them. */
+  includes(dot: Dot): boolean;
+}
+
+export interface GiveUpOptions {
+  cursor?: Uint8Array;
+  /** True: also removes the events that the asked region lacks. If they arrive, a reader gets them again. */
+  missing?: boolean;
+}
+
+/** Result of `Client.giveUp`. */
+export interface GivenUp {
+  /** The given cursor without the lost events. */
+  cursor?: Uint8Array;
+  /** Events that the session or the cursor had covered. */
+  lost: LostEvents[];
 }
 
 /** Outcome for an event that has concurrent events. */
