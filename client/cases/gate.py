@@ -7,12 +7,13 @@ from cluster import Pipe
 
 
 class Gate:
-    """It is `open`, `closed` or `silent`. Until the first change, a request with `Unanswered` passes and closes it."""
+    """It is `open`, `closed`, `silent` or `frozen`. A new gate lets a request with `Unanswered` pass, and closes."""
 
     def __init__(self, target: int) -> None:
         self._is_new = True
         self._state = "open"
         self._clients: list[socket.socket] = []
+        self._answers: list[Pipe] = []
         self._changing = Lock()
         listener = socket.create_server(("127.0.0.1", 0))
         self.port = listener.getsockname()[1]
@@ -21,7 +22,9 @@ class Gate:
     def set(self, state: str) -> None:
         self._is_new = False
         with self._changing:
-            while state != self._state and self._clients:
+            for pipe in self._answers:
+                pipe.muted = state == "frozen"
+            while state not in (self._state, "frozen") and self._clients:
                 with suppress(OSError):
                     self._clients.pop().shutdown(socket.SHUT_WR)
             self._state = state
@@ -42,7 +45,7 @@ class Gate:
         with suppress(OSError), client:
             node = socket.create_connection(("127.0.0.1", target))
             node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            Pipe(node, client)
+            self._answers.append(Pipe(node, client))
             while data := client.recv(65536):
                 if self._is_new and b"Unanswered" in data:
                     self.set("closed")

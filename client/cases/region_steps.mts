@@ -14,6 +14,7 @@ let client!: Client;
 let shop: Shop;
 let store: DevStore | undefined;
 let key: RetryKey;
+let ticket: Uint8Array;
 let batches: ReturnType<Client["follow"]>;
 let types: string[];
 let seen: Record<string, string[]>;
@@ -40,11 +41,11 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     shop = new Shop(client);
     last?.close();
   },
-  async dev(_, options) {
+  async dev(_, { regionPatienceMs = PATIENT.regionPatienceMs, timeoutMs = PATIENT.timeoutMs, ...options }) {
     await store?.close();
     store = await DevStore.start(options);
     client.close();
-    client = store.client("eu", PATIENT);
+    client = store.client("eu", { ...PATIENT, regionPatienceMs, timeoutMs });
   },
   in_region: ([name]) => void (client = client.inRegion(name)),
   with_session: () => void (client = client.withSession()),
@@ -56,6 +57,10 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     return (await client.readWithCursor(options)).events.map((each) => each.json());
   },
   retry: () => client.retry(key),
+  async prepare([stream]) {
+    ticket = await client.prepareTransaction(stream, [event(stream, "Prepared", {})]);
+  },
+  commit: () => client.commit(ticket),
   follow(_, options) {
     batches = client.follow(options);
     types = [];

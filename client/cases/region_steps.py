@@ -25,8 +25,9 @@ class Steps:
         self.shop = Shop(client)
 
     async def dev(self, **options: Any) -> None:
+        of_client = {name: options.pop(name) for name in PATIENT if name in options}
         self.store = self.stack.enter_context(DevStore(**options))
-        await self.connect(self.store.endpoints)
+        await self.connect(self.store.endpoints, **of_client)
 
     def in_region(self, name: str) -> None:
         self.client = self.client.in_region(name)
@@ -43,6 +44,12 @@ class Steps:
 
     async def retry(self) -> Appended:
         return await self.client.retry(self.key)
+
+    async def prepare(self, stream: str) -> None:
+        self.ticket = await self.client.prepare_transaction(stream, [event(stream, "Prepared", {})])
+
+    async def commit(self) -> None:
+        await self.client.commit(self.ticket)
 
     def follow(self, **options: Any) -> None:
         self.batches = self.client.follow(**options)

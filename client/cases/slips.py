@@ -3,6 +3,7 @@ import asyncio
 import copy
 import multiprocessing
 import pickle
+import socket
 import sys
 import threading
 import unittest
@@ -85,6 +86,19 @@ class Slips(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "handler", client.consume, "lazy", None, threading.Event())
         self.assertEqual(len(consume("lazy", lambda _: None)), 1)
 
+    def test_a_subclass_sees_the_appends_of_other_calls(self) -> None:
+        class Counting(Client):
+            appends = 0
+
+            def append(self, *args: Any, **options: Any) -> Any:
+                self.appends += 1
+                return super().append(*args, **options)
+
+        counting = Counting(endpoints, timeout=60, attempt_timeout=30)
+        counting.update("counted-1", lambda _: [event("counted-1", "Made", {})])
+        counting.delete("counted-1")
+        self.assertEqual(counting.appends, 2)
+
     def test_slips_are_errors(self) -> None:
         one = [event("slip-1", "Made", {})]
         expectations = [0, "", [], False, "no_stream", *({"slip-1": each} for each in [None, False, -1, "0", "nostream"])]
@@ -120,6 +134,20 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
     async def test_a_long_read_has_every_event(self) -> None:
         await self.client.append([event("chunks-1", "Made", nth) for nth in range(512)])
         self.assertEqual([each.json() async for each in self.client.read("chunks-1")], list(range(512)))
+
+    async def test_calls_that_wait_hold_no_thread(self) -> None:
+        with socket.socket() as vacant:
+            vacant.bind(("127.0.0.1", 0))
+            async with AsyncClient([f"http://127.0.0.1:{vacant.getsockname()[1]}"], timeout=600) as away:
+                before = threading.active_count()
+                waiting = [asyncio.create_task(away.delete("away-1")) for _ in range(100)]
+                waiting += [asyncio.create_task(away.append([event("away-1", "Made", {})])) for _ in range(100)]
+                await asyncio.sleep(0)
+                await self.client.append([event("near-1", "Made", {})])
+                self.assertEqual([each.type async for each in self.client.read("near-1")], ["Made"])
+                self.assertLess(threading.active_count(), before + 20)
+                self.assertTrue(all(each.cancel() for each in waiting))
+                await asyncio.wait(waiting)
 
     async def test_a_cancelled_watch_ends(self) -> None:
         """The client stays open. If the thread of the watch went on waiting, this program would never end."""

@@ -203,7 +203,13 @@ impl Client {
     pub(crate) fn asking(&self, portable: bool) -> Asking {
         let options = self.options();
         let answer_within = options.attempt_timeout + options.session_wait;
-        Asking { portable, patience: options.timeout, answer_within, pause_max: Duration::MAX }
+        Asking {
+            portable,
+            patience: options.timeout,
+            answer_within,
+            pause_max: Duration::MAX,
+            waits_if_behind: false,
+        }
     }
     pub(crate) fn session_wait_ms(&self) -> u32 {
         u32::try_from(self.options().session_wait.as_millis()).unwrap_or(u32::MAX)
@@ -255,6 +261,9 @@ impl Client {
             {
                 route.retry.excuse();
             }
+            if asking.waits_if_behind && matches!(failure, ReadFailure::NotCaughtUp { .. }) {
+                route.retry.excuse();
+            }
             let is_told = matches!(failure, ReadFailure::Later { .. });
             let pause = route.after(self, failure)?;
             sleep(if is_told { pause } else { pause.min(asking.pause_max) }).await;
@@ -278,4 +287,6 @@ pub(crate) struct Asking {
     pub(crate) answer_within: Duration,
     /// Longest pause between two attempts, unless the node asks for more.
     pub(crate) pause_max: Duration,
+    /// True if the request stays in a region that lacks events which it needs.
+    pub(crate) waits_if_behind: bool,
 }

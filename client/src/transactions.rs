@@ -4,6 +4,7 @@ use anabranch_proto::v1;
 use anabranch_proto::v1::transactions_client::TransactionsClient;
 use bytes::Bytes;
 
+use crate::call::Asking;
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::event::NewEvent;
@@ -61,8 +62,10 @@ impl Client {
             commit: Some(commit),
             session_token: self.session().to_send(),
         };
+        // Prepared events that the region lacks concern one transaction, so the call stays.
+        let asking = Asking { waits_if_behind: true, ..self.asking(true) };
         let decided = self
-            .ask(self.asking(true), |channel| async {
+            .ask(asking, |channel| async {
                 TransactionsClient::new(channel).decide(request.clone()).await
             })
             .await?;

@@ -41,6 +41,8 @@ struct Steps {
     client: Option<Client>,
     store: Option<DevStore>,
     shop: Option<Shop>,
+    timeout: Duration,
+    ticket: Vec<u8>,
     unknown: Option<(Step, RetryKey)>,
     feed: Option<(Subscription, Vec<String>)>,
     member: Option<JoinHandle<Result<(), ReadError>>>,
@@ -62,13 +64,14 @@ impl Steps {
                 };
                 self.client = Some(connect(&json!(store.endpoints()), step)?);
                 self.store = Some(store);
+                self.timeout = step.seconds("timeout", 60.0);
             }
             "store.cut" => self.store.as_ref().unwrap().cut(step.text(0)).await?,
             "store.heal" => self.store.as_ref().unwrap().heal().await?,
             "in_region" => self.client = client.in_region(step.text(0)),
             "with_session" => {
                 let own = self.store.as_ref().unwrap().client(&client.status().await?.region)?;
-                self.client = Some(own.timeout(Duration::from_secs(60)).build()?);
+                self.client = Some(own.timeout(self.timeout).build()?);
             }
             "retry" => {
                 let (step, key) = self.unknown.take().unwrap();
@@ -79,6 +82,11 @@ impl Steps {
                 self.feed =
                     Some((client.subscribe_stream(step.option("stream")).start(), Vec::new()))
             }
+            "prepare" => {
+                let events = vec![(step.text(0), anabranch_client::event("Prepared"))];
+                self.ticket = client.prepare(step.text(0), events).await?.to_vec();
+            }
+            "commit" => client.commit(&self.ticket).await?,
             "next" => return self.next().await,
             "consume" => self.consume(&client, step),
             "handled" => return Ok(json!(*self.handled.lock())),
@@ -178,7 +186,9 @@ fn failure(error: Error) -> Json {
         }
         (Some(AppendError::Unknown { .. }), _) => ("Unknown", ""),
         (Some(AppendError::Unavailable { .. } | AppendError::NotCaughtUp { .. }), _)
-        | (_, Some(ReadError::Unavailable { .. })) => ("Unavailable", ""),
+        | (_, Some(ReadError::Unavailable { .. } | ReadError::NotCaughtUp { .. })) => {
+            ("Unavailable", "")
+        }
         (_, Some(ReadError::Invalid { .. })) => ("Invalid", ""),
         _ if error.to_string().contains("PATH") => ("NoStore", ""),
         _ => ("another error", ""),
