@@ -2,11 +2,13 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Metadata } from "@grpc/grpc-js";
 import { Attempts, type Policy } from "./attempts.js";
+import { toLost } from "./dots.js";
 import { Unavailable } from "./errors.js";
 import { isHealthy } from "./health.js";
 import { Events, type Method } from "./nodes.js";
 import type { Regions } from "./regions.js";
 import { Session } from "./session.js";
+import type { GivenUp, GiveUpOptions, LostEvents } from "./types.js";
 
 /** Time between two checks of the own region, and so the longest time that it may be behind when the client returns. */
 const CHECK_EVERY_MS = 2000;
@@ -76,6 +78,21 @@ export class Calls {
   ): Promise<{ answer: A; tokens: Buffer[] }> {
     const tokens = await this.tokens();
     return { answer: await this.repeat(method, request, tokens, attempts, metadata), tokens };
+  }
+
+  /** Removes lost events from the session and a cursor. It combines no tokens, since that needs their events. */
+  async giveUp({ cursor, missing }: GiveUpOptions): Promise<GivenUp> {
+    const lost: LostEvents[] = [];
+    for (const tokens of this.session.parts()) {
+      const answer = await this.repeat(Events.GiveUp, { cursor, missing }, tokens, this.attempts());
+      this.session.replace(tokens, answer.sessionToken);
+      if (cursor?.length) cursor = answer.cursor;
+      lost.push(...answer.lost.map(toLost));
+    }
+    // Several requests may name the same first event, each with its own last one.
+    lost.sort((one, other) => one.last - other.last);
+    const longest = new Map(lost.map((each) => [[each.region, each.incarnation, each.shard, each.first].join(), each]));
+    return { cursor, lost: [...longest.values()] };
   }
 
   /** Yields answers. After a failure it yields `gap`, if given, and calls `request` for the place to continue. */

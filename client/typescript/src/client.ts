@@ -20,7 +20,7 @@ import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
   Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide, Delivery,
-  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GroupOptions, NewEvent,
+  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions, NewEvent,
   ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
@@ -63,6 +63,15 @@ export class Client {
   /** Returns a client with the same connections and its own session, which begins at `token`. */
   withSession(token?: Uint8Array): Client {
     return this.using(this.calls.withSession(token));
+  }
+
+  /** Removes the events that were lost with a sealed region from the session, and from a copy of `cursor`. */
+  async giveUp(options: GiveUpOptions = {}): Promise<GivenUp> {
+    check.giveUpOptions("options", options);
+    const givenUp = await this.calls.giveUp(options);
+    const selection = options.cursor && selections.get(options.cursor);
+    if (selection && givenUp.cursor) selections.set(givenUp.cursor, selection);
+    return givenUp;
   }
 
   /** Returns a client with the same connections and session, whose own region is `name`. */

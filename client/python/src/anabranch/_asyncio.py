@@ -59,6 +59,7 @@ class AsyncClient:
 
     close = awaited(Client.close)
     session_token = awaited(Client.session_token)
+    give_up = awaited(Client.give_up)
     append = awaited(Client.append)
     read_with_cursor = awaited(Client.read_with_cursor)
     retry = awaited(Client.retry)

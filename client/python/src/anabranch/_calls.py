@@ -11,13 +11,15 @@ import grpc
 
 from . import _cancel, _threads
 from ._attempts import Attempts
+from ._dots import LostEvents, lost_of
 from ._errors import AnabranchError, Unavailable
 from ._health import is_healthy
 from ._nodes import Node, Nodes
 from ._regions import Regions
 from ._session import Session
+from ._types import GivenUp
 from ._waits import Wait, finish
-from .v1.events_pb2 import ReadRequest
+from .v1.events_pb2 import GiveUpRequest, ReadRequest
 
 Method = Callable[[Node], Any]
 # Time between two checks of the own region, and so the longest time that it may be behind when the client returns.
@@ -77,6 +79,19 @@ class Calls:
         if hasattr(request, "session_token"):
             request.session_token = b"".join(tokens)
         return await self._repeat(method, request, attempts or self.attempts(), **options), tokens
+
+    async def give_up(self, cursor: bytes | None, missing: bool) -> GivenUp:
+        """Removes lost events from the session and a cursor. It combines no tokens, since that needs their events."""
+        lost: list[LostEvents] = []
+        for tokens in self.session.parts():
+            request = GiveUpRequest(session_token=b"".join(tokens), cursor=cursor, missing=missing)
+            answer = await self._repeat(lambda node: node.events.GiveUp, request, self.attempts())
+            self.session.replace(tokens, answer.session_token)
+            cursor = answer.cursor if cursor else cursor
+            lost += map(lost_of, answer.lost)
+        # Several requests may name the same first event, each with its own last one.
+        longest = {replace(each, last=0): each for each in sorted(lost, key=lambda each: each.last)}
+        return GivenUp(cursor, list(longest.values()))
 
     async def _repeat(self, method: Method, request: Any, attempts: Attempts, **options: Any) -> Any:
         attempts.restart()

@@ -27,7 +27,7 @@ from ._process import PerProcess
 from ._query import TAG_PREFIX, Condition, EventQuery, texts, wire_condition, wire_query
 from ._session import Session
 from ._types import (
-    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, Login, NewEvent, Order, RetryKey, Tls,
+    Aggregate, Appended, Batch, Comparison, Delivery, Event, Expected, GivenUp, Login, NewEvent, Order, RetryKey, Tls,
 )
 from ._update import Update
 from ._waits import blocking, finish, nested
@@ -84,6 +84,20 @@ class Client:
         client = copy.copy(self)
         client._calls = replace(self._calls, session=Session(token), is_side_session=True)
         return client
+
+    @blocking
+    async def give_up(self, cursor: bytes | None = None, *, missing: bool = False) -> GivenUp:
+        """Removes the events that were lost with a sealed region from the session, and from a copy of `cursor`.
+
+        With `missing`, it also removes those that the asked region lacks. If they arrive, readers get them again.
+        """
+        if not isinstance(cursor, bytes | None):
+            raise TypeError(f"cursor must be bytes, not {type(cursor).__name__}")
+        given_up = await self._calls.give_up(cursor, missing)
+        if cursor and given_up.cursor:
+            for _, selection in _cursors.metadata_for(cursor):
+                _cursors.remember(given_up.cursor, selection)
+        return given_up
 
     def in_region(self, name: str) -> "Client":
         """Returns a client with the same connections and session, whose own region is `name`."""
