@@ -1,6 +1,6 @@
 // Makes the calls of regions.json with the TypeScript client. Reads a step from each line, and prints its result.
 import { createInterface } from "node:readline";
-import { Client, type Decide, DevStore, event, type RetryKey } from "anabranch";
+import { Client, type Decide, DevStore, type Event, event, type RetryKey } from "anabranch";
 import { Shop } from "./shop.mjs";
 
 const PATIENT = { timeoutMs: 60_000, attemptTimeoutMs: 30_000, regionPatienceMs: 60_000 };
@@ -15,6 +15,8 @@ let shop: Shop;
 let store: DevStore | undefined;
 let key: RetryKey;
 let ticket: Uint8Array;
+let events: Event[];
+let cursor: Uint8Array | undefined;
 let batches: ReturnType<Client["follow"]>;
 let types: string[];
 let seen: Record<string, string[]>;
@@ -61,6 +63,15 @@ const steps: Record<string, (args: any[], options: any) => unknown> = {
     ticket = await client.prepareTransaction(stream, [event(stream, "Prepared", {})]);
   },
   commit: () => client.commit(ticket),
+  async remember([stream]) {
+    ({ events, cursor } = await client.readWithCursor({ stream }));
+  },
+  async give_up(_, options) {
+    const givenUp = await client.giveUp({ cursor, ...options });
+    cursor = givenUp.cursor;
+    return events.filter((each) => givenUp.lost.some((lost) => lost.includes(each.dot!))).map((each) => each.type);
+  },
+  resume: async ([stream]) => (await client.readWithCursor({ stream, cursor })).events.map((each) => each.type),
   follow(_, options) {
     batches = client.follow(options);
     types = [];

@@ -51,6 +51,18 @@ class Steps:
     async def commit(self) -> None:
         await self.client.commit(self.ticket)
 
+    async def remember(self, stream: str) -> None:
+        self.events, self.cursor = await self.client.read_with_cursor(stream)
+
+    async def give_up(self, **options: Any) -> list[str]:
+        given_up = await self.client.give_up(self.cursor, **options)
+        self.cursor = given_up.cursor
+        return [each.type for each in self.events if any(each.dot in lost for lost in given_up.lost)]
+
+    async def resume(self, stream: str) -> list[str]:
+        events, _ = await self.client.read_with_cursor(stream, cursor=self.cursor)
+        return [each.type for each in events]
+
     def follow(self, **options: Any) -> None:
         self.batches = self.client.follow(**options)
         self.types: list[str] = []

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anabranch_client::testing::DevStore;
 use anabranch_client::{
-    AppendError, Client, Delivery, HomeError, Message, Outcome, ReadError, Refusal, ResidencyError,
-    RetryKey, Subscription, UpdateError,
+    AppendError, Client, Cursor, Delivery, Event, From as Start, HomeError, Message, Outcome,
+    ReadError, Refusal, ResidencyError, RetryKey, Subscription, UpdateError,
 };
 use anyhow::{Error, Result};
 use calls::{Step, append, call};
@@ -43,6 +43,7 @@ struct Steps {
     shop: Option<Shop>,
     timeout: Duration,
     ticket: Vec<u8>,
+    remembered: Option<(Vec<Event>, Cursor)>,
     unknown: Option<(Step, RetryKey)>,
     feed: Option<(Subscription, Vec<String>)>,
     member: Option<JoinHandle<Result<(), ReadError>>>,
@@ -87,6 +88,16 @@ impl Steps {
                 self.ticket = client.prepare(step.text(0), events).await?.to_vec();
             }
             "commit" => client.commit(&self.ticket).await?,
+            "remember" => {
+                self.remembered =
+                    Some(client.read_stream(step.text(0)).collect_with_cursor().await?);
+            }
+            "give_up" => return self.give_up(&client, step).await,
+            "resume" => {
+                let cursor = Start::Cursor(self.remembered.take().unwrap().1);
+                let events = client.read_stream(step.text(0)).from(cursor).collect().await?;
+                return Ok(events.into_iter().map(|event| event.kind).collect());
+            }
             "next" => return self.next().await,
             "consume" => self.consume(&client, step),
             "handled" => return Ok(json!(*self.handled.lock())),
@@ -105,6 +116,21 @@ impl Steps {
 
     fn shop(&self) -> &Shop {
         self.shop.as_ref().unwrap()
+    }
+
+    /// Returns the types of the remembered events that were given up.
+    async fn give_up(&mut self, client: &Client, step: &Step) -> Result<Json> {
+        let (events, cursor) = self.remembered.as_mut().unwrap();
+        let request = client.give_up().cursor(cursor);
+        let request = if step["missing"] == true { request.missing() } else { request };
+        let given_up = request.send().await?;
+        *cursor = given_up.cursor.unwrap();
+        let is_lost = |Event { dot, .. }: &&Event| {
+            given_up.lost.iter().any(|lost| {
+                lost.first.origin == dot.origin && (lost.first.seq..=lost.last).contains(&dot.seq)
+            })
+        };
+        Ok(events.iter().filter(is_lost).map(|event| event.kind.clone()).collect())
     }
 
     async fn next(&mut self) -> Result<Json> {
