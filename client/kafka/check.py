@@ -25,6 +25,7 @@ import producers
 import purges
 import quotas
 import records
+import recoveries
 import residency
 import restores
 import sizes
@@ -35,7 +36,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [apps, residency, fences, epochs, lost, restores, purges, sizes, logins, quotas]
+MODULES = [apps, residency, recoveries, fences, epochs, lost, restores, purges, sizes, logins, quotas]
 MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.

@@ -9,6 +9,8 @@ pub const TIME_KEY: &str = "$time";
 pub const REGION_KEY: &str = "$region";
 /// Metadata key for the dot that an imported event had in its first installation.
 pub const ORIGIN_KEY: &str = "$origin";
+/// Metadata key for the dot that a recovered event had in its sealed region.
+pub const RECOVERED_KEY: &str = "recovered-from";
 
 /// Lead of an event's own time over its stamp that counts as the skew of clocks.
 pub const SKEW_MS: u64 = 60_000;

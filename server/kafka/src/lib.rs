@@ -32,6 +32,7 @@ mod produce;
 mod progress;
 mod reading;
 mod record;
+pub mod recovery;
 mod residency;
 mod restores;
 mod sequences;

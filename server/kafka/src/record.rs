@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use anabranch_core::happened::{ORIGIN_KEY, REGION_KEY, TIME_KEY, parse_time};
+use anabranch_core::happened::{ORIGIN_KEY, RECOVERED_KEY, REGION_KEY, TIME_KEY, parse_time};
 use anabranch_core::kafka::{BINARY_KEY, KEY, NO_VALUE, RECORD};
 use anabranch_core::limits::EVENT_TAGS;
 use anabranch_core::query::{TAG_PREFIX, is_condition};
@@ -22,7 +22,7 @@ use super::wire::Fault;
 
 const HEADERS: &str = "headers-base64";
 /// Mark of a record whose timestamp is that of its append.
-const APPEND_TIME: &str = "append-time";
+pub(super) const APPEND_TIME: &str = "append-time";
 /// Headers as they are sent, if there are none.
 const NO_HEADERS: &[u8] = &[0];
 
@@ -166,8 +166,8 @@ fn as_produced<'a>(
             }
             NO_VALUE => record.value = None,
             APPEND_TIME => record.is_append_time = true,
-            // An import adds these.
-            ORIGIN_KEY | REGION_KEY | "traceparent" => {}
+            // An import or a recovery adds these.
+            ORIGIN_KEY | REGION_KEY | RECOVERED_KEY | "traceparent" => {}
             _ if is_condition(name, text) => {}
             // These are copies of headers.
             _ if (name == SUBJECT || (name.starts_with(TAG_PREFIX) && text.is_empty()))

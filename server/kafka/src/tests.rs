@@ -132,6 +132,19 @@ fn an_imported_record_is_the_one_that_was_produced() {
 }
 
 #[test]
+fn a_recovered_record_is_the_one_that_was_produced() {
+    let mut events = events_of("t-0", records());
+    events[0].metadata.insert("append-time".to_owned(), String::new());
+    for event in &mut events {
+        event.metadata.insert("recovered-from".to_owned(), "eu/1:7".to_owned());
+        super::recovery::keep_time(&event.kind, &mut event.metadata, 42);
+    }
+    let mut expected = records();
+    expected[0].timestamp = 42;
+    assert_eq!(fetched(events), expected);
+}
+
+#[test]
 fn the_parts_of_a_batch_have_its_records_and_sequences() {
     let large = Record { value: Some(vec![7; 600_000].into()), ..records().remove(0) };
     let all: Vec<_> =

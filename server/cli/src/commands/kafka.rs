@@ -102,17 +102,18 @@ pub async fn run(command: Command) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
+/// Reads the state of a topic, which need not exist.
+pub(super) async fn state_of(client: &Client, category: &str) -> Result<Topic> {
+    let events = client.read_stream(Topic::stream(category)).collect().await.map_err(explain)?;
+    let all = events.iter().filter_map(|one| Topic::read(&one.payload).ok());
+    Ok(all.max_by_key(|one| one.version).unwrap_or_default())
+}
+
 /// Refuses a category that has events, or is declared as a topic. A deleted log topic counts as new.
 async fn check_new(client: &Client, category: &str) -> Result<Shape> {
     let length = async |stream: String| partitions::length(client, &stream).await.map_err(explain);
     let states = length(Topic::stream(category)).await?;
-    let mut topic = Topic::default();
-    if states > 0 {
-        let events =
-            client.read_stream(Topic::stream(category)).collect().await.map_err(explain)?;
-        let all = events.iter().filter_map(|one| Topic::read(&one.payload).ok());
-        topic = all.max_by_key(|one| one.version).unwrap_or_default();
-    }
+    let topic = state_of(client, category).await?;
     let added = length(topic_stream(category)).await?;
     let is_deleted = topic.life > 0
         && added == topic.retired

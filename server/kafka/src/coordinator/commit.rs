@@ -327,6 +327,11 @@ fn along(
     }
 }
 
+/// Returns the retry key with which the page that begins at a revision of `staging` is copied to a stream.
+pub(crate) fn copy_tag(staging: &str, stream: &str, page: u64) -> ProducerTag {
+    ProducerTag { id: producer_id(staging, stream), epoch: 0, sequence: page + 1 }
+}
+
 /// Copies the first page of the staged batches to the streams that are not `served`, and notes in `state` what is done.
 async fn copy_page(
     writer: &Writer<'_>,
@@ -337,7 +342,7 @@ async fn copy_page(
     since: Option<Instant>,
 ) -> Result<(), Trouble> {
     let staging = stream_of_kind(STAGED_PREFIX, id, state);
-    let sequence = staged.start + 1;
+    let page = staged.start;
     let (reader, name) = (writer.gateway.clone(), staging.clone());
     let (floor, Page { end, holders, mut streams, withheld }) = blocking(move || {
         let log = reader.shard_of_access().state();
@@ -352,7 +357,7 @@ async fn copy_page(
         .region(|region| !region.residency().is_empty())
         .then(|| Expectation { stream: staging.clone(), expected: Expected::Any });
     let copy = |(stream, events): (String, Vec<Event>)| {
-        let tag = ProducerTag { id: producer_id(&staging, &stream), epoch: 0, sequence };
+        let tag = copy_tag(&staging, &stream, page);
         let mut copies = submission(None, events);
         copies.expectations.extend(mark.clone());
         async move {

@@ -134,13 +134,8 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
             let stream = stream_of(name, &head.writer);
             for revision in head.revision - head.revision % WHOLE_EVERY..=head.revision {
                 let event = read(log, &stream, revision)?.event;
-                if *event.kind == *STATE {
-                    stored = Value::Null;
-                }
-                apply(
-                    &mut stored,
-                    unpack(&event.payload).ok_or_else(|| Trouble::Damaged(stream.clone()))?,
-                );
+                fold(&mut stored, &event.kind, &event.payload)
+                    .ok_or_else(|| Trouble::Damaged(stream.clone()))?;
             }
         }
         let own_events = match &head {
@@ -221,6 +216,14 @@ impl<T: Default + Serialize + DeserializeOwned> Ledger<T> {
         let claimed = gateway.become_owner(&owned, &exists, Instant::now() + ANSWER_WITHIN).await;
         claimed.map_err(Failed::from)?.ok_or(Trouble::Elsewhere)
     }
+}
+
+/// Applies an event of a ledger to its state. Returns `None` if no coordinator has written it.
+pub(crate) fn fold(state: &mut Value, kind: &str, payload: &[u8]) -> Option<()> {
+    if kind == STATE {
+        *state = Value::Null;
+    }
+    unpack(payload).map(|patch| apply(state, patch))
 }
 
 /// Returns true if all nodes read compressed states.

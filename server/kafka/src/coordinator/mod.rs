@@ -18,8 +18,10 @@ mod page;
 mod question;
 mod slots;
 
+pub(super) use commit::copy_tag;
 pub(super) use frontier::frontier_of;
 pub(super) use known::{Known, current, group_names};
+pub(super) use ledger::fold;
 pub(super) use question::{ask_group, ask_transaction};
 
 use std::collections::BTreeSet;

@@ -71,7 +71,7 @@ pub async fn complete(client: &Client, line: &Entry) -> Result<()> {
 }
 
 /// Returns the number of events in a stream, deleted ones too.
-pub(super) async fn length(client: &Client, stream: &str) -> Result<u64, ReadError> {
+pub async fn length(client: &Client, stream: &str) -> Result<u64, ReadError> {
     let page = client.streams().prefix(stream).limit(1).page("").await?;
     let found = page.streams.iter().find(|listed| listed.name == stream);
     Ok(found.map_or(0, |listed| listed.events))

@@ -1,18 +1,23 @@
 //! `anabranch regions recover`.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod known;
+
+use std::collections::BTreeSet;
 
 use anabranch_client::{
-    AppendError, Client, Context, Cursor, Event, EventId, From, Order, ReadError, Refusal, Stamp,
-    WriteLost, event,
+    Append, AppendError, Client, Context, Cursor, Event, Filter, From, NewEvent, Order, Origin,
+    ReadError, Refusal, WriteLost, event,
 };
+use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
+use anabranch_core::kafka::{GROUP_PREFIX, RECORD, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::residency::Holders;
-use anabranch_core::retention::is_marker;
-use anabranch_core::subject;
+use anabranch_core::{Limits, subject};
 use anabranch_proto::convert::required;
+use anabranch_server::kafka::recovery::{LostCommits, keep_time};
 use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
 
+use self::known::Known;
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
@@ -20,13 +25,14 @@ use crate::commands::print::clean;
 use crate::commands::residency::rules::Rules;
 use crate::history::take_holders;
 
-/// Key of the metadata that names the lost event.
-const RECOVERED_FROM: &str = "recovered-from";
+const APPENDED: &str = "appended";
+/// Number of attempts to append a record to a compacted partition that others write too.
+const ATTEMPTS: usize = 100;
 
 /// Append the events that only a sealed region has
 ///
 /// Start the sealed region from its old disks first. Its lost events are appended to the ends of their streams,
-/// without conditions. Events whose id is in their stream already are left out, so you can run this again.
+/// without conditions. Events that are in their stream already are left out, so you can run this again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Address of a node of the sealed region
@@ -66,6 +72,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     let now = Rules::in_force(&member).await?;
     let after = From::Cursor(Cursor { order: Order::Regional, context });
+    let mut commits = lost_commits(&sealed, after.clone(), &origins).await?;
     let mut events = sealed.read_all().with_sources().from(after).events();
     let mut known = Known::default();
     let mut appended = 0;
@@ -77,7 +84,13 @@ pub async fn run(args: Args) -> Result<Exit> {
             event.stream.starts_with('$') || (event.kind.starts_with('$') && *event.kind != *LINK);
         let holders = take_holders(&mut event.metadata);
         let barred = barred(&event, holders.as_ref(), &now, &here.region);
-        let outcome = if event.is_withheld() {
+        let is_redone = event
+            .source
+            .as_ref()
+            .is_some_and(|source| commits.wrote(&event.stream, &event.dot, source.identity));
+        let outcome = if is_redone {
+            "left out: its transaction's offsets are lost too, so its input is handled again"
+        } else if event.is_withheld() {
             "left out: the sealed region lacks its payload"
         } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
@@ -89,12 +102,10 @@ pub async fn run(args: Args) -> Result<Exit> {
             reason
         } else if args.dry_run {
             "would be appended"
-        } else if append(&member, &event).await? {
-            appended += 1;
-            "appended"
         } else {
-            "left out: its stream is closed"
+            append(&member, &mut known, &event).await?
         };
+        appended += usize::from(outcome == APPENDED);
         println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
     }
     println!("events of {region} that were appended: {appended}");
@@ -137,39 +148,72 @@ async fn is_forgotten(member: &Client, lost: &Event) -> Result<bool> {
     Ok(!records.collect().await?.is_empty())
 }
 
-/// Returns false if the stream has a tombstone.
-async fn append(member: &Client, lost: &Event) -> Result<bool> {
-    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
-    let new = lost.metadata.iter().fold(new, |new, (key, value)| new.metadata(key, value));
-    let appended =
-        member.append(&lost.stream, new.metadata(RECOVERED_FROM, lost.dot.to_string())).await;
-    if let Err(AppendError::Refused(Refusal::Tombstoned { .. })) = appended {
-        return Ok(false);
-    }
-    appended.map(|_| true).with_context(|| format!("append {} to {}", lost.dot, lost.stream))
-}
-
-/// Ids in the streams that were read so far, and the stamp of their last deletion.
-/// A region itself remembers ids only for a while.
-#[derive(Default)]
-struct Known(BTreeMap<String, (BTreeSet<EventId>, Stamp)>);
-
-impl Known {
-    /// Returns the reason not to append an event, if there is one.
-    async fn objection(&mut self, member: &Client, lost: &Event) -> Result<Option<&'static str>> {
-        if !self.0.contains_key(&lost.stream) {
-            let (ids, deleted) = self.0.entry(lost.stream.clone()).or_default();
-            let mut events = member.read_stream(&lost.stream).events();
-            while let Some(event) = events.next().await.transpose()? {
-                ids.extend(event.own_id);
-                if is_marker(&event.kind) {
-                    *deleted = event.stamp.max(*deleted);
-                }
+/// Reads the lost events of Kafka's transactions and groups.
+async fn lost_commits(
+    sealed: &Client,
+    after: From,
+    origins: &BTreeSet<Origin>,
+) -> Result<LostCommits> {
+    let mut commits = LostCommits::default();
+    let mut known = BTreeSet::new();
+    let ledgers = Filter::new().stream_prefixes([TRANSACTION_PREFIX, GROUP_PREFIX]);
+    let mut events = sealed.read_all().filter(ledgers).from(after).events();
+    while let Some(lost) = events.next().await.transpose()? {
+        if !origins.contains(&lost.dot.origin) {
+            continue;
+        }
+        if lost.stream.starts_with(TRANSACTION_PREFIX) && known.insert(lost.stream.clone()) {
+            // This state precedes the lost event, even if that is a whole state too.
+            let whole = lost.revision.saturating_sub(1) / WHOLE_EVERY * WHOLE_EVERY;
+            let read = sealed.read_stream(&lost.stream).from(From::Revision(whole));
+            let kept = read.limit(WHOLE_EVERY).collect().await?;
+            for one in kept.iter().filter(|one| one.revision < lost.revision) {
+                commits.note(&one.stream, &one.kind, &one.payload, None);
             }
         }
-        let (ids, deleted) = &self.0[&lost.stream];
-        // It may have been recovered before, and then deleted.
-        let gone = (lost.stamp < *deleted).then_some("left out: its stream was deleted since");
-        Ok(ids.contains(&lost.id()).then_some("is there already").or(gone))
+        commits.note(&lost.stream, &lost.kind, &lost.payload, Some(lost.dot.seq));
     }
+    Ok(commits)
+}
+
+/// Returns the event that takes the place of a lost one. It names that event and its time, if it has room.
+fn copy_of(lost: &Event) -> NewEvent {
+    let mut metadata = lost.metadata.clone();
+    keep_time(&lost.kind, &mut metadata, lost.unix_ms());
+    let is_record = lost.kind == RECORD;
+    let time = (!is_record).then(|| (TIME_KEY, lost.happened_ms().to_string()));
+    for (key, value) in [(RECOVERED_KEY, lost.dot.to_string())].into_iter().chain(time) {
+        let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let fits = is_record || bytes + key.len() + value.len() <= Limits::DEFAULT.metadata_bytes;
+        if fits && metadata.len() < Limits::DEFAULT.metadata_entries {
+            metadata.insert(key.to_owned(), value);
+        }
+    }
+    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
+    metadata.into_iter().fold(new, |new, (key, value)| new.metadata(key, value))
+}
+
+/// Appends a lost event, and returns the outcome.
+async fn append(member: &Client, known: &mut Known, lost: &Event) -> Result<&'static str> {
+    for _ in 0..ATTEMPTS {
+        let append = member.append(&lost.stream, copy_of(lost));
+        match known.expected(lost).into_iter().fold(append, Append::expect).await {
+            Ok(_) => return Ok(APPENDED),
+            Err(AppendError::Refused(Refusal::Tombstoned { .. })) => {
+                return Ok("left out: its stream is closed");
+            }
+            Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
+            Err(error) => {
+                return Err(error).context(format!("append {} to {}", lost.dot, lost.stream));
+            }
+        }
+        if let Some(reason) = known.objection(member, lost).await? {
+            return Ok(reason);
+        }
+    }
+    bail!(
+        "{} is written all the time, so {} could hide a newer value; pause its producers, and run this again in its home",
+        lost.stream,
+        lost.dot
+    )
 }

@@ -1,0 +1,152 @@
+//! Knowledge about records that `anabranch regions recover` needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use anabranch_core::aggregate::identity;
+use anabranch_core::event::ProducerTag;
+use anabranch_core::happened::TIME_KEY;
+use anabranch_core::kafka::transaction::Transaction;
+use anabranch_core::kafka::{
+    BINARY_KEY, GROUP_PREFIX, KEY, RECORD, STAGED_PREFIX, TRANSACTION_PREFIX,
+};
+use anabranch_core::{Dot, EventId, Seq};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::coordinator::{copy_tag, fold};
+use super::record::APPEND_TIME;
+
+/// Key of a record: the name of its metadata, and its text.
+pub type Key = (&'static str, String);
+
+/// Returns the key by which an event is compacted, if it has one.
+pub fn key_of(kind: &str, metadata: &BTreeMap<String, String>) -> Option<Key> {
+    let named = |name| Some((name, metadata.get(name)?.clone()));
+    [KEY, BINARY_KEY].into_iter().filter(|_| kind == RECORD).find_map(named)
+}
+
+/// Fixes the timestamp of a record that has the time of its append, so that another append does not change it.
+pub fn keep_time(kind: &str, metadata: &mut BTreeMap<String, String>, appended_ms: u64) {
+    if kind == RECORD && metadata.remove(APPEND_TIME).is_some() {
+        metadata.insert(TIME_KEY.to_owned(), appended_ms.to_string());
+    }
+}
+
+/// Commits that were lost together with their offsets. The group handles that input again, so their records must stay lost.
+#[derive(Default)]
+pub struct LostCommits {
+    /// States of transactional ids, each with a flag that is true while it commits.
+    ledgers: BTreeMap<String, (Value, bool)>,
+    /// Commits that have not ended, by id. Their groups have not kept the offsets, or not all.
+    begun: BTreeMap<String, LostCommit>,
+    ended: Vec<LostCommit>,
+    /// Retry key of the last record that was found, and its place in that append.
+    last: Option<(ProducerTag, u64)>,
+}
+
+struct LostCommit {
+    staging: String,
+    staged: Range<u64>,
+    groups: BTreeSet<String>,
+    /// Events between its beginning and its end.
+    during: Range<Seq>,
+    /// True if one of the groups was coordinated in the sealed region.
+    has_lost_group: bool,
+}
+
+fn name_in<'a>(stream: &'a str, prefix: &str) -> Option<&'a str> {
+    Some(stream.strip_prefix(prefix)?.rsplit_once('/')?.0)
+}
+
+impl LostCommits {
+    /// Takes in the next event of the sealed region's ledgers, with its number if it is lost.
+    /// The events of a transactional id must begin with a whole state.
+    pub fn note(&mut self, stream: &str, kind: &str, payload: &[u8], lost: Option<Seq>) {
+        if let Some(group) = name_in(stream, GROUP_PREFIX).filter(|_| lost.is_some()) {
+            for commit in self.begun.values_mut() {
+                commit.has_lost_group |= commit.groups.contains(group);
+            }
+        }
+        let Some(id) = name_in(stream, TRANSACTION_PREFIX) else { return };
+        let (state, is_committing) = self.ledgers.entry(id.to_owned()).or_default();
+        let read = fold(state, kind, payload).and_then(|()| Transaction::deserialize(&*state).ok());
+        let Some(state) = read else { return };
+        let was_committing = std::mem::replace(is_committing, state.commit().is_some());
+        let Some(seq) = lost else { return };
+        match state.commit() {
+            // The successor finishes a commit whose beginning it holds.
+            Some(commit) if !was_committing && !commit.groups.is_empty() => {
+                let lost = LostCommit {
+                    staging: format!("{STAGED_PREFIX}{id}/{}", state.born_in),
+                    staged: commit.staged,
+                    groups: commit.groups,
+                    during: seq..Seq(u64::MAX),
+                    has_lost_group: false,
+                };
+                self.begun.insert(id.to_owned(), lost);
+            }
+            Some(_) => {}
+            None => {
+                let lost = self.begun.remove(id).filter(|commit| commit.has_lost_group);
+                self.ended
+                    .extend(lost.map(|one| LostCommit { during: one.during.start..seq, ..one }));
+            }
+        }
+    }
+
+    /// Returns true if one of these commits has written an event. It must be asked about all lost events, in their order.
+    pub fn wrote(&mut self, stream: &str, dot: &Dot, of_event: EventId) -> bool {
+        let commits = self.ended.iter().chain(self.begun.values());
+        let firsts = commits.filter(|commit| commit.during.contains(&dot.seq)).flat_map(|commit| {
+            commit.staged.clone().map(|page| (copy_tag(&commit.staging, stream, page), 0))
+        });
+        let next = self.last.map(|(tag, nth)| (tag, nth + 1));
+        let is_it = |(tag, nth): &(ProducerTag, u64)| {
+            identity(None, Some(tag), *nth, dot).to_be_bytes() == of_event.0
+        };
+        self.last = next.into_iter().chain(firsts).find(is_it);
+        self.last.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anabranch_views::read::testing::origin;
+
+    use super::*;
+
+    const LEDGER: &str = "$kafka.transaction-a/eu";
+
+    /// Returns true if the two records of a commit stay lost. It begins with the event 10, and ends with 20.
+    fn stay_lost(groups: &str, began: Option<Seq>, kept_in: &str, ends: bool) -> bool {
+        let mut commits = LostCommits::default();
+        let open = r#"{"born_in":"us","status":"Open","staged":{"start":4,"end":6},"groups":"#;
+        commits.note(LEDGER, "State", format!("{open}{groups}}}").as_bytes(), None);
+        commits.note(LEDGER, "Change", br#"{"status":"Committing"}"#, began);
+        commits.note(LEDGER, "Change", br#"{"staged":{"start":5}}"#, Some(Seq(11)));
+        commits.note(kept_in, "Change", b"{}", Some(Seq(19)));
+        if ends {
+            commits.note(LEDGER, "Change", br#"{"status":"Committed"}"#, Some(Seq(20)));
+        }
+        let mut wrote = |seq, staging, nth| {
+            let dot = Dot { origin: origin("eu"), seq: Seq(seq) };
+            let of_event = identity(None, Some(&copy_tag(staging, "t-0", 5)), nth, &dot);
+            commits.wrote("t-0", &dot, EventId(of_event.to_be_bytes()))
+        };
+        let first = wrote(12, "$kafka.staged-a/us", 0);
+        assert_eq!(wrote(13, "$kafka.staged-a/us", 1), first);
+        assert!(!wrote(14, "$kafka.staged-b/us", 0), "a record of another producer");
+        first
+    }
+
+    #[test]
+    fn the_records_of_a_commit_stay_lost_only_with_its_offsets() {
+        let (began, own, other) = (Some(Seq(10)), "$kafka.group-g/eu", "$kafka.group-h/eu");
+        assert!(stay_lost(r#"["g"]"#, began, own, true));
+        assert!(stay_lost(r#"["g"]"#, began, other, false), "the group was never told");
+        assert!(!stay_lost(r#"["g"]"#, began, other, true), "another region has the offsets");
+        assert!(!stay_lost(r#"["g"]"#, None, own, true), "the successor commits the offsets");
+        assert!(!stay_lost("[]", began, own, false));
+    }
+}
