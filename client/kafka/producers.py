@@ -1,12 +1,14 @@
 """Idempotent producers and transactions."""
 
-from contextlib import closing
+import time
+from contextlib import closing, suppress
 from threading import Event
 
 from cluster import SOON, eventually
-from librdkafka import Record, keyed, numbered, refused, same, send, take, values
+from confluent_kafka import KafkaException
+from librdkafka import Record, error_of, keyed, numbered, refused, same, send, take, values
 from members import Group
-from world import at_once
+from world import World, at_once
 
 
 def a_new_leader_loses_and_repeats_nothing(world):
@@ -100,6 +102,20 @@ def a_second_producer_fences_the_first(world):
     return "in the same region, and from two others"
 
 
+def a_transaction_cannot_commit_after_its_time_out(world: World) -> str:
+    topic = world.log_topic("overdue", world.eu)
+    producer = world.us.transactional(topic, transaction_timeout_ms=2_000, message_timeout_ms=2_000)
+    producer.begin_transaction()
+    producer.produce(topic, "late")
+    # On a busy machine, the record itself may come too late.
+    with suppress(KafkaException):
+        producer.flush(SOON)
+    time.sleep(2)
+    error = error_of(lambda: producer.commit_transaction(SOON))
+    world.us.read(topic, 0)
+    return error.name()
+
+
 def offsets_are_committed_with_their_transaction(world):
     eu, us, asia = world.regions
     group = "transformer"
@@ -146,6 +162,7 @@ CHECKS = [
     a_new_leader_loses_and_repeats_nothing,
     a_flushed_transaction_survives_its_region,
     a_second_producer_fences_the_first,
+    a_transaction_cannot_commit_after_its_time_out,
     offsets_are_committed_with_their_transaction,
     a_transaction_can_be_large,
 ]

@@ -399,10 +399,16 @@ fn a_new_producer_fences_the_old_one_and_drops_its_batches() {
 }
 
 #[test]
-fn a_transaction_times_out_only_when_a_group_waits_for_it() {
-    let mut unasked = open();
-    unasked.handle(1_000_000, transaction::Request::Commit(FIRST)).unwrap();
-    let ticket = unasked.commit().unwrap().ticket;
+fn a_transaction_cannot_commit_after_its_time_out() {
+    let mut late = open();
+    let commit = transaction::Request::Commit(FIRST);
+    assert_eq!(late.handle(1_100, commit.clone()), Err(Code::InvalidProducerEpoch));
+    assert_eq!(late.commit(), None);
+
+    let mut in_time = open();
+    in_time.handle(1_099, commit).unwrap();
+    in_time.expire(1_000_000);
+    let ticket = in_time.commit().unwrap().ticket;
 
     let mut state = open();
     let expire = |ticket: &str| transaction::Request::Expire(ticket.to_owned());
@@ -410,7 +416,7 @@ fn a_transaction_times_out_only_when_a_group_waits_for_it() {
         Transaction::default().handle(0, expire(&ticket)).is_err(),
         "a region that does not know the id cannot tell"
     );
-    assert_eq!(state.handle(2_000, expire("another")), Ok(transaction::Answer::Over));
+    assert_eq!(state.handle(200, expire("another")), Ok(transaction::Answer::Over));
     assert_eq!(state.handle(1_099, expire(&ticket)), Ok(transaction::Answer::Open(ticket.clone())));
     assert_eq!(state.handle(1_100, expire(&ticket)), Ok(transaction::Answer::Over));
     assert_eq!(

@@ -58,7 +58,7 @@ pub enum Request {
         user: String,
         /// Random number of this request. It becomes the producer's id if there is none.
         nonce: i64,
-        /// Time after which a transaction no longer holds up a group.
+        /// Time after which an open transaction is aborted.
         timeout_ms: u32,
         /// Producer that asks, if it had an epoch before.
         known: Option<Producer>,
@@ -148,9 +148,10 @@ impl Transaction {
     /// Takes a request, which a node got from its client at `asked_ms` since 1970.
     ///
     /// # Errors
-    /// The code for the client. Nothing has changed.
+    /// The code for the client. Nothing has changed, unless the transaction has timed out.
     pub fn handle(&mut self, asked_ms: u64, request: Request) -> Result<Answer, Code> {
         assert_ne!(self.status, Status::Committing, "a commit is finished before the next request");
+        self.expire(asked_ms);
         match request {
             Request::Init { user, nonce, timeout_ms, known } => {
                 self.init(asked_ms, user, nonce, timeout_ms, known).map(Answer::Producer)
@@ -191,7 +192,10 @@ impl Transaction {
             }
             Request::Abort(by) => self.end(by, asked_ms, Status::Committed, Self::abort),
             Request::Expire(_) if self.producer.is_none() => Err(Code::InvalidProducerIdMapping),
-            Request::Expire(ticket) => Ok(self.expire(asked_ms, ticket)),
+            Request::Expire(ticket) if self.status == Status::Open && ticket == self.ticket() => {
+                Ok(Answer::Open(ticket))
+            }
+            Request::Expire(_) => Ok(Answer::Over),
         }
     }
 
@@ -199,6 +203,19 @@ impl Transaction {
     pub fn records_before(&self, stream: &str, batch: Sequences) -> Option<u64> {
         let first = *self.firsts.get(stream).filter(|first| !batch.is_before(**first))?;
         Some((batch.first.wrapping_sub(first) & i32::MAX).cast_unsigned().into())
+    }
+
+    /// Returns true if a transaction is open beyond its time-out.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        self.status == Status::Open && now_ms >= self.changed_ms + u64::from(self.timeout_ms)
+    }
+
+    /// Aborts a transaction that is overdue, and fences its producer. That producer may begin a new epoch.
+    pub fn expire(&mut self, now_ms: u64) {
+        if self.is_overdue(now_ms) {
+            self.former = self.producer;
+            self.fence();
+        }
     }
 
     /// Forgets a time that is still to come. A clock that was wrong has given it, and all requests would look overtaken.
@@ -345,17 +362,5 @@ impl Transaction {
             decide(self);
         }
         Ok(Answer::Over)
-    }
-
-    fn expire(&mut self, now_ms: u64, ticket: String) -> Answer {
-        if self.status != Status::Open || ticket != self.ticket() {
-            return Answer::Over;
-        }
-        if now_ms < self.changed_ms + u64::from(self.timeout_ms) {
-            return Answer::Open(ticket);
-        }
-        self.former = self.producer;
-        self.fence();
-        Answer::Over
     }
 }

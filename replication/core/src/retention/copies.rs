@@ -55,6 +55,11 @@ impl Copies {
         self.last.is_empty()
     }
 
+    /// Returns the streams with the copies of open transactions.
+    pub fn open(&self) -> impl Iterator<Item = &str> {
+        self.open.keys().map(String::as_str)
+    }
+
     /// Returns false if surely no copy is spent.
     pub fn may_be_spent(&self) -> bool {
         self.may_be_spent

@@ -30,7 +30,9 @@ use super::holders::{lacking, remaining, staged_for, successor};
 use super::ledger::{Along, Ledger, events_in, stream_of};
 use super::page::{Page, read_page};
 use super::question::{Question, Reply, question};
-use super::{Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of};
+use super::{
+    Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of, unfinished,
+};
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
 use crate::residency::NOT_HELD;
@@ -92,6 +94,7 @@ impl Coordinator {
         }
         self.finish(gateway, id, &mut open.ledger, None).await?;
         let Some(asked) = asked else {
+            open.ledger.state.expire(gateway.clock().unix_ms());
             // The record of a commit may still be on its way. This one is written after it, or not at all.
             if is_known {
                 open.ledger.store(gateway, Along::default()).await?;
@@ -215,7 +218,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Finishes the commits that clients and earlier leaders have left. Never returns.
+    /// Finishes the commits that clients and earlier leaders have left, and aborts overdue transactions. Never returns.
     pub async fn keep_committing(self: Arc<Self>, gateway: Gateway) {
         let shard = gateway.shard_of_access();
         let mut looked = None;
@@ -251,7 +254,11 @@ impl Coordinator {
                 let odd: Vec<_> = odd.await;
                 self.committing.lock().extend(odd);
             }
-            let ids = std::mem::take(&mut *self.committing.lock());
+            let mut ids = std::mem::take(&mut *self.committing.lock());
+            if !unfinished::ids(&gateway).is_empty() {
+                let reader = gateway.clone();
+                ids.extend(blocking(move || unfinished::overdue(&reader)).await);
+            }
             stream::iter(ids)
                 .for_each_concurrent(RESUMED_AT_ONCE, |id| self.resume(&gateway, id))
                 .await;
@@ -267,7 +274,7 @@ impl Coordinator {
         tracing::warn!(
             transactional_id = id,
             why,
-            "a commit of a Kafka producer is not finished, so some of its records cannot be read yet; retrying"
+            "a commit or a time-out of a Kafka producer is not finished, so its consumers may wait; retrying"
         );
         self.committing.lock().insert(id);
     }

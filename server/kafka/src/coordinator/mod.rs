@@ -17,6 +17,7 @@ mod ledger;
 mod page;
 mod question;
 mod slots;
+mod unfinished;
 
 pub(super) use commit::copy_tag;
 pub(super) use frontier::frontier_of;

@@ -45,7 +45,7 @@ pub(super) enum Request {
         /// User whose quotas the batches count on.
         on_behalf: String,
     },
-    /// Finishes the commit of a transactional id, if one is under way.
+    /// Finishes the commit of a transactional id if one is under way, or aborts a transaction that is overdue.
     Resume,
     /// Asks what the region holds.
     Frontier,

@@ -1,0 +1,48 @@
+//! Transactions of all regions that have staged batches, from this node's log.
+
+use std::collections::BTreeSet;
+
+use anabranch_core::kafka::transaction::Transaction;
+use anabranch_core::kafka::{STAGED_PREFIX, TRANSACTION_PREFIX};
+use anabranch_engine::gateway::Gateway;
+
+use super::Trouble;
+use super::ledger::{Head, Ledger};
+
+/// Returns the ids whose batches are neither committed nor aborted.
+pub(super) fn ids(gateway: &Gateway) -> BTreeSet<String> {
+    gateway.shard_of_access().state().region(|region| {
+        let streams = region.retention().deleted().copies().open();
+        let id =
+            |stream: &str| Some(stream.strip_prefix(STAGED_PREFIX)?.rsplit_once('/')?.0.into());
+        streams.filter_map(id).collect()
+    })
+}
+
+/// Reads the state of an id. One that is damaged can commit nothing, so it counts as unknown. Waits for the disk.
+fn read(gateway: &Gateway, id: &str) -> Result<Option<(Head, Transaction)>, Trouble> {
+    let name = format!("{TRANSACTION_PREFIX}{id}");
+    let ledger = Head::of(gateway.shard_of_access().state(), &name)
+        .and_then(|head| Ledger::load(gateway, &name, head));
+    match ledger {
+        Ok(Ledger { head, state, .. }) => Ok(head.map(|head| (head, state))),
+        Err(Trouble::Damaged(_)) => Ok(None),
+        Err(trouble) => Err(trouble),
+    }
+}
+
+/// Returns the ids whose transaction this region must abort, because its time is over. Waits for the disk.
+pub(super) fn overdue(gateway: &Gateway) -> Vec<String> {
+    let now_ms = gateway.clock().unix_ms();
+    let is_due = |(head, state): (Head, Transaction)| {
+        let is_own = gateway.shard_of_access().state().region(|region| {
+            region.membership().heir(&head.home).unwrap_or(&head.home)
+                == gateway.identity().region()
+        });
+        is_own && state.is_overdue(now_ms)
+    };
+    ids(gateway)
+        .into_iter()
+        .filter(|id| read(gateway, id).ok().flatten().is_some_and(is_due))
+        .collect()
+}
