@@ -13,6 +13,7 @@ from inspect import isgenerator
 from threading import Semaphore, Thread
 
 import apps
+import changelogs
 import epochs
 import fences
 import groups
@@ -36,7 +37,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [apps, residency, recoveries, fences, epochs, lost, restores, purges, sizes, logins, quotas]
+MODULES = [apps, residency, recoveries, changelogs, fences, epochs, lost, restores, purges, sizes, logins, quotas]
 MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.

@@ -67,6 +67,8 @@ impl Feature {
     pub const CONDITIONS: Self = Self::new(3, "a condition by query");
     /// Residency rules, and the labels of their events.
     pub const RESIDENCY: Self = Self::new(3, "a residency rule");
+    /// End offsets that cover open Kafka transactions, and the holes that take the place of aborted records.
+    pub const PROMISED_ENDS: Self = Self::new(4, "an end offset that covers a transaction");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

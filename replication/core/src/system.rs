@@ -75,7 +75,7 @@ impl<'a> SystemStream<'a> {
             ("$prepared", Some(_)) => Self::Prepared,
             (
                 "$kafka.group" | "$kafka.home" | "$kafka.transaction" | "$kafka.staged"
-                | "$kafka.commit" | "$subscription" | "$owner.claim",
+                | "$kafka.commit" | "$kafka.promised" | "$subscription" | "$owner.claim",
                 _,
             ) => Self::ProtocolState,
             _ if stream.starts_with("$$") => Self::Metadata,
@@ -127,6 +127,7 @@ mod tests {
             (prepared::PREFIX, "a/eu", Prepared),
             (kafka::GROUP_PREFIX, "a/eu", ProtocolState),
             (kafka::TRANSACTION_PREFIX, "a/eu", ProtocolState),
+            (kafka::PROMISED_PREFIX, "a-0/eu", ProtocolState),
         ] {
             assert_eq!(SystemStream::of(&[first, rest].concat()), Some(kind));
         }

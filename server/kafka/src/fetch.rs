@@ -18,11 +18,14 @@ use super::ahead::Inquiry;
 use super::batch::Batches;
 use super::connection::Session;
 use super::epochs::{NO_EPOCH, read_epoch};
+use super::promises::Promised;
 use super::reading::{Found, Reading, Room};
 use super::topics::Partition;
 use super::wire::{self, ByTopic, In, Out, Read};
 
 const MAY_FETCH: [Verb; 2] = [Verb::Read, Verb::Consume];
+/// Isolation level of a client that wants only committed records.
+pub(super) const READ_COMMITTED: i8 = 1;
 /// Bytes of records in an answer. One record always fits.
 const ANSWER_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes that a partition takes in an answer besides its records, at most.
@@ -45,6 +48,7 @@ struct Wanted {
     epoch: Option<i32>,
     /// Inquiry about the offset, if it was beyond the end before.
     inquiry: Option<Arc<Inquiry>>,
+    promised: Promised,
 }
 
 /// Content of a partition from an offset on.
@@ -70,7 +74,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     let until = Instant::now() + WAIT_MAX.min(Duration::from_millis(from.i32()?.max(0) as u64));
     let least = from.i32()?.max(0) as usize;
     let bytes = (from.i32()?.max(1) as usize).min(ANSWER_BYTES);
-    let _isolation = from.i8()?;
+    let is_committed = from.i8()? == READ_COMMITTED;
     let _session = from.since(7, In::i64)?;
     let asked = from.by_topic(|from| {
         let epoch = read_epoch(from, 9)?;
@@ -84,7 +88,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
     let kafka = Arc::clone(&session.kafka);
     let fetched = loop {
         kafka.gateway().renew(&mut session.pass)?;
-        let wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
+        let mut wanted = wire::map(asked.clone(), |topic, partition, (epoch, offset, bytes)| {
             let partition = session.readable(session.topic_named(topic)?, partition)?;
             let offset = u64::try_from(offset).map_err(|_| Code::OffsetOutOfRange)?;
             Ok(Wanted {
@@ -93,9 +97,11 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
                 offset,
                 bytes,
                 epoch,
+                promised: Promised::default(),
             })
         });
         let mut grown = kafka.watch(&wanted);
+        kafka.note_promises(&mut wanted, is_committed).await;
         let turn = session.pass.account.step().await.map_err(Refusal::from)?;
         let (reader, all, first) = (Arc::clone(&kafka), wanted.clone(), session.fetches);
         let fetched = blocking(move || reader.fetch_all(all, bytes, first)).await;
@@ -105,9 +111,11 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             continue;
         }
         let mut ahead = Vec::new();
+        let mut is_held_up = false;
         for pair in wire::entries(&wanted).zip(wire::entries(&fetched)) {
             let (Ok(one), Ok((held, _))) = pair else { continue };
-            if one.offset > held.end {
+            is_held_up |= one.promised.limit == Some(one.offset);
+            if one.offset > held.end.max(one.promised.end) {
                 ahead.push((one.partition.clone(), one.offset));
             }
         }
@@ -136,7 +144,7 @@ pub(super) async fn fetch(session: &mut Session, mut from: In, out: &mut Out) ->
             () = sleep_until(until) => break fetched,
             () = tokio::task::yield_now(), if is_searching => {}
             Ok(()) = grown.changed() => {}
-            () = sleep(LOOK_EVERY), if !session.ahead.is_empty() => {}
+            () = sleep(LOOK_EVERY), if is_held_up || !session.ahead.is_empty() => {}
         }
     };
     out.reserve(
@@ -193,6 +201,24 @@ impl Session {
 }
 
 impl Kafka {
+    /// Keeps the promises of these partitions, and notes what they mean for the consumer.
+    async fn note_promises(&self, wanted: &mut ByTopic<Result<Wanted, Code>>, is_committed: bool) {
+        let mut open = None;
+        for (_, outcome) in wanted.iter_mut().flat_map(|(_, partitions)| partitions) {
+            let Ok(Wanted { partition: Partition::Log(stream), offset, promised, .. }) = outcome
+            else {
+                continue;
+            };
+            match self.keep_promises(stream, *offset, &mut open).await {
+                Ok(Promised { end, limit }) => {
+                    let limit = limit.filter(|limit| is_committed && limit >= offset);
+                    *promised = Promised { end, limit };
+                }
+                Err(code) => *outcome = Err(code),
+            }
+        }
+    }
+
     /// Returns watches that change when one of these partitions may have grown.
     fn watch(&self, wanted: &ByTopic<Result<Wanted, Code>>) -> Moved<()> {
         let watch = |one: &Wanted| match &one.partition {
@@ -251,14 +277,14 @@ impl Kafka {
 
     /// Returns the offsets that a partition has, unless the wanted one is out of range.
     fn held(&self, wanted: &Wanted) -> Result<Range<u64>, Code> {
-        let Wanted { partition, offset, inquiry, .. } = wanted.clone();
+        let Wanted { partition, offset, inquiry, promised, .. } = wanted.clone();
         let held = self.first_known(&partition)..self.end(&partition)?;
         // A category topic passes over deleted events instead: a reset to the end would skip the live ones of other streams.
         let is_gone = offset < held.start && matches!(partition, Partition::Log(_));
         if is_gone || inquiry.map_or(Ok(false), |one| self.is_beyond(&partition, offset, &one))? {
             return Err(Code::OffsetOutOfRange);
         }
-        Ok(held)
+        Ok(held.start..promised.limit.map_or(held.end, |limit| limit.min(held.end)))
     }
 }
 

@@ -30,6 +30,7 @@ mod once;
 mod partition;
 mod produce;
 mod progress;
+mod promises;
 mod reading;
 mod record;
 pub mod recovery;
@@ -85,6 +86,8 @@ struct Kafka {
     holes: Memo<(Partition, u64), u64>,
     times: Memo<Partition, list_offsets::Times>,
     searches: once::Searches,
+    /// Number of events in a stream of promises, if all of them are kept.
+    kept_promises: Memo<String, u64>,
     /// Times of the last warnings about withheld records.
     warned: Memo<Partition, tokio::time::Instant>,
 }
@@ -134,6 +137,7 @@ async fn serve_until(
         holes: Memo::default(),
         times: Memo::default(),
         searches: Arc::default(),
+        kept_promises: Memo::default(),
         warned: Memo::default(),
     });
     kafka.gateway().show_kafka_groups(Arc::<Kafka>::downgrade(&kafka));

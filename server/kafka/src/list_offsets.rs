@@ -13,6 +13,7 @@ use super::Kafka;
 use super::connection::Session;
 use super::coordinator::frontier_of;
 use super::epochs::NO_EPOCH;
+use super::fetch::READ_COMMITTED;
 use super::partition::not_built;
 use super::record::timestamp_of;
 use super::topics::Partition;
@@ -70,7 +71,7 @@ impl Times {
 
 pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut Out) -> Read<bool> {
     let _replica = from.i32()?;
-    let _isolation = from.since(2, In::i8)?;
+    let is_committed = from.since(2, In::i8)? == Some(READ_COMMITTED);
     let asked =
         from.by_topic(|from| from.since(4, In::i32).and_then(|_leader_epoch| from.i64()))?;
     let kafka = Arc::clone(&session.kafka);
@@ -86,10 +87,19 @@ pub(super) async fn list_offsets(session: &mut Session, mut from: In, out: &mut 
     if wire::entries(&asked).flatten().any(|(one, _)| matches!(one, Partition::Category(..))) {
         kafka.await_final().await;
     }
+    let compacted = wire::entries(&asked).flatten().filter_map(|one| kafka.compacted_end(one));
+    let compacted = compacted.filter(|_| !is_committed).cloned().collect();
+    let uncommitted = kafka.uncommitted_ends(compacted).await;
     let search = move |_: &_| {
         wire::map(asked, |_, _, asked| {
             asked.and_then(|(partition, time)| {
-                Ok((kafka.offset_at(&partition, time)?, kafka.epoch(&partition)))
+                let found = match (&partition, time) {
+                    (Partition::Log(stream), LATEST) if uncommitted.contains_key(stream) => {
+                        (-1, uncommitted[stream]?.cast_signed())
+                    }
+                    _ => kafka.offset_at(&partition, time)?,
+                };
+                Ok((found, kafka.epoch(&partition)))
             })
         })
     };
@@ -116,13 +126,18 @@ impl Kafka {
         false
     }
 
-    /// Waits for the records that the homes of compacted topics hold. Applications restore their state up to such an end.
+    /// Returns the stream, if the end of a compacted topic is asked for. Applications restore their state up to such an end.
+    fn compacted_end<'a>(&self, asked: &'a (Partition, i64)) -> Option<&'a String> {
+        let (Partition::Log(stream), LATEST) = asked else { return None };
+        self.settings_of(stream).compacts.then_some(stream)
+    }
+
+    /// Waits for the records and the staged batches that the homes of compacted topics hold.
     async fn await_homes(&self, mut asked: Asked) -> Asked {
         let mut is_here = BTreeMap::from([(self.gateway().identity().region().clone(), true)]);
         for (_, one) in asked.iter_mut().flat_map(|(_, partitions)| partitions) {
-            let Ok((partition @ Partition::Log(stream), LATEST)) = &*one else { continue };
-            let Some(home) = self.home_of(partition).filter(|_| self.settings_of(stream).compacts)
-            else {
+            let Ok(end @ (partition, _)) = &*one else { continue };
+            let Some(home) = self.compacted_end(end).and_then(|_| self.home_of(partition)) else {
                 continue;
             };
             if !is_here.contains_key(&home.region) {

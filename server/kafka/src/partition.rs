@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use anabranch_core::kafka::kind::{adds_partition, log_partitions};
-use anabranch_core::kafka::{Code, topic_stream};
+use anabranch_core::kafka::{Code, HOLE, topic_stream};
 use anabranch_core::{DecodeError, Dot};
 use anabranch_log::index::Direction;
 use anabranch_log::store::{BundleRef, PlacedEvent, StoreError};
@@ -151,7 +151,9 @@ impl Kafka {
 
     /// Returns true if consumers get the event. The others leave holes.
     pub(super) fn is_record(&self, one: &PlacedEvent) -> bool {
-        !is_deleted(&**self.state(), one) && !adds_partition(&one.event.stream, &one.event.kind)
+        !is_deleted(&**self.state(), one)
+            && *one.event.kind != *HOLE
+            && !adds_partition(&one.event.stream, &one.event.kind)
     }
 
     /// Returns the first events of `open`, about `bytes` bytes at most. The page spans at least one offset.

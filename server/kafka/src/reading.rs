@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use anabranch_core::Dot;
 use anabranch_core::bundle::Outline;
-use anabranch_core::kafka::Code;
 use anabranch_core::kafka::kind::adds_partition;
+use anabranch_core::kafka::{Code, HOLE};
 use anabranch_engine::gateway::read::{Plain, payload};
 use anabranch_log::store::{BundleRef, BundleSlice};
 
@@ -206,7 +206,7 @@ impl<'a> Reading<'a> {
                 Partition::Log(stream) if event.stream != stream => {
                     return Ok(Some(Stop::OtherStream));
                 }
-                Partition::Log(_) => true,
+                Partition::Log(_) => event.kind != HOLE,
                 Partition::Category(..) => !adds_partition(event.stream, event.kind),
             };
             if is_record

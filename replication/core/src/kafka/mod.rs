@@ -6,6 +6,7 @@
 
 pub mod group;
 pub mod kind;
+pub mod promise;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,8 @@ use crate::region::Region;
 pub const PARTITIONS_MAX: u32 = 990;
 /// Type of the events that Kafka's producers write.
 pub const RECORD: &str = crate::event::KAFKA_RECORD;
+/// Type of the events that take an offset in a partition, and are no records.
+pub const HOLE: &str = "$KafkaHole";
 /// Name of the metadata with the key of a record.
 pub const KEY: &str = "key";
 /// Name of the metadata with a key that is not text.
@@ -41,6 +44,8 @@ const ID_BYTES: usize = 255;
 pub const GROUP_PREFIX: &str = "$kafka.group-";
 /// Beginning of the streams `ID/REGION` that tell when a commit begins and ends.
 pub const COMMIT_PREFIX: &str = "$kafka.commit-";
+/// Beginning of the streams `STREAM/REGION` with the end offsets that a region has promised for a partition.
+pub const PROMISED_PREFIX: &str = "$kafka.promised-";
 /// A ledger has a whole state at each multiple of this revision.
 pub const WHOLE_EVERY: u64 = 32;
 /// Key of the metadata that names the stream of a staged batch.

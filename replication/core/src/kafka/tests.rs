@@ -429,6 +429,41 @@ fn a_transaction_cannot_commit_after_its_time_out() {
     );
 }
 
+/// Returns an id whose second transaction has staged ten records.
+fn placed(nonce: i64) -> (Transaction, Producer) {
+    let mut state = Transaction::default();
+    let by = Producer { id: nonce, epoch: 0 };
+    let place =
+        |first| transaction::Request::Place(by, vec![("t-0".to_owned(), Sequences::of(first, 10))]);
+    let (add, abort) = (transaction::Request::Add(by, None), transaction::Request::Abort(by));
+    for request in [init("ada", nonce, None), add.clone(), place(0), abort, add, place(10)] {
+        state.handle(100, request).unwrap();
+    }
+    (state, by)
+}
+
+#[test]
+fn a_promised_end_is_reached_only_after_its_transactions_and_also_after_an_abort() {
+    let ((first, by), (second, _)) = (placed(1), placed(2));
+    let mut open = [first, second];
+    assert_eq!(promise::end_after("t-1", 5, &open), 5);
+    assert_eq!(promise::end_after("t-0", 5, &open[..1]), 15);
+    assert_eq!(promise::end_after("t-0", 5, &open), 25);
+    let promised = promise::Promise::default().with("t-0", 15, &open[..1]);
+    assert_eq!(promised.limit("t-0", &open[1..]), None, "a later transaction holds up nobody");
+    let promised = promised.with("t-0", 25, &open);
+    // This is the stored format.
+    let stored = r#"{"end":25,"covered":{"1.2":15,"2.2":25}}"#;
+    assert_eq!(serde_json::to_string(&promised).unwrap(), stored);
+    let due = |open: &[Transaction]| (promised.limit("t-0", open), promised.holes("t-0", 5, open));
+    assert_eq!(due(&open), (Some(14), 0));
+    open[0].handle(100, transaction::Request::Abort(by)).unwrap();
+    assert_eq!(due(&open), (Some(24), 0));
+    open[1].expire(1_100);
+    assert_eq!(due(&open), (None, 20));
+    assert_eq!(promised.holes("t-0", 30, &open), 0);
+}
+
 #[test]
 fn stored_states_stay_readable() {
     let mut table = Table::stable();

@@ -205,6 +205,16 @@ impl Transaction {
         Some((batch.first.wrapping_sub(first) & i32::MAX).cast_unsigned().into())
     }
 
+    /// Returns the number of records for a stream that may still commit. While a commit is under way, it may have copied some.
+    pub fn unwritten(&self, stream: &str) -> u64 {
+        // Before format 3, nothing tells the records of a transaction from the earlier ones of its epoch.
+        let first = self.firsts.get(stream).or(self.firsts.is_empty().then_some(&0));
+        let ends = first.zip(self.sequences.get(stream)).filter(|_| !self.staged.is_empty());
+        ends.map_or(0, |(first, next)| {
+            (next.wrapping_sub(*first) & i32::MAX).cast_unsigned().into()
+        })
+    }
+
     /// Returns true if a transaction is open beyond its time-out.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.status == Status::Open && now_ms >= self.changed_ms + u64::from(self.timeout_ms)
@@ -266,7 +276,8 @@ impl Transaction {
         self.status = Status::Committed;
     }
 
-    fn ticket(&self) -> String {
+    /// Returns the name of the last transaction that was opened.
+    pub fn ticket(&self) -> String {
         format!("{:x}.{}", self.nonce, self.number)
     }
 

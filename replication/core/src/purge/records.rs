@@ -12,7 +12,7 @@ use crate::atlas::access::HEARTBEAT;
 use crate::declared::Declare;
 use crate::event::EventRef;
 use crate::groups;
-use crate::kafka::{COMMIT_PREFIX, GROUP_PREFIX, WHOLE_EVERY, is_ledger};
+use crate::kafka::{COMMIT_PREFIX, GROUP_PREFIX, PROMISED_PREFIX, WHOLE_EVERY, is_ledger};
 use crate::prepared::{self, DECIDED_KEPT, STAGED_PREFIX, TRANSACTION_PREFIX};
 use crate::region::Listing;
 use crate::retention::{self, COMPACTED, CUTS_RECORDED, SETTINGS_PREFIX};
@@ -40,6 +40,7 @@ impl Records {
             TRANSACTION_PREFIX,
             STAGED_PREFIX,
             COMMIT_PREFIX,
+            PROMISED_PREFIX,
         ];
         let streams = prefixes.iter().flat_map(|prefix| listing.within(prefix));
         let needed_from = streams.filter_map(|(stream, head)| {

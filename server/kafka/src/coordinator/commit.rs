@@ -31,7 +31,8 @@ use super::ledger::{Along, Ledger, events_in, stream_of};
 use super::page::{Page, read_page};
 use super::question::{Question, Reply, question};
 use super::{
-    Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of, unfinished,
+    Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of, spread,
+    unfinished,
 };
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
@@ -121,6 +122,8 @@ impl Coordinator {
             return Ok(answer.and(Err(NOT_HELD)));
         }
         let placed = placed(gateway, state, &asked.request, &answer);
+        let written = staged_for(&asked.request).filter(|_| answer.is_ok());
+        let written: Vec<_> = written.map(str::to_owned).collect();
         if *state == before {
             open.confirm(gateway).await?;
         } else {
@@ -147,6 +150,8 @@ impl Coordinator {
             self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
         }
         *slot = Some(open);
+        drop(slot);
+        spread::await_homes(gateway, &written).await?;
         Ok(placed.map_or(answer, Ok))
     }
 

@@ -17,6 +17,7 @@ mod ledger;
 mod page;
 mod question;
 mod slots;
+mod spread;
 mod unfinished;
 
 pub(super) use commit::copy_tag;
@@ -24,6 +25,7 @@ pub(super) use frontier::frontier_of;
 pub(super) use known::{Known, current, group_names};
 pub(super) use ledger::fold;
 pub(super) use question::{ask_group, ask_transaction};
+pub(super) use unfinished::open_transactions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,6 +70,8 @@ enum Trouble {
     Compacted,
     #[error("only these regions may copy the next records, and none of them is active: {0}")]
     NeedsHolder(Holders),
+    #[error("region {0}, the home of a compacted topic, does not hold the staged batches yet")]
+    HomeAway(RegionName),
     #[error("the group {0} cannot be told of the commit")]
     GroupAway(String),
     #[error(transparent)]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use anabranch_base::env::blocking;
 use anabranch_core::kafka::transaction::Transaction;
-use anabranch_core::kafka::{STAGED_PREFIX, TRANSACTION_PREFIX};
+use anabranch_core::kafka::{Code, STAGED_PREFIX, TRANSACTION_PREFIX};
 use anabranch_engine::gateway::Gateway;
 
 use super::Trouble;
@@ -31,15 +32,29 @@ fn read(gateway: &Gateway, id: &str) -> Result<Option<(Head, Transaction)>, Trou
     }
 }
 
-/// Returns the ids whose transaction this region must abort, because its time is over. Waits for the disk.
+/// Returns the states of all these ids, or a code after which consumers ask again.
+pub(crate) async fn open_transactions(gateway: &Gateway) -> Result<Vec<Transaction>, Code> {
+    let (ids, gateway) = (ids(gateway), gateway.clone());
+    let states = move || {
+        let ledgers = ids.iter().filter_map(|id| read(&gateway, id).transpose());
+        ledgers.map(|ledger| Ok(ledger?.1)).collect::<Result<_, Trouble>>()
+    };
+    blocking(states).await.map_err(|trouble| {
+        tracing::debug!(%trouble, "cannot read the open transactions; the Kafka client will ask again");
+        Code::NotLeaderOrFollower
+    })
+}
+
+/// Returns the ids whose transaction this region must abort, because its time is over or its region is sealed. Waits for the disk.
 pub(super) fn overdue(gateway: &Gateway) -> Vec<String> {
     let now_ms = gateway.clock().unix_ms();
     let is_due = |(head, state): (Head, Transaction)| {
-        let is_own = gateway.shard_of_access().state().region(|region| {
-            region.membership().heir(&head.home).unwrap_or(&head.home)
-                == gateway.identity().region()
-        });
-        is_own && state.is_overdue(now_ms)
+        let own = gateway.identity().region();
+        gateway.shard_of_access().state().region(|region| {
+            let is_inherited =
+                region.membership().heir(&head.home) == Some(own) && region.is_settled(&head.home);
+            is_inherited || (head.home == *own && state.is_overdue(now_ms))
+        })
     };
     ids(gateway)
         .into_iter()

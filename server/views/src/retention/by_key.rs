@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::kafka::{BINARY_KEY, KEY, NO_VALUE, RECORD};
+use anabranch_core::kafka::{BINARY_KEY, HOLE, KEY, NO_VALUE, RECORD};
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::Compacted;
 use anabranch_core::topic::Settings;
@@ -153,7 +153,8 @@ impl ByKey {
             let key = key_of(&one);
             let is_tombstone = key.is_some_and(|(_, is_null)| is_null);
             let is_replaced = key.is_some_and(|(key, _)| pass.last.get(&key) > Some(&offset));
-            if is_replaced || (is_tombstone && offset < self.buried) {
+            let is_hole = *one.event.kind == *HOLE && offset + 1 < pass.end;
+            if is_replaced || is_hole || (is_tombstone && offset < self.buried) {
                 let distance = u64::from(!planted::is(Bug::KafkaCompactionTakesNeighbour));
                 let first = Seq(pass.stays.seq(one.origin()).0 + distance);
                 pass.step.remove(one.origin(), first, one.seq());
