@@ -14,6 +14,7 @@ from threading import Semaphore, Thread
 
 import apps
 import changelogs
+import durability
 import epochs
 import fences
 import groups
@@ -37,7 +38,7 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [apps, residency, recoveries, changelogs, fences, epochs, lost, restores, purges, sizes, logins, quotas]
+MODULES = [apps, residency, recoveries, changelogs, durability, fences, epochs, lost, restores, purges, sizes, logins, quotas]
 MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.

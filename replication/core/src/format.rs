@@ -69,6 +69,8 @@ impl Feature {
     pub const RESIDENCY: Self = Self::new(3, "a residency rule");
     /// End offsets that cover open Kafka transactions, and the holes that take the place of aborted records.
     pub const PROMISED_ENDS: Self = Self::new(4, "an end offset that covers a transaction");
+    /// Log topics whose records must reach several regions.
+    pub const TOPIC_REGIONS: Self = Self::new(4, "the setting min.insync.regions");
 
     const fn new(since: u8, name: &'static str) -> Self {
         assert!(since <= Format::NEWEST.0);

@@ -79,6 +79,7 @@ impl Session {
     ) -> Result<Checked, Fault> {
         let stream = self.stream_of(topic, partition).await?;
         let settings = self.kafka.settings_of(&stream);
+        self.kafka.check_regions(settings.regions)?;
         let mut batch = batch?;
         batch.has_append_time = settings.has_append_time;
         at_most("bytes of a batch", settings.batch_bytes as usize, batch.bytes())?;

@@ -1,10 +1,11 @@
 //! Reporting and changing the settings of topics.
 
 use anabranch_core::atlas::access::Verb;
+use anabranch_core::format::Feature;
 use anabranch_core::kafka::kind::log_partitions;
 use anabranch_core::kafka::{Code, Shape, category_of};
 use anabranch_core::retention::Scope;
-use anabranch_core::topic::{Configs, KNOWN, Settings, Values};
+use anabranch_core::topic::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 
 use super::Kafka;
 use super::connection::Session;
@@ -104,18 +105,29 @@ fn check(configs: &Configs) -> Result<(), Fault> {
 }
 
 impl Kafka {
-    /// Refuses an edit that asks for more copies than a quorum of this region has.
+    /// Refuses an edit that asks for more copies than a quorum of this region has, or for more regions than there are.
     pub(super) fn check_quorum(&self, edits: &[Edit]) -> Result<(), Fault> {
         let quorum =
             self.gateway().neighbours().iter().filter(|node| node.is_voter).count() / 2 + 1;
-        for (name, operation, value) in edits {
-            if (name.as_str(), *operation) == ("min.insync.replicas", SET)
-                && let Some(Ok(copies)) = value.as_ref().map(|value| value.trim().parse::<usize>())
-                && copies > quorum
-            {
-                let why = format!("{name} is {copies}, but this region's quorum is {quorum}");
-                return Err(Fault::new(Code::InvalidConfig, why));
-            }
+        let (members, format) =
+            self.state().region(|region| (region.members().len(), region.format()));
+        for (name, _, value) in edits.iter().filter(|(_, operation, _)| *operation == SET) {
+            let Some(Ok(copies)) = value.as_ref().map(|value| value.trim().parse::<usize>()) else {
+                continue;
+            };
+            let why = match name.as_str() {
+                "min.insync.replicas" if copies > quorum => {
+                    format!("{name} is {copies}, but this region's quorum is {quorum}")
+                }
+                MIN_REGIONS if !format.allows(Feature::TOPIC_REGIONS) => {
+                    Feature::TOPIC_REGIONS.refusal("configs", &[]).to_string()
+                }
+                MIN_REGIONS if copies > members => {
+                    format!("{name} is {copies}, but the number of member regions is {members}")
+                }
+                _ => continue,
+            };
+            return Err(Fault::new(Code::InvalidConfig, why));
         }
         Ok(())
     }

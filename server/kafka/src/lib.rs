@@ -31,6 +31,7 @@ mod partition;
 mod produce;
 mod progress;
 mod promises;
+mod reach;
 mod reading;
 mod record;
 pub mod recovery;

@@ -28,6 +28,7 @@ use anabranch_log::store::{Store, StoreError};
 use anabranch_views::read::revisions;
 use tokio::time::{Instant, timeout_at};
 
+use super::coordinator::{await_regions, regions_for};
 use super::memo::Memo;
 
 /// Random bits of a producer's id. The bits above them hold the time of its birth, in steps of [`BIRTH_STEP_MS`].
@@ -120,8 +121,14 @@ impl Writer<'_> {
         }
     }
 
+    fn regions_for(&self, batch: &Append) -> u32 {
+        regions_for(self.gateway, [&*batch.submission.request.events[0].stream])
+    }
+
     /// Appends, and waits until this node holds the records. So no end offset of this region is behind an acknowledgement.
-    pub(super) async fn append(&self, append: Append) -> Result<Written, AppendError> {
+    /// As many regions as the topic asks for hold them too.
+    pub(super) async fn append(&self, mut append: Append) -> Result<Written, AppendError> {
+        append.regions = self.regions_for(&append);
         let within = Some(self.deadline.saturating_duration_since(Instant::now()));
         let appended = self.gateway.append(Call { within, ..self.call.clone() }, append).await;
         let appended = appended.map_err(|failed| *failed.error)?;
@@ -262,6 +269,9 @@ impl Writer<'_> {
                 if (found == content || found == request.blind_hash())
                     && !self.differs(offset, &request.events).await? =>
             {
+                if !await_regions(self.gateway, self.regions_for(batch)).await {
+                    return Err(self.in_doubt("too few regions hold the first attempt".to_owned()));
+                }
                 Ok(Ok(Written { offset, stamp, is_new: false }))
             }
             Ok(Searched::At(..)) => Err(Refusal::SequenceReused { sequence: tag.sequence }.into()),

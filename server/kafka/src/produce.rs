@@ -392,6 +392,7 @@ impl From<AppendError> for Fault {
             AppendError::Refused(refusal) => match refusal {
                 _ if refusal.withheld().is_some() => NOT_HELD,
                 Refusal::NotNow(why) if why.field == "home" => NOT_HELD,
+                Refusal::Invalid(why) if why.field == "regions" => Code::NotEnoughReplicas,
                 Refusal::Invalid(invalid) if invalid.actual > invalid.limit => {
                     Code::MessageTooLarge
                 }

@@ -215,6 +215,11 @@ impl Transaction {
         })
     }
 
+    /// Returns the streams that the last transaction has staged batches for, from format 3 on.
+    pub fn streams(&self) -> impl Iterator<Item = &str> {
+        self.firsts.keys().map(String::as_str)
+    }
+
     /// Returns true if a transaction is open beyond its time-out.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.status == Status::Open && now_ms >= self.changed_ms + u64::from(self.timeout_ms)

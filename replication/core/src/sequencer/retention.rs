@@ -94,6 +94,11 @@ fn check_topic(region: &Region, category: &str, event: &Event) -> Result<(), Ref
         return Err(Feature::TOPICS.refusal("events", &[]));
     }
     let topic = topic::Topic::read(&event.payload)?;
+    if topic.configs.contains_key(topic::MIN_REGIONS)
+        && !region.format().allows(Feature::TOPIC_REGIONS)
+    {
+        return Err(Feature::TOPIC_REGIONS.refusal("events", &[]));
+    }
     if topic.announced > PARTITIONS_MAX {
         return refuse(format!("a topic has at most {PARTITIONS_MAX} partitions"));
     }

@@ -4,7 +4,7 @@
 
 mod settings;
 
-pub use settings::{Configs, KNOWN, Settings, Values};
+pub use settings::{Configs, KNOWN, MIN_REGIONS, Settings, Values};
 
 use serde::{Deserialize, Serialize};
 

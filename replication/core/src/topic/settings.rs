@@ -22,6 +22,9 @@ pub enum Values {
     AnyOf(&'static [&'static str]),
 }
 
+/// Name of the setting for the number of regions that must hold a record.
+pub const MIN_REGIONS: &str = "min.insync.regions";
+
 const VALUE_BYTES: usize = 64;
 const NO_LIMIT: &str = "9223372036854775807";
 const AMOUNT: Values = Number(0, i64::MAX);
@@ -42,6 +45,7 @@ pub const KNOWN: &[(&str, &str, Values)] = &[
     ("message.timestamp.before.max.ms", NO_LIMIT, AMOUNT),
     ("message.timestamp.after.max.ms", NO_LIMIT, AMOUNT),
     ("message.timestamp.difference.max.ms", NO_LIMIT, AMOUNT),
+    (MIN_REGIONS, "1", Number(1, 255)),
     // Raft does at least what these ask for.
     ("min.insync.replicas", "1", Number(1, 2)),
     ("unclean.leader.election.enable", "false", OneOf(&["false"])),
@@ -99,6 +103,8 @@ pub struct Settings {
     pub before_ms: u64,
     /// Largest distance of it into the future.
     pub after_ms: u64,
+    /// Number of regions that must hold a record before its producer gets an acknowledgement.
+    pub regions: u32,
 }
 
 impl Default for Settings {
@@ -156,6 +162,7 @@ impl Settings {
             has_append_time: text("message.timestamp.type").eq_ignore_ascii_case("LogAppendTime"),
             before_ms: number("message.timestamp.before.max.ms").min(difference_ms),
             after_ms: number("message.timestamp.after.max.ms").min(difference_ms),
+            regions: number(MIN_REGIONS) as u32,
         }
     }
 

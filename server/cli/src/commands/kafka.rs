@@ -9,7 +9,7 @@ use anabranch_core::Event;
 use anabranch_core::kafka::kind::{declaration, declaring_stream};
 use anabranch_core::kafka::{Move, PARTITIONS_MAX, Shape, category_of, is_id, topic_stream};
 use anabranch_core::sequencer::Submission;
-use anabranch_core::topic::Topic;
+use anabranch_core::topic::{MIN_REGIONS, Topic};
 use anabranch_server::views::offsets::PARTITIONS;
 use anyhow::{Context, Result, ensure};
 
@@ -35,8 +35,12 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 1)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
         partitions: u32,
+        /// Number of regions that must hold a record before its producer gets an acknowledgement
+        #[arg(long, value_name = "N", default_value_t = 1)]
+        #[arg(value_parser = clap::value_parser!(u8).range(1..))]
+        min_regions: u8,
         /// Create a category topic instead, before its first event. It has 8 partitions and no home
-        #[arg(long, conflicts_with = "partitions")]
+        #[arg(long, conflicts_with_all = ["partitions", "min_regions"])]
         category: bool,
         #[command(flatten)]
         connect: Connect,
@@ -65,9 +69,9 @@ pub async fn run(command: Command) -> Result<Exit> {
                 .with_context(|| format!("create the topic {topic}"))?;
             println!("{topic} is created, as a category topic with {PARTITIONS} partitions");
         }
-        Command::Create { topic, partitions, category: false, connect } => {
+        Command::Create { topic, partitions, min_regions, category: false, connect } => {
             let category = category_of(&topic).map_err(|wrong| WrongUsage(wrong.to_string()))?;
-            let home = create(&connect.client().await?, &category, partitions)
+            let home = create(&connect.client().await?, &category, partitions, min_regions)
                 .await
                 .with_context(|| format!("create the topic {topic}"))?;
             println!("{topic} is created, with {partitions} partitions and the home {home}");
@@ -132,8 +136,14 @@ async fn declare(client: &Client, category: &str) -> Result<()> {
 }
 
 /// Creates a log topic, and returns its home.
-async fn create(client: &Client, category: &str, partitions: u32) -> Result<String> {
+async fn create(client: &Client, category: &str, partitions: u32, regions: u8) -> Result<String> {
     let shape = check_new(client, category).await?;
+    let mut creation = shape.growth(partitions)?;
+    if regions > 1 {
+        check_regions(client, regions).await?;
+        let configs = [(MIN_REGIONS.to_owned(), regions.to_string())].into();
+        creation.request.events.push(shape.topic.with(configs).event(category));
+    }
     let classes = client.classes();
     let home = match classes
         .get(category)
@@ -150,8 +160,19 @@ async fn create(client: &Client, category: &str, partitions: u32) -> Result<Stri
         "{} must first confirm its home; try again later",
         missing.join(", ")
     );
-    append(client, shape.growth(partitions)?).await?;
+    append(client, creation).await?;
     Ok(home.to_string())
+}
+
+/// Refuses a number of regions that no record could reach.
+async fn check_regions(client: &Client, regions: u8) -> Result<()> {
+    let members = client.status().await.map_err(explain)?.regions;
+    let members = members.iter().filter(|one| one.part != "sealed").count();
+    ensure!(
+        usize::from(regions) <= members,
+        "--min-regions is {regions}, but the number of regions is {members}"
+    );
+    Ok(())
 }
 
 /// Returns the region that is called, or a holder if a residency rule excludes it.
@@ -165,14 +186,15 @@ async fn first_home(client: &Client, category: &str) -> Result<String> {
     home.cloned().with_context(|| format!("none of its holders {holders} accepts appends"))
 }
 
-/// Appends events of one stream that have no metadata.
+/// Appends events that have no metadata.
 pub(super) async fn append(
     client: &Client,
     Submission { request, expectations, .. }: Submission,
 ) -> Result<()> {
     let new = |one: &Event| event(one.kind.clone()).payload(one.payload.clone());
-    let append = client
-        .append(&request.events[0].stream, request.events.iter().map(new).collect::<Vec<_>>());
+    let (first, rest) = request.events.split_first().context("there is nothing to append")?;
+    let append = client.append(&first.stream, new(first));
+    let append = rest.iter().fold(append, |append, one| append.and(&one.stream, new(one)));
     expectations
         .into_iter()
         .fold(append, |append, on| append.expect_of(on.stream, on.expected))

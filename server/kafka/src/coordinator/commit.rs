@@ -29,10 +29,9 @@ use tokio::time::{Instant, sleep};
 use super::holders::{lacking, remaining, staged_for, successor};
 use super::ledger::{Along, Ledger, events_in, stream_of};
 use super::page::{Page, read_page};
-use super::question::{Question, Reply, question};
+use super::question::{Question, Reply, question, tell_groups};
 use super::{
-    Coordinator, Open, Trouble, ask_group, asking_region, is_on_standby, pass_of, spread,
-    unfinished,
+    Coordinator, Open, Trouble, asking_region, is_on_standby, pass_of, spread, unfinished,
 };
 use crate::once::{Retry, Writer};
 use crate::produce::{producer_id, submission};
@@ -163,6 +162,15 @@ impl Coordinator {
         ledger: &mut Ledger<Transaction>,
         since: Option<Instant>,
     ) -> Result<(), Trouble> {
+        let Some(commit) = ledger.state.commit() else { return Ok(()) };
+        let regions = spread::regions_for(gateway, ledger.state.streams());
+        // No record may outlast a region without the decision and the offsets. A successor then finishes the commit.
+        if regions > 1 {
+            tell_groups(gateway, &commit.groups, group::Request::Progress, regions).await?;
+            if !spread::await_regions(gateway, regions).await {
+                return Err(Trouble::RegionsShort(regions));
+            }
+        }
         while let Some(Commit { staged, served, groups, ticket }) = ledger.state.commit() {
             if !staged.is_empty() {
                 let writer = Writer {
@@ -198,12 +206,7 @@ impl Coordinator {
                 copied?;
                 continue;
             }
-            for name in groups {
-                let kept =
-                    ask_group(gateway, String::new(), &name, group::Request::Keep(ticket.clone()))
-                        .await;
-                kept.map_err(|_| Trouble::GroupAway(name))?;
-            }
+            tell_groups(gateway, &groups, group::Request::Keep(ticket), regions).await?;
             ledger.state.finish();
             self.end_commit(gateway, id, ledger).await?;
         }

@@ -25,6 +25,7 @@ pub(super) use frontier::frontier_of;
 pub(super) use known::{Known, current, group_names};
 pub(super) use ledger::fold;
 pub(super) use question::{ask_group, ask_transaction};
+pub(super) use spread::{await_regions, regions_for};
 pub(super) use unfinished::open_transactions;
 
 use std::collections::BTreeSet;
@@ -72,6 +73,8 @@ enum Trouble {
     NeedsHolder(Holders),
     #[error("region {0}, the home of a compacted topic, does not hold the staged batches yet")]
     HomeAway(RegionName),
+    #[error("fewer than {0} regions hold the commit yet")]
+    RegionsShort(u32),
     #[error("the group {0} cannot be told of the commit")]
     GroupAway(String),
     #[error(transparent)]
@@ -233,7 +236,11 @@ impl Coordinator {
     ) -> Result<Reply, Trouble> {
         let answer = match question.request.clone() {
             Request::Group(request) => {
-                self.handle_group(gateway, &question, request).await?.map(Reply::Group)
+                let answer = self.handle_group(gateway, &question, request).await?;
+                if !await_regions(gateway, question.regions).await {
+                    return Err(Trouble::RegionsShort(question.regions));
+                }
+                answer.map(Reply::Group)
             }
             Request::Transaction { request, asked_ms, on_behalf } => {
                 let asked = commit::Asked { request, asked_ms, on_behalf, batches };

@@ -1,5 +1,6 @@
 //! Requests on their way to a coordinator.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_base::env::blocking;
@@ -33,6 +34,9 @@ pub(super) struct Question {
     /// User whose quota a new group counts on.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) on_behalf: String,
+    /// Number of regions that must hold the state of the group before the answer.
+    #[serde(default)]
+    pub(super) regions: u32,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -182,6 +186,7 @@ pub(super) fn question(gateway: &Gateway, id: &str, request: Request) -> Questio
         from: gateway.identity().region().to_string(),
         epoch: 0,
         on_behalf: String::new(),
+        regions: 1,
     }
 }
 
@@ -200,6 +205,21 @@ pub(crate) async fn ask_group(
         Reply::Group(answer) => Ok(answer),
         _ => Err(Code::CoordinatorNotAvailable),
     }
+}
+
+/// Makes a request of a commit to each of its groups, and waits until so many regions hold their states.
+pub(super) async fn tell_groups(
+    gateway: &Gateway,
+    names: &BTreeSet<String>,
+    request: group::Request,
+    regions: u32,
+) -> Result<(), Trouble> {
+    for name in names {
+        let asked =
+            Question { regions, ..question(gateway, name, Request::Group(request.clone())) };
+        asked.ask(gateway, Vec::new()).await.map_err(|_| Trouble::GroupAway(name.clone()))?;
+    }
+    Ok(())
 }
 
 /// Asks the coordinator of a transactional id. `batches` go with a request to stage them.

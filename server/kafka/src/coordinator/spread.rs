@@ -28,6 +28,33 @@ fn holders(gateway: &Gateway, context: &Context) -> Vec<(RegionName, Context)> {
     heard.into_iter().map(|digest| (digest.origin.region, digest.frontier)).collect()
 }
 
+/// Returns the number of regions that must hold the records of all these streams.
+pub(crate) fn regions_for<'a>(
+    gateway: &Gateway,
+    streams: impl IntoIterator<Item = &'a str>,
+) -> u32 {
+    gateway.shard_of_access().state().region(|region| {
+        let regions = |stream| region.retention().topic(category(stream)).settings.regions;
+        streams.into_iter().map(regions).max().unwrap_or(1)
+    })
+}
+
+/// Waits until so many regions, this one included, hold all that this node holds now. Returns false if they do not.
+pub(crate) async fn await_regions(gateway: &Gateway, regions: u32) -> bool {
+    if regions <= 1 {
+        return true;
+    }
+    let held = gateway.shard_of_access().state().frontier();
+    let deadline = Instant::now() + HELD_WITHIN;
+    while holders(gateway, &held).len() + 1 < regions as usize {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    true
+}
+
 /// Waits until the homes of the compacted topics among these streams hold all that this region has written.
 /// An end offset then covers the staged batches, even if this region is away.
 pub(super) async fn await_homes(gateway: &Gateway, streams: &[String]) -> Result<(), Trouble> {
