@@ -16,6 +16,7 @@ import apps
 import changelogs
 import durability
 import epochs
+import exiles
 import fences
 import groups
 import kinds
@@ -38,7 +39,8 @@ from cluster import SOON, Cluster
 from world import World
 
 # The longest checks come first.
-MODULES = [apps, residency, recoveries, changelogs, durability, fences, epochs, lost, restores, purges, sizes, logins, quotas]
+MODULES = [apps, exiles, residency, recoveries, changelogs, durability]
+MODULES += [fences, epochs, lost, restores, purges, sizes, logins, quotas]
 MODULES += [groups, operators, offsets, producers, tours, kinds, topics, records, tools]
 CHECKS = [check for module in MODULES for check in module.CHECKS]
 # Number of checks that run at the same time. More would only wait for the two cores of CI.

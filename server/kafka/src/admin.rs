@@ -148,6 +148,7 @@ fn creation(
 impl Session {
     /// Returns the category of a topic, if the caller may do all these things with it.
     pub(super) fn category_for(&self, verbs: &[Verb], topic: &str) -> Result<String, Fault> {
+        self.check_not_sealed(Code::TopicAuthorizationFailed)?;
         let name = category_of(topic).map_err(|invalid| Fault::new(Code::InvalidTopic, invalid))?;
         verbs.chunks(1).try_for_each(|verb| permitted(&self.pass, verb, topic).map(drop))?;
         Ok(name)

@@ -44,6 +44,7 @@ fn bytes_of(event: &Event) -> usize {
 impl Session {
     /// Returns the stream of a partition that the caller may write.
     async fn stream_of(&self, topic: &str, partition: i32) -> Result<String, Fault> {
+        self.check_not_sealed(Code::TopicAuthorizationFailed)?;
         self.create_announced(topic).await?;
         let category = match self.kafka.partition(&self.pass, &[Verb::Append], topic, partition)? {
             Partition::Log(stream) => return Ok(stream),

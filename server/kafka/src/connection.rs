@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_base::admission::Caller;
+use anabranch_base::admission::{Caller, Outcome};
 use anabranch_base::env::{Connection, GREETING_WITHIN, Remote};
 use anabranch_core::Refusal;
 use anabranch_core::kafka::Code;
@@ -249,6 +249,9 @@ impl Session {
             Ok(()) => (served.handler)(self, from, &mut out).await,
             Err(refusal) => Err(refusal.into()),
         };
+        if out.outcome == Outcome::Unavailable {
+            self.note_cut_off();
+        }
         if let Some(counted) = counted {
             counted.end_as(handled.as_ref().err().map_or(out.outcome, of_broken));
         }
@@ -258,7 +261,7 @@ impl Session {
     /// Logs in a client that has not used SASL, or renews its pass.
     async fn enter(&mut self) -> Result<(), Refusal> {
         let gateway = self.kafka.gateway();
-        gateway.check_member()?;
+        gateway.check_member().inspect_err(|refusal| self.warn(&refusal.to_string()))?;
         if !matches!(self.sasl, Sasl::Done) {
             self.pass = gateway
                 .log_in(Credentials::of_request(None, &self.remote), self.remote.address)

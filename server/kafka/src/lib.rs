@@ -91,6 +91,8 @@ struct Kafka {
     kept_promises: Memo<String, u64>,
     /// Times of the last warnings about withheld records.
     warned: Memo<Partition, tokio::time::Instant>,
+    /// Times of the last warnings about clients that are not served, by address and name.
+    turned_away: Memo<(std::net::IpAddr, String), tokio::time::Instant>,
 }
 
 impl Kafka {
@@ -140,6 +142,7 @@ async fn serve_until(
         searches: Arc::default(),
         kept_promises: Memo::default(),
         warned: Memo::default(),
+        turned_away: Memo::default(),
     });
     kafka.gateway().show_kafka_groups(Arc::<Kafka>::downgrade(&kafka));
     let accepting = async {

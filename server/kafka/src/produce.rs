@@ -118,6 +118,12 @@ pub(super) async fn produce(session: &mut Session, mut from: In, out: &mut Out) 
         topics.push((topic, partitions));
     }
     acks.extend(session.write_wave(wave, transaction, within, &mut verdict).await);
+    let places = topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, one.0)));
+    for ((topic, partition), ack) in places.zip(&mut acks) {
+        if let Err(fault) = ack {
+            session.give_up_if_cut_off(topic, partition, fault);
+        }
+    }
     let worst = acks.iter().filter_map(|ack| Some(ack.as_ref().err()?.2)).max();
     if !wants_answer {
         return worst.map_or(Ok(false), |outcome| Err(Broken::NotWritten(outcome)));

@@ -1,16 +1,81 @@
 //! Refusals that follow from the place of this region among the others.
+//!
+//! Kafka's protocol has no code for "use another region". Clients retry most codes in silence, and report those of authorization.
 
 use std::time::Duration;
 
 use anabranch_core::RegionName;
-use anabranch_core::kafka::Code;
+use anabranch_core::kafka::{Code, category_of, partition_stream};
+use anabranch_core::refusal::Inactive;
 use anabranch_core::topic::MIN_REGIONS;
+use tokio::time::Instant;
 
 use super::Kafka;
+use super::connection::Session;
+use super::residency::NOT_HELD;
 use super::wire::Fault;
 
 /// Silence after which a region does not count for the setting of a topic.
 const AWAY_AFTER: Duration = Duration::from_secs(5);
+/// Silence of all other members after which this region counts as cut off.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
+/// Pause between two warnings about one client.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+const SEALED: &str = "this region is sealed; use the brokers of another region";
+const CUT_OFF: &str = "this region is cut off from all others; use the brokers of another region";
+
+impl Session {
+    /// Logs the name of a client that this node does not serve.
+    pub(super) fn warn(&self, why: &str) {
+        let from = self.remote.address;
+        let key = (from.ip(), self.client.chars().take(64).collect::<String>());
+        if self.kafka.turned_away.of(&key).is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            tracing::warn!(%from, client = ?key.1, user = self.pass.name(), why, "a Kafka client is not served here");
+            self.kafka.turned_away.keep(key, Instant::now());
+        }
+    }
+
+    /// Refuses with a code if this region is sealed. Its offsets and its groups differ from those of the members.
+    pub(super) fn check_not_sealed(&self, code: Code) -> Result<(), Fault> {
+        if self.kafka.state().region(|region| region.inactive()) != Some(Inactive::Sealed) {
+            return Ok(());
+        }
+        self.warn(SEALED);
+        Err(Fault::new(code, SEALED))
+    }
+
+    /// Returns true if this region has long heard none of the others, and these may go on without it. Then warns too.
+    pub(super) fn note_cut_off(&self) -> bool {
+        let is_cut_off = self.kafka.silences().is_some_and(|silences| {
+            silences.len() > 1 && silences.iter().all(|silent| *silent >= CUT_OFF_AFTER)
+        });
+        if is_cut_off {
+            self.warn(CUT_OFF);
+        }
+        is_cut_off
+    }
+
+    /// Makes a passing failure of a batch final, if this region is cut off and the batch needs another one.
+    pub(super) fn give_up_if_cut_off(&self, topic: &str, partition: i32, fault: &mut Fault) {
+        let is_passing = matches!(fault.0, Code::NotEnoughReplicas | Code::RequestTimedOut);
+        let needs_others = || {
+            let category = category_of(topic).unwrap_or_default();
+            self.kafka.state().region(|region| {
+                let home = region.homes().of(&partition_stream(
+                    region,
+                    &category,
+                    partition.cast_unsigned(),
+                ));
+                home.is_some_and(|home| home.region != *self.gateway().identity().region())
+                    || region.retention().topic(&category).settings.regions > 1
+            })
+        };
+        if is_passing && needs_others() && self.note_cut_off() {
+            *fault = Fault(NOT_HELD, format!("{CUT_OFF}: {}", fault.1), fault.2);
+        }
+    }
+}
 
 impl Kafka {
     /// Returns the time since each other member was heard. Only the leader knows that.

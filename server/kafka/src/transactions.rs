@@ -31,6 +31,7 @@ impl Session {
         self.pass
             .check_some(&Verb::Append.on(Streams::ALL))
             .map_err(|_| Code::TransactionalIdAuthorizationFailed)?;
+        self.check_not_sealed(Code::TransactionalIdAuthorizationFailed).map_err(|fault| fault.0)?;
         ask_transaction(self.gateway(), &self.pass.on_behalf(), id, request, batches).await
     }
 

@@ -17,8 +17,8 @@ use super::wire::{Producer, Wire};
 
 /// Code for an answer that did not come.
 const TIMED_OUT: i16 = 7;
-/// Codes after which the outcome is unknown, and the request may be repeated.
-const RETRIABLE: [i16; 9] = [3, 5, 6, TIMED_OUT, 14, 15, 16, 19, 51];
+/// Codes after which the outcome is unknown, and the request may be repeated. A region that is cut off answers 29.
+const RETRIABLE: [i16; 10] = [3, 5, 6, TIMED_OUT, 14, 15, 16, 19, 29, 51];
 pub const OUT_OF_RANGE: i16 = 1;
 pub const OLD_GENERATION: i16 = 22;
 pub const UNKNOWN_MEMBER: i16 = 25;
