@@ -116,6 +116,22 @@ def a_transaction_cannot_commit_after_its_time_out(world: World) -> str:
     return error.name()
 
 
+def two_open_transactions_are_not_told_the_same_offset(world: World) -> str:
+    topic = world.log_topic("shared", world.eu)
+    producers = [world.us.transactional(f"{topic}-{nth}") for nth in range(2)]
+    told = []
+    for nth, producer in enumerate(producers):
+        producer.begin_transaction()
+        told += [each.offset() for each in send(producer, topic, keyed([str(nth)]))]
+    for producer in producers:
+        producer.commit_transaction(SOON)
+    producers[1].begin_transaction()
+    told += [each.offset() for each in send(producers[1], topic, keyed(["alone"]))]
+    producers[1].commit_transaction(SOON)
+    assert (told, values(world.us.read(topic, 3))) == ([0, None, 2], ["0", "1", "alone"]), told
+    return "the second is told none"
+
+
 def offsets_are_committed_with_their_transaction(world):
     eu, us, asia = world.regions
     group = "transformer"
@@ -164,5 +180,6 @@ CHECKS = [
     a_second_producer_fences_the_first,
     a_transaction_cannot_commit_after_its_time_out,
     offsets_are_committed_with_their_transaction,
+    two_open_transactions_are_not_told_the_same_offset,
     a_transaction_can_be_large,
 ]

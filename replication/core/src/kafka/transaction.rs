@@ -125,6 +125,9 @@ pub struct Transaction {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     firsts: BTreeMap<String, i32>,
     groups: BTreeSet<String>,
+    /// True if an earlier transaction has committed offsets of a group.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_processor: bool,
     /// Revisions of the staged batches that are not copied yet.
     staged: Range<u64>,
     /// Streams that have their part of the first page of these batches.
@@ -220,6 +223,11 @@ impl Transaction {
         self.firsts.keys().map(String::as_str)
     }
 
+    /// Returns true if the id has committed offsets of a group.
+    pub fn is_processor(&self) -> bool {
+        self.is_processor
+    }
+
     /// Returns true if a transaction is open beyond its time-out.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.status == Status::Open && now_ms >= self.changed_ms + u64::from(self.timeout_ms)
@@ -277,6 +285,7 @@ impl Transaction {
     /// Ends a commit whose batches are all copied, and whose groups have their offsets.
     pub fn finish(&mut self) {
         assert!(self.staged.is_empty(), "the batches {:?} are not copied", self.staged);
+        self.is_processor |= !self.groups.is_empty();
         self.groups.clear();
         self.status = Status::Committed;
     }

@@ -120,7 +120,7 @@ impl Coordinator {
             open.confirm(gateway).await?;
             return Ok(answer.and(Err(NOT_HELD)));
         }
-        let placed = placed(gateway, state, &asked.request, &answer);
+        let placed = self.writers.place(gateway, (id, state), &asked.request, &answer);
         let written = staged_for(&asked.request).filter(|_| answer.is_ok());
         let written: Vec<_> = written.map(str::to_owned).collect();
         if *state == before {
@@ -148,6 +148,7 @@ impl Coordinator {
             }
             self.finish(gateway, id, &mut open.ledger, Some(decided)).await?;
         }
+        self.writers.note(id, &open.ledger.state);
         *slot = Some(open);
         drop(slot);
         spread::await_homes(gateway, &written).await?;
@@ -286,23 +287,6 @@ impl Coordinator {
         );
         self.committing.lock().insert(id);
     }
-}
-
-/// Returns the offsets that staged batches get if no other producer comes first. This node holds the copies of earlier commits.
-fn placed(
-    gateway: &Gateway,
-    state: &Transaction,
-    request: &Request,
-    answer: &Result<Answer, Code>,
-) -> Option<Answer> {
-    let (Request::Place(_, heads), Ok(Answer::Staged(outcomes))) = (request, answer) else {
-        return None;
-    };
-    let log = gateway.shard_of_access().state();
-    let offsets = heads.iter().zip(outcomes).map(|((stream, batch), outcome)| {
-        outcome.map(|_| Some(events_in(log, stream) + state.records_before(stream, *batch)?))
-    });
-    Some(Answer::Placed(offsets.collect()))
 }
 
 /// Returns the events that go with the change that a request has made.

@@ -15,6 +15,7 @@ mod holders;
 mod known;
 mod ledger;
 mod page;
+mod placing;
 mod question;
 mod slots;
 mod spread;
@@ -113,6 +114,7 @@ pub struct Coordinator {
     /// Term in which this node was last seen to lead, and since when.
     leading: Mutex<Option<(u64, Instant)>>,
     searches: super::once::Searches,
+    writers: placing::Writers,
 }
 
 impl Coordinate for Coordinator {
