@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::happened::{TIME_KEY, parse_time};
+use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY, parse_time};
 use anabranch_core::residency::WITHHELD;
 use anabranch_core::retention::TOMBSTONED;
 use anabranch_core::sequencer::{Expectation, Expected};
@@ -211,6 +211,7 @@ pub(super) fn recorded(
         if is_json { JSON } else { BINARY }.to_owned()
     });
     pairs.remove(IMPORTED_FROM);
+    pairs.remove(RECOVERED_KEY);
     pairs.remove(PIN);
     pairs.remove(DELETES);
     pairs.remove(TRACEPARENT);
@@ -257,7 +258,9 @@ mod tests {
     #[test]
     fn metadata_comes_back_byte_for_byte() {
         for bytes in [&b""[..], b"{ \"b\": 1, \"a\": 2 }", b"\xff\x00", b"\x00"] {
-            let back = shown(metadata_of(BINARY.to_owned(), bytes), "{}");
+            let mut metadata = metadata_of(BINARY.to_owned(), bytes);
+            metadata.insert(RECOVERED_KEY.to_owned(), "eu/1:7".to_owned());
+            let back = shown(metadata, "{}");
             assert_eq!((&back.metadata[..], &*back.system[CONTENT_TYPE]), (bytes, BINARY));
         }
     }
