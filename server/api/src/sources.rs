@@ -34,6 +34,7 @@ pub(super) fn sources(
                 place: places[usize::from(dot.origin.shard.0)]
                     .of(&dot.origin, dot.seq, bundle.stamp())
                     .0,
+                index: nth,
             };
             sources.push((source, placed.event.holders()));
         }
