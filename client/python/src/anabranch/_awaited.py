@@ -37,6 +37,8 @@ class _Pace:
         loop = asyncio.get_running_loop()
         await self._slots.acquire()
         began = loop.time()
+        # It is None once the call has given its slot back.
+        timer: asyncio.TimerHandle | None
 
         def look() -> None:
             nonlocal timer
@@ -46,7 +48,7 @@ class _Pace:
                 timer = None
                 self._slots.release()
 
-        timer: asyncio.TimerHandle | None = loop.call_later(STALLED_AFTER, look)
+        timer = loop.call_later(STALLED_AFTER, look)
         try:
             return await work()
         finally:
