@@ -5,7 +5,7 @@
 //! <number>-<incarnation>/whole    two times in Unix milliseconds; absent until the first copy is complete
 //! ```
 
-use anabranch_core::Incarnation;
+use anabranch_core::{Incarnation, Stamp};
 
 use crate::{Error, Place, manifest};
 
@@ -84,17 +84,19 @@ impl Place {
         Ok(all.into_iter().filter(|generation| generation.whole.is_some()).collect())
     }
 
-    /// Returns the backup to restore for a time: the oldest generation that reaches it, the newest one, or this place.
-    /// A later generation may lack events that were deleted since.
-    pub async fn backup_at(&self, unix_ms: u64) -> Result<Self, Error> {
-        let all = self.restorable().await?;
-        let reaching = all.iter().find(|it| it.whole.is_some_and(|whole| whole.until_ms > unix_ms));
-        Ok(reaching.or(all.last()).map_or_else(|| self.clone(), |it| self.child(&it.name())))
-    }
-
-    /// Notes that a generation holds every append that was acknowledged before `until_ms`.
-    pub async fn mark_whole(&self, generation: &Generation, until_ms: u64) -> Result<(), Error> {
-        let since_ms = generation.whole.map_or(until_ms, |whole| whole.since_ms);
+    /// Notes that a generation holds every append that was acknowledged before `until_ms`. `newest` is the stamp of
+    /// the log's newest event.
+    ///
+    /// A start in the future was noted with a clock that was ahead, and is corrected. A start never gets earlier than
+    /// `newest`, so a clock that is behind cannot have the previous generation pruned early.
+    pub async fn mark_whole(
+        &self,
+        generation: &Generation,
+        until_ms: u64,
+        newest: Stamp,
+    ) -> Result<(), Error> {
+        let now_ms = until_ms.max(newest.unix_ms());
+        let since_ms = generation.whole.map_or(now_ms, |whole| whole.since_ms.min(now_ms));
         self.put(&generation.marker(), format!("{since_ms} {until_ms}\n").into()).await
     }
 

@@ -22,6 +22,7 @@ mod manifest;
 mod objects;
 mod pages;
 mod place;
+mod point_in_time;
 mod snapshot;
 #[cfg(test)]
 mod tests;

@@ -27,15 +27,26 @@ impl Log {
     /// Returns a log with every kind of entry. Entry 2 begins the life, and entry 3 has the payload.
     fn new(life: u64, payload: &'static str) -> Self {
         let owner = Owner { cluster: "shop".into(), region: "eu".parse().unwrap() };
+        let mut log =
+            Self { owner, records: Vec::new(), unreadable_from: u64::MAX, life, first: 1 };
+        log.push(RecordKind::Membership, "members".into());
+        log.push(
+            RecordKind::Command,
+            Command::Renew { incarnation: Incarnation::of_guest(life) }.encode(),
+        );
+        log.write(Stamp(77), payload).grow(1)
+    }
+
+    fn write(mut self, stamp: Stamp, payload: &'static str) -> Self {
         let header = BundleHeader {
             origin: Origin {
-                region: owner.region.clone(),
+                region: self.owner.region.clone(),
                 incarnation: Incarnation(1),
                 shard: ShardId(0),
             },
             first: Seq(1),
             events: 1,
-            stamp: Stamp(77),
+            stamp,
             context: Context::new(),
             prev: Chain::START,
         };
@@ -47,15 +58,8 @@ impl Log {
             payload: payload.into(),
         };
         let request = Request { producer: None, events: vec![event] };
-        let mut log =
-            Self { owner, records: Vec::new(), unreadable_from: u64::MAX, life, first: 1 };
-        log.push(RecordKind::Membership, "members".into());
-        log.push(
-            RecordKind::Command,
-            Command::Renew { incarnation: Incarnation::of_guest(life) }.encode(),
-        );
-        log.push(RecordKind::Command, Command::local(0, vec![0], header, &[request]).1);
-        log.grow(1)
+        self.push(RecordKind::Command, Command::local(0, vec![0], header, &[request]).1);
+        self
     }
 
     fn push(&mut self, kind: RecordKind, payload: Bytes) {
@@ -251,8 +255,47 @@ fn an_archive_creates_neither_its_folder_nor_an_object_that_it_cannot_read() {
     assert!(archive.create("small", Bytes::new()).is_err() && !folder.path().exists());
 }
 
+/// Returns the Unix time so many milliseconds after the first stamp.
+fn ms(after: u64) -> u64 {
+    Stamp::ZERO.unix_ms() + after
+}
+
 #[tokio::test]
-async fn generations_are_chosen_by_time_and_pruned_only_once_a_later_one_covers_the_time() {
+async fn a_generation_is_chosen_by_its_events_whatever_its_marks_say() {
+    for mark_ms in [ms(0), ms(25), ms(1 << 40)] {
+        let folder = tempfile::tempdir().unwrap();
+        let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+        // The last life was restored to an earlier time.
+        let lives =
+            [(1, &[10, 20][..]), (1, &[10, 20, 30, 40]), (1, &[10, 20, 30, 40]), (2, &[10, 50])];
+        for (number, (life, times)) in (1..).zip(lives) {
+            let write = |log: Log, at: &u64| log.write(Stamp::from_unix_ms(ms(*at)), "more");
+            let log = times.iter().fold(Log::new(life, "one"), write);
+            let generation = Generation { number, life: log.life(), whole: None };
+            copy(&log, &place.child(&generation.name())).await.unwrap();
+            place.mark_whole(&generation, mark_ms, Stamp::ZERO).await.unwrap();
+        }
+        for (at, number) in [(0, 1), (20, 1), (29, 1), (30, 2), (49, 2), (50, 4), (1 << 50, 4)] {
+            let chosen = place.backup_at(ms(at), 1).await.unwrap().prefix;
+            assert!(chosen.starts_with(&format!("/00000{number}")), "{at}: {chosen}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_start_in_the_future_is_corrected_but_not_to_a_time_before_the_newest_event() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = Place::open(folder.path().to_str().unwrap()).unwrap();
+    let mut generation = Generation { number: 1, life: Incarnation(7), whole: None };
+    for (now, since) in [(9_000, 9_000), (500, 500), (600, 500), (1, 400), (700, 400)] {
+        place.mark_whole(&generation, ms(now), Stamp::from_unix_ms(ms(400))).await.unwrap();
+        generation = place.generations().await.unwrap()[0];
+        assert_eq!(generation.whole, Some(Whole { since_ms: ms(since), until_ms: ms(now) }));
+    }
+}
+
+#[tokio::test]
+async fn generations_are_pruned_only_once_a_later_one_covers_the_time() {
     let folder = tempfile::tempdir().unwrap();
     let place = Place::open(folder.path().to_str().unwrap()).unwrap();
     place.put("1-2/foreign", Bytes::new()).await.unwrap();
@@ -261,11 +304,8 @@ async fn generations_are_chosen_by_time_and_pruned_only_once_a_later_one_covers_
         let generation = Generation { number, life: Incarnation(7), whole };
         copy(&Log::new(1, "one"), &place.child(&generation.name())).await.unwrap();
         if let Some(whole) = whole {
-            place.mark_whole(&generation, whole.until_ms).await.unwrap();
+            place.mark_whole(&generation, whole.until_ms, Stamp::ZERO).await.unwrap();
         }
-    }
-    for (unix_ms, name) in [(0, "/000001"), (19, "/000001"), (20, "/000003"), (99, "/000003")] {
-        assert!(place.backup_at(unix_ms).await.unwrap().prefix.starts_with(name), "{unix_ms}");
     }
     for (from_ms, left) in [(19, &[1, 3, 4][..]), (20, &[3, 4]), (u64::MAX, &[3, 4])] {
         place.prune(&place.generations().await.unwrap(), from_ms).await.unwrap();

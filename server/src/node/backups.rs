@@ -5,7 +5,6 @@
 
 mod source;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_backup::{Error, Generation, Place, Writer, copy};
@@ -13,23 +12,24 @@ use anabranch_core::Incarnation;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
 use tokio::runtime::Builder;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Environment, Node, fail};
 use crate::config::Backup;
-use crate::env::Clock;
 use crate::shard::{BackupStatus, Shard};
 use source::Sources;
 
 /// Pause after a run that has failed. It doubles up to `backup.every`.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Longest wait of a new leader's first run for the check of its clock.
+const CLOCK_WITHIN: Duration = Duration::from_secs(12);
+const CLOCK_LOOK: Duration = Duration::from_millis(20);
 
 struct Schedule {
     settings: Backup,
     sources: Sources,
     /// The first shard.
     shard: Shard,
-    clock: Arc<dyn Clock>,
 }
 
 impl Node {
@@ -38,13 +38,12 @@ impl Node {
         let Some(settings) = self.config().backup.clone() else { return };
         let sources = Sources::of(self, environment, settings.keys_to.clone());
         let shard = sources.shards[0].clone();
-        let clock = Arc::clone(&environment.clock);
         *shard.state().backup() = BackupStatus {
             every: settings.every.0,
-            started_ms: Some(clock.unix_ms()),
+            started_ms: Some(environment.clock.unix_ms()),
             ..BackupStatus::default()
         };
-        let schedule = Schedule { settings, sources, shard, clock };
+        let schedule = Schedule { settings, sources, shard };
         let ended = self.inner.ended.clone();
         let failed = self.inner.failed.clone();
         std::thread::spawn(move || {
@@ -68,8 +67,13 @@ impl Schedule {
         let every = self.settings.every.0;
         let mut leadership = self.shard.raft().leadership();
         let mut retry_after = RETRY_AFTER;
+        let mut led = false;
         loop {
             let leads = leadership.borrow().ready;
+            if leads && !led {
+                self.await_clock().await;
+            }
+            led = leads;
             let outcome = tokio::select! {
                 outcome = self.round(leads) => outcome,
                 Ok(_) = leadership.wait_for(|now| now.ready != leads) => continue,
@@ -82,6 +86,20 @@ impl Schedule {
                 return;
             }
         }
+    }
+
+    /// Waits while a new leader listens to the other regions, so that its first run does not fail.
+    async fn await_clock(&self) {
+        let until = Instant::now() + CLOCK_WITHIN;
+        while self.shard.trusted_unix_ms().is_none() && Instant::now() < until {
+            sleep(CLOCK_LOOK).await;
+        }
+    }
+
+    fn now_ms(&self) -> Result<u64> {
+        self.shard.trusted_unix_ms().context(
+            "this node's clock is doubted, so new entries are copied, but no generation is dated, begun or removed",
+        )
     }
 
     fn report(&self, outcome: Result<()>) {
@@ -128,7 +146,8 @@ impl Schedule {
         if let Some((generation, whole)) = current {
             self.update(&place, generation).await?;
             let keep_ms = u64::try_from(self.settings.keep.0.as_millis()).unwrap_or(u64::MAX);
-            let from_ms = self.clock.unix_ms().saturating_sub(keep_ms);
+            // Two runs have to agree, because a wrong clock is trusted after a restart, or after some time.
+            let from_ms = self.now_ms()?.min(whole.until_ms).saturating_sub(keep_ms);
             place.prune(&all, from_ms).await.context("failed to remove an old generation")?;
             if whole.since_ms > from_ms {
                 return Ok(());
@@ -190,12 +209,15 @@ impl Schedule {
 
     /// Adds the new entries to a generation.
     async fn update(&self, place: &Place, generation: &Generation) -> Result<()> {
-        let began_ms = self.clock.unix_ms();
+        let began_ms = self.now_ms();
         let name = generation.name();
         let backup = place.child(&name);
         ensure!(backup.has_manifest().await?, "generation {name} has lost its manifest");
         self.copy_to(&backup).await?;
-        place.mark_whole(generation, began_ms).await?;
+        let began_ms = began_ms?;
+        let shards = self.sources.shards.iter();
+        let newest = shards.map(|shard| shard.state().region(|it| it.newest_stamp())).max();
+        place.mark_whole(generation, began_ms, newest.unwrap_or_default()).await?;
         self.shard.state().backup().until_ms = Some(began_ms);
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anabranch_backup::{Error, Manifest, Owner, Place, check_continues, newest_stamp};
 use anabranch_core::{NodeId, RegionName, Stamp};
 use anabranch_server::config::{Config, Overrides};
-use anabranch_server::env::OsSeeds;
+use anabranch_server::env::{Clock, OsSeeds, SystemClock};
 use anabranch_server::node::{Restore, RestoreError, Scope};
 use anabranch_server::utc::utc;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -15,6 +15,9 @@ use futures_util::TryStreamExt;
 use super::backup::{Needed, RemoteLog, content, saved_keys, scheduled};
 use super::members::Region;
 use super::{Exit, WrongUsage};
+
+/// Time by which the clock of a node may have been ahead of this machine's.
+const SKEW_MS: u64 = 60_000;
 
 /// Make the data folder of a new node from a backup
 ///
@@ -67,7 +70,11 @@ pub async fn run(args: Args) -> Result<Exit> {
     let region = config.region().clone();
     let owner = Owner { cluster: config.cluster().to_owned(), region: region.clone() };
     let until_ms = args.until_ms.unwrap_or(u64::MAX);
-    let backup = Place::open(&address)?.backup_at(until_ms).await?;
+    let place = Place::open(&address)?;
+    let backup = match args.until_ms {
+        Some(until_ms) => place.backup_at(until_ms, config.shards()).await.map_err(with_times)?,
+        None => place.newest_backup().await?,
+    };
     let mut backups = Vec::new();
     for shard in 0..config.shards() {
         let place = backup.of_shard(shard);
@@ -98,6 +105,7 @@ pub async fn run(args: Args) -> Result<Exit> {
             "the events of the backup begin later, at {}",
             utc(first.unix_ms())
         );
+        check_dated(first, until_ms, SystemClock::new().unix_ms())?;
     }
     if let Some(payloads) = needed.payloads().filter(|_| args.scope == Scope::Installation) {
         ensure!(
@@ -128,6 +136,22 @@ pub async fn run(args: Args) -> Result<Exit> {
     }
     println!("{}", next_step(args.scope, node, &region, has_schedule));
     Ok(Exit::Done)
+}
+
+/// Refuses to leave out events that are stamped in the future, since they may have been appended before `until_ms`.
+/// A time in the future shows that the operator knows of them.
+fn check_dated(first_left_out: Stamp, until_ms: u64, now_ms: u64) -> Result<()> {
+    let first_ms = first_left_out.unix_ms();
+    let future_ms = now_ms + SKEW_MS;
+    ensure!(
+        first_ms <= future_ms || until_ms >= future_ms,
+        "nothing was restored: the events from {} on are stamped in the future, because a clock was ahead, so they may \
+         have been appended before {}. Omit --until to keep them all, or pass `--until {}` to leave them all out",
+        utc(first_ms),
+        utc(until_ms),
+        utc(first_ms - 1)
+    );
+    Ok(())
 }
 
 /// Adds the nearest times that can be restored to the refusal of another one.

@@ -1,5 +1,6 @@
 //! Drills of docs/backup.md: back up, destroy, restore, and compare.
 
+mod clock;
 mod keys;
 mod purged;
 mod scheduled;

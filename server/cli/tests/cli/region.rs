@@ -67,6 +67,14 @@ impl Region {
         std::fs::write(&self.config, format!("{line}\n{config}")).unwrap();
     }
 
+    /// Sets the wall clock ahead, or behind. The first call must come before the start.
+    pub fn set_clock(&mut self, ahead_ms: i64) {
+        let next = self.config.with_extension("next");
+        std::fs::write(&next, ahead_ms.to_string()).unwrap();
+        std::fs::rename(next, self.clock_offset.insert(self.config.with_extension("clock")))
+            .unwrap();
+    }
+
     pub fn start(&mut self) {
         self.start_by(anabranch::<&str>([]));
     }

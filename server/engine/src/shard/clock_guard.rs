@@ -173,11 +173,23 @@ fn list(by: &[Contradiction]) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Judged {
     trust: ClockTrust,
+    /// True if this node may act on its clock. Other regions are also told the time of some clocks that it may not.
+    is_believed: bool,
     offset_ms: i64,
     drift_max: Duration,
 }
 
 impl Judged {
+    /// Returns the result for a leader that has yet to hear the other regions.
+    pub(super) fn while_listening(self) -> Self {
+        Self { is_believed: false, ..self }
+    }
+
+    /// Returns true if the clock was believed, and has not jumped since.
+    pub(super) fn believes(&self, now: Reading) -> bool {
+        self.is_believed && self.trust_at(now) != ClockTrust::Doubted
+    }
+
     /// Returns the result for the clock as it shows `now`. A clock that has jumped since the check is
     /// doubted.
     pub(super) fn trust_at(&self, now: Reading) -> ClockTrust {
@@ -244,7 +256,12 @@ impl ClockGuard {
             Ok(()) | Err(ClockDoubted::Jumped { .. }) => ClockTrust::Unproven,
             Err(ClockDoubted::Contradicted { .. }) => ClockTrust::Doubted,
         };
-        Judged { trust, offset_ms: now.offset_ms(), drift_max: self.drift_max }
+        Judged {
+            trust,
+            is_believed: checked.is_ok(),
+            offset_ms: now.offset_ms(),
+            drift_max: self.drift_max,
+        }
     }
 
     /// Returns the best known time, by which the stamps of other regions are measured.

@@ -119,6 +119,7 @@ pub(super) struct Watch {
     others: Vec<RegionName>,
     drift_max: Duration,
     guard: ClockGuard,
+    leads: bool,
     /// True once this process has listened to the other regions, or has followed a leader that had.
     listened: bool,
     /// True if the leader before this one said that the log is whole.
@@ -150,6 +151,7 @@ impl Watch {
             others,
             drift_max,
             guard,
+            leads: false,
             listened,
             told_whole: false,
             listening_since: None,
@@ -182,19 +184,23 @@ impl Watch {
     fn check(&mut self, now: Reading, last: Stamp) -> Result<(), ClockDoubted> {
         self.guard.know_log(now, last.unix_ms());
         let checked = self.inlet.with_times(now.monotonic, |times| self.guard.check(now, times));
-        self.inlet.trust_clock(self.guard.judged(now, &checked));
+        let judged = self.guard.judged(now, &checked);
+        let listens = self.leads && !self.listened;
+        self.inlet.trust_clock(if listens { judged.while_listening() } else { judged });
         checked
     }
 
     /// Begins a leadership. `told_whole` is true if the leader before it, on another node, said until its end
     /// that the region's log has forgotten nothing.
     pub(super) fn begin(&mut self, told_whole: bool) {
+        self.leads = true;
         self.told_whole = told_whole;
         (self.listening_since, self.hand_over.since, self.followed) = (None, None, None);
     }
 
     /// Ends a leadership. The next leader reports its own problems.
     pub(super) fn end(&mut self) {
+        self.leads = false;
         self.said = None;
         self.inlet.set_trouble(None);
     }

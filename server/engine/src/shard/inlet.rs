@@ -208,6 +208,11 @@ impl Inlet {
         judged.map_or(ClockTrust::Unproven, |judged| judged.trust_at(now))
     }
 
+    /// Returns true if this node may act on its clock, which now shows `now`.
+    pub(super) fn believes_clock(&self, now: Reading) -> bool {
+        self.about_us.lock().judged.is_some_and(|judged| judged.believes(now))
+    }
+
     /// Sets what is wrong with this node's clock; `None` if nothing is.
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
         self.about_us.lock().trouble = trouble;

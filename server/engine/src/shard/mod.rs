@@ -39,6 +39,7 @@ mod spread;
 pub mod state;
 mod tally;
 mod throttle;
+mod trusted_clock;
 mod upkeep;
 mod wishes;
 mod witnesses;

@@ -33,6 +33,7 @@ use super::lead::Lead;
 use super::machine::{Checkpointer, RegionMachine};
 use super::siblings::Siblings;
 use super::state::ShardState;
+use super::trusted_clock::TrustedClock;
 use super::upkeep::{Fellows, Purging, Upkeep};
 use super::wishes::Wishes;
 use super::{Inner, Shard, absent, order, room};
@@ -303,7 +304,7 @@ impl Shard {
             state: Arc::clone(&state),
             checkpoints: parts.checkpoints,
             checkpointer: Arc::clone(&machine),
-            clock: Arc::clone(&parts.clock),
+            clock: TrustedClock { clock: Arc::clone(&parts.clock), inlet: Arc::clone(&inlet) },
             every: config.compact_every,
             archive_after: config.archive_after,
             fellows: Fellows {
@@ -313,7 +314,8 @@ impl Shard {
                 tls: parts.tls,
             },
         };
-        let purging = Purging::new(&machine, &raft, &conflicts, stop.subscribe());
+        let purging =
+            Purging::new(&machine, &raft, &conflicts, upkeep.clock.clone(), stop.subscribe());
         tasks.spawn(upkeep.run(purging, stop.subscribe()));
         let tasks = Mutex::new(tasks);
         let inner = Inner {

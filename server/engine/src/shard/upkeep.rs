@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anabranch_base::env::{Clock, blocking};
+use anabranch_base::env::blocking;
 use anabranch_core::format::Feature;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::retention::Deleted;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::ShardState;
 use super::machine::Checkpointer;
 use super::rest::Rest;
+use super::trusted_clock::TrustedClock;
 use compression::Compression;
 pub(super) use fellows::Fellows;
 use fellows::{Folder, IfEmpty};
@@ -71,7 +72,7 @@ pub(super) struct Upkeep {
     pub(super) state: Arc<ShardState>,
     pub(super) checkpoints: Arc<dyn Checkpoints>,
     pub(super) checkpointer: Arc<Checkpointer>,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(super) clock: TrustedClock,
     pub(super) every: Duration,
     pub(super) archive_after: Option<Duration>,
     pub(super) fellows: Fellows,
@@ -276,11 +277,8 @@ impl Rounds {
             Folder::OfLeader(present) => life.incarnation = present,
             Folder::Unknown => return Ok(Moved::Nothing),
         }
-        self.mover.step(
-            self.of.clock.unix_ms().saturating_sub(after.as_millis() as u64),
-            &life,
-            &deleted,
-        )
+        let Some(now_ms) = self.of.clock.unix_ms() else { return Ok(Moved::Nothing) };
+        self.mover.step(now_ms.saturating_sub(after.as_millis() as u64), &life, &deleted)
     }
 
     fn save(&mut self) {

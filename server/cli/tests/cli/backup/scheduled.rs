@@ -7,7 +7,7 @@ use anabranch_server::env::{Clock, SystemClock};
 use super::*;
 
 /// Waits until a backup holds all that was acknowledged so far. Returns the numbers of the whole generations.
-async fn backed_up(place: &str) -> Vec<u32> {
+pub async fn backed_up(place: &str) -> Vec<u32> {
     let now_ms = SystemClock::new().unix_ms();
     let place = Place::open(place).unwrap().child("eu");
     for _ in 0..2_400 {

@@ -5,6 +5,7 @@ use anabranch_raft::{FollowerStatus, Node, Role};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::shard::trusted_clock::TrustedClock;
 
 const BEGAN_MS: u64 = 1_767_225_600_000;
 const HOUR: i64 = 3_600_000;
@@ -182,6 +183,24 @@ fn a_jump_while_another_node_leads_is_noticed() {
     assert_eq!(case.trust(), ClockTrust::Unproven, "nothing speaks for it any more");
     case.watch.begin(false);
     assert!(matches!(case.fitness(), Fitness::Doubted(ClockDoubted::Jumped { .. })));
+}
+
+#[test]
+fn nothing_is_removed_by_a_clock_that_is_unchecked_or_has_jumped() {
+    let mut case = Case::started(0);
+    let clock = TrustedClock { clock: case.clock.clone(), inlet: Arc::clone(&case.inlet) };
+    assert_eq!((case.fitness(), clock.unix_ms()), (Fitness::Waits, None));
+    case.pass(LISTEN);
+    assert_eq!([case.fitness(), case.fitness()], [Fitness::Fit, Fitness::Fit]);
+    assert_eq!(clock.unix_ms(), Some(case.clock.right_ms()));
+    case.watch.end();
+    *case.clock.off_ms.lock() = HOUR;
+    assert_eq!(clock.unix_ms(), None, "it jumped since the last check");
+    case.watch.look(Stamp::ZERO);
+    assert_eq!(clock.unix_ms(), None, "a follower doubts it too");
+    *case.clock.off_ms.lock() = 0;
+    case.watch.look(Stamp::ZERO);
+    assert_eq!(clock.unix_ms(), Some(case.clock.right_ms()));
 }
 
 #[test]

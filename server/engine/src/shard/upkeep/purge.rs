@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::shard::ShardState;
 use crate::shard::machine::{Checkpointer, Pinned};
 use crate::shard::rest::Rest;
+use crate::shard::trusted_clock::TrustedClock;
 use copy::Copying;
 use ripe::{Known, Ripening, may_purge};
 use survey::{Backoff, Plan, Survey};
@@ -74,6 +75,7 @@ pub(in crate::shard) struct Purging {
     machine: Arc<Checkpointer>,
     raft: RaftGroup,
     conflicts: Arc<Conflicts<ShardState>>,
+    clock: TrustedClock,
     after: Duration,
     stop: watch::Receiver<bool>,
     rest: Rest,
@@ -86,6 +88,7 @@ impl Purging {
         machine: &Arc<Checkpointer>,
         raft: &RaftGroup,
         conflicts: &Arc<Conflicts<ShardState>>,
+        clock: TrustedClock,
         stop: watch::Receiver<bool>,
     ) -> Option<Self> {
         let config = &machine.config;
@@ -96,6 +99,7 @@ impl Purging {
             machine: Arc::clone(machine),
             raft: raft.clone(),
             conflicts: Arc::clone(conflicts),
+            clock,
             stop,
             rest: Rest::new(Instant::now(), machine.state.tally().applied_bytes()),
             progress: Progress::default(),
@@ -144,7 +148,7 @@ impl Purging {
     }
 
     async fn plan(&mut self) -> Result<Option<(Known, Plan)>, Skipped> {
-        let now_ms = self.machine.parts.clock.unix_ms();
+        let Some(now_ms) = self.clock.unix_ms() else { return Ok(None) };
         let before_ms = now_ms.saturating_sub(self.after.as_millis() as u64);
         let mut ends = self.machine.state.store().boundaries();
         ends.retain(|end| end.frontier.stamp.unix_ms() <= before_ms);

@@ -1,0 +1,31 @@
+//! The wall clock for work that removes data because of its age.
+
+use std::sync::Arc;
+
+use anabranch_base::env::Clock;
+
+use super::Shard;
+use super::clock_guard::Reading;
+use super::inlet::Inlet;
+
+/// Wall clock that shows no time while the [guard](super::clock_guard) doubts it.
+#[derive(Clone)]
+pub(super) struct TrustedClock {
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) inlet: Arc<Inlet>,
+}
+
+impl TrustedClock {
+    pub(super) fn unix_ms(&self) -> Option<u64> {
+        let now = Reading { unix_ms: self.clock.unix_ms(), monotonic: self.clock.monotonic() };
+        self.inlet.believes_clock(now).then_some(now.unix_ms)
+    }
+}
+
+impl Shard {
+    /// Returns the wall time, unless this node doubts its clock, or has not checked it since its start or a jump.
+    pub fn trusted_unix_ms(&self) -> Option<u64> {
+        let clock = Arc::clone(&self.inner.clock);
+        TrustedClock { clock, inlet: Arc::clone(&self.inner.inlet) }.unix_ms()
+    }
+}
