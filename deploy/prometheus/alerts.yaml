@@ -103,6 +103,14 @@ groups:
           summary: "{{ $labels.region }}: another region has sent a wrong signature"
           runbook_url: docs/runbooks/signatures.md
 
+      - alert: AnabranchBackupAhead
+        expr: max by (region) (anabranch_backup_ahead) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }} was set back behind its backup, and accepts no appends"
+          runbook_url: docs/runbooks/region-set-back.md
+
       - alert: AnabranchPayloadsMissing
         expr: max by (region, from) (anabranch_payloads_awaited) == 1
         for: 2m

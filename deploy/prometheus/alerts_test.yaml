@@ -338,6 +338,20 @@ tests:
           - exp_labels: {severity: page, region: ch, from: eu}
             exp_annotations: {summary: "ch: imports wait for payloads from eu", runbook_url: docs/runbooks/payloads-missing.md}
 
+  - name: A region is behind its backup until it is restored
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_backup_ahead{region="eu", node="1"}', values: 0x5 1x10 0x10}
+      - {series: 'anabranch_backup_ahead{region="us", node="1"}', values: 0x27}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: AnabranchBackupAhead
+        exp_alerts:
+          - exp_labels: {severity: page, region: eu}
+            exp_annotations: {summary: "eu was set back behind its backup, and accepts no appends", runbook_url: docs/runbooks/region-set-back.md}
+      - eval_time: 20m
+        alertname: AnabranchBackupAhead
+
   - name: One wrong signature
     interval: 1m
     input_series:

@@ -602,6 +602,7 @@ fn shard_config(config: &ValidConfig, shard: ShardId) -> ShardConfig {
         dir: format!("shard-{shard}").into(),
         members: config.members(),
         is_guest: config.is_guest,
+        has_backup: config.backup.is_some(),
         shards: config.shards,
         timings: config.timings,
         drift_max: config.drift_max,

@@ -62,8 +62,8 @@ pub enum Error {
     },
     /// The log is shorter than the backup, or has gone another way.
     #[error(
-        "the log does not continue the backup: entry {index} is missing or different. If the region was \
-         rebuilt, or restored to an earlier time, make a backup in a new place"
+        "the log does not continue the backup: entry {index} is missing or different. If the region's disks were \
+         set back, restore this backup. If it was rebuilt, or restored to an earlier time, make a backup in a new place"
     )]
     Diverged {
         /// Entry that shows it.

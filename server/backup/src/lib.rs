@@ -18,6 +18,7 @@ mod chunk;
 mod copy;
 mod error;
 mod generation;
+mod life;
 mod manifest;
 mod objects;
 mod pages;

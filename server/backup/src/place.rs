@@ -186,7 +186,7 @@ impl Place {
         stream::iter(chunks).map(|chunk| self.read_chunk(chunk)).buffered(READ_AHEAD).boxed()
     }
 
-    async fn read_chunk(&self, chunk: &Chunk) -> Result<Bytes, Error> {
+    pub(crate) async fn read_chunk(&self, chunk: &Chunk) -> Result<Bytes, Error> {
         let file = chunk.file();
         let bytes = self.get(&file, chunk.bytes).await?;
         if blake3::hash(&bytes) != chunk.hash {

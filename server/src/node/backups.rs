@@ -2,7 +2,9 @@
 //!
 //! The leader of the first shard copies all shards. All progress is in the store, so the next leader goes on from
 //! there. The other nodes only look: they learn the backup's age, and show early that they cannot reach it.
+//! Every node also [compares](compare) its logs with the backup.
 
+mod compare;
 mod source;
 
 use std::time::Duration;
@@ -11,12 +13,14 @@ use anabranch_backup::{Error, Generation, Place, Writer, copy};
 use anabranch_core::Incarnation;
 use anyhow::{Context, Result, ensure};
 use futures_util::TryStreamExt;
+use futures_util::future::{join, join_all};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Environment, Node, fail};
 use crate::config::Backup;
 use crate::shard::{BackupStatus, Shard};
+use compare::{Comparison, limit_the_wait};
 use source::Sources;
 
 /// Pause after a run that has failed. It doubles up to `backup.every`.
@@ -45,6 +49,9 @@ impl Node {
         };
         let schedule = Schedule { settings, sources, shard };
         let ended = self.inner.ended.clone();
+        for shard in self.shards().values() {
+            tokio::spawn(ended.clone().run_until_cancelled_owned(limit_the_wait(shard.clone())));
+        }
         let failed = self.inner.failed.clone();
         std::thread::spawn(move || {
             match Builder::new_multi_thread()
@@ -54,7 +61,13 @@ impl Node {
                 .build()
             {
                 Ok(runtime) => {
-                    runtime.block_on(ended.run_until_cancelled(Box::pin(schedule.run())));
+                    let Schedule { sources, settings, .. } = &schedule;
+                    let comparing = sources
+                        .shards
+                        .iter()
+                        .map(|shard| Comparison { sources, settings, shard }.run());
+                    let all = Box::pin(join(schedule.run(), join_all(comparing)));
+                    runtime.block_on(ended.run_until_cancelled(all));
                 }
                 Err(error) => fail(&failed, format!("failed to start the backups: {error}")),
             }
@@ -63,7 +76,7 @@ impl Node {
 }
 
 impl Schedule {
-    async fn run(self) {
+    async fn run(&self) {
         let every = self.settings.every.0;
         let mut leadership = self.shard.raft().leadership();
         let mut retry_after = RETRY_AFTER;

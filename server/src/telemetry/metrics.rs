@@ -189,6 +189,9 @@ impl Page {
         self.gauge("backup_age_seconds", "Age of the newest scheduled backup, or uptime if none is known; 0 without a schedule", [([], age.as_secs_f64())]);
         self.gauge("backup_interval_seconds", "`backup.every`; 0 without a schedule", [([], every.as_secs_f64())])
     }
+    pub(super) fn backup_ahead(&mut self, is_ahead: bool) {
+        self.gauge("backup_ahead", "1 if the scheduled backup has entries that the log has lost. The region then accepts no appends", [([], u64::from(is_ahead))])
+    }
     pub(super) fn archive(&mut self, bytes: u64, fails: bool) {
         self.gauge("archive_bytes", "Size of the archived part of the log", [([], bytes)]);
         self.gauge("archive_failing", "1 if the archive or one of its objects is unusable; otherwise 0", [([], u64::from(fails))])

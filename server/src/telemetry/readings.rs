@@ -21,7 +21,7 @@ use super::process::Process;
 use crate::api::Api;
 use crate::env::{Clock, RealStorage, Storage, blocking};
 use crate::raft::Identity;
-use crate::shard::Shard;
+use crate::shard::{BackupCheck, Shard};
 use crate::views::read::groups::Lag;
 
 /// Type of the text that [`Readings::metrics`] returns.
@@ -152,6 +152,8 @@ impl Collector for Readings {
             let age_ms = since_ms.map_or(0, |since| self.0.clock.unix_ms().saturating_sub(since));
             page.backup(Duration::from_millis(age_ms), backup.every);
         }
+        let is_ahead = |shard: &Shard| matches!(shard.backup_check(), BackupCheck::Ahead(_));
+        page.backup_ahead(shards.iter().any(is_ahead));
         page.disk_free(RealStorage.free_bytes(&self.0.data_dir));
         for shard in shards.iter() {
             page.shard = (shards.count() > 1).then(|| shard.id());

@@ -26,6 +26,7 @@ fn eu() -> RegionName {
 fn config(shard: ShardId, shards: u16) -> ShardConfig {
     ShardConfig {
         is_guest: false,
+        has_backup: false,
         shard,
         dir: PathBuf::from(format!("shard-{shard}")),
         members: vec![eu()],

@@ -126,6 +126,7 @@ impl World {
         let (publish, gossip) = watch::channel(None);
         let config = ShardConfig {
             is_guest: false,
+            has_backup: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members: self.names.clone(),

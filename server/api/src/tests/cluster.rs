@@ -105,6 +105,7 @@ impl Cluster {
         let (publish, gossip) = watch::channel(None);
         let config = ShardConfig {
             is_guest: false,
+            has_backup: false,
             shard: SHARD,
             dir: PathBuf::from("shard-0"),
             members,

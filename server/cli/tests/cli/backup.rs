@@ -4,9 +4,11 @@ mod clock;
 mod keys;
 mod purged;
 mod scheduled;
+mod set_back;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use anabranch_client::{ReadError, event};
 use anabranch_server::utc::utc;
@@ -36,6 +38,18 @@ fn place_in(dir: &Path) -> String {
 pub fn destroy(region: &mut Region) {
     region.kill();
     fs::remove_dir_all(region.data()).unwrap();
+}
+
+/// Copies the data folder of a stopped node.
+pub fn save_disk(node: &Region) {
+    let copy = node.data().with_extension("copy");
+    assert!(Command::new("cp").arg("-a").arg(node.data()).arg(copy).status().unwrap().success());
+}
+
+/// Kills a node, and puts back the copy of [`save_disk`].
+pub fn roll_back(node: &mut Region) {
+    destroy(node);
+    fs::rename(node.data().with_extension("copy"), node.data()).unwrap();
 }
 
 pub fn edit_config(region: &Region, edit: impl FnOnce(String) -> String) {

@@ -1,12 +1,13 @@
 //! Fitness of a leader: what this node may write while it leads.
 //!
-//! Two things forbid a leader to write events of its own region:
+//! Three things forbid a leader to write events of its own region:
 //!
 //! - A wall clock that is not trusted ([`ClockGuard`]).
 //! - A log that has *forgotten*: another region holds more of this region's events than its own log, or others.
 //!   This region's disks were then set back to an older copy, and new events would use numbers a second time.
+//! - A backup that is ahead of the log ([`BackupAhead`]). It proves the same.
 //!
-//! A node learns both from the other regions. So a fresh process listens to them before its first append as a
+//! A node learns the first two from the other regions. So a fresh process listens to them before its first append as a
 //! leader. It listens only for a moment, because a region that is cut off must serve.
 //!
 //! A node need not listen if it followed a leader that had listened. What that leader knew about the log is
@@ -22,6 +23,7 @@ use anabranch_gossip::ClockTrust;
 use anabranch_raft::GroupStatus;
 
 use super::append::AppendError;
+use super::backup_check::BackupAhead;
 use super::clock_guard::{ClockDoubted, ClockGuard, Reading};
 use super::inlet::Inlet;
 
@@ -91,13 +93,15 @@ impl Forgetful {
 pub(super) enum Fitness {
     /// It may do everything.
     Fit,
-    /// It may do nothing yet. It listens to the other regions, or checks that it still leads.
+    /// It may do nothing yet. It listens to the other regions, reads the backup, or checks that it still leads.
     Waits,
     /// It may import, but not append or promise time, because its clock is not trusted.
     Doubted(ClockDoubted),
     /// It may do nothing any more. An import would raise its clock. That would promise that the region has no
     /// other events below that time, which is not true.
     Forgetful(Box<Forgetful>),
+    /// It may do nothing either. Only an operator can bring back what the backup has beyond the log's last own event.
+    BehindBackup(Arc<BackupAhead>, Seq),
 }
 
 impl Fitness {
@@ -107,6 +111,7 @@ impl Fitness {
             Self::Fit | Self::Waits => None,
             Self::Doubted(doubted) => Some(AppendError::from(doubted)),
             Self::Forgetful(forgetful) => Some(AppendError::from(&**forgetful)),
+            Self::BehindBackup(ahead, ours) => Some(ahead.refusal(*ours)),
         }
     }
 }

@@ -15,6 +15,7 @@ use anabranch_gossip::{ClockTrust, OfferError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::backup_check::BackupCheck;
 use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
 use super::memory::ShardMemory;
@@ -73,6 +74,8 @@ struct AboutUs {
     unheard: Vec<RegionName>,
     /// Regions that now have another incarnation than the one that this region knows.
     reborn: BTreeMap<RegionName, Origin>,
+    /// Result of the last comparison with the backup.
+    backup: BackupCheck,
     /// Result of the last check of this node's own clock.
     judged: Option<Judged>,
     /// Text for people that says what is wrong with this node's clock.
@@ -195,6 +198,29 @@ impl Inlet {
             .clone()
             .filter(|_| !about_us.is_accepted || planted::is(Bug::OtherLifeBelieved))?;
         Some(Forgetful { origin, knows, theirs, ours: Seq(0) })
+    }
+
+    pub(super) fn set_backup_check(&self, check: BackupCheck) {
+        self.about_us.lock().backup = check;
+        self.offered.notify_one();
+    }
+
+    pub(super) fn end_wait_for_backup(&self) -> bool {
+        let check = &mut self.about_us.lock().backup;
+        let waits = *check == BackupCheck::Pending;
+        if waits {
+            *check = BackupCheck::Passed;
+            self.offered.notify_one();
+        }
+        waits
+    }
+
+    /// Returns the result of the comparison with the backup. A log that was renewed since then has new numbers.
+    pub(super) fn backup_check(&self, own: Option<&Origin>) -> BackupCheck {
+        match &self.about_us.lock().backup {
+            BackupCheck::Ahead(ahead) if Some(&ahead.log) != own => BackupCheck::Passed,
+            check => check.clone(),
+        }
     }
 
     /// Sets the result of the last check of this node's own clock.

@@ -13,6 +13,7 @@
 mod absent;
 mod adopt;
 mod append;
+mod backup_check;
 mod base;
 mod clock_guard;
 pub(crate) mod copies;
@@ -45,6 +46,7 @@ mod wishes;
 mod witnesses;
 
 pub use append::{AppendError, Appended};
+pub use backup_check::{BackupAhead, BackupCheck};
 pub use base::{Arrival, Arrived, Base};
 pub use clock_guard::{ClockDoubted, Contradiction};
 pub use copies::find_in_open_copies;
@@ -208,6 +210,9 @@ impl Shard {
     pub fn trouble(&self) -> Option<String> {
         if let Some(diverged) = self.raft().diverged() {
             return Some(diverged.to_string());
+        }
+        if let BackupCheck::Ahead(ahead) = self.backup_check() {
+            return Some(ahead.to_string());
         }
         let name = self.raft().identity().region();
         let is_new = self.state().region(|region| {

@@ -36,7 +36,7 @@ use super::state::ShardState;
 use super::trusted_clock::TrustedClock;
 use super::upkeep::{Fellows, Purging, Upkeep};
 use super::wishes::Wishes;
-use super::{Inner, Shard, absent, order, room};
+use super::{BackupCheck, Inner, Shard, absent, order, room};
 use repair::{repaired_state, watch_damage};
 use resume::Resumed;
 
@@ -60,6 +60,8 @@ pub struct ShardConfig {
     pub members: Vec<RegionName>,
     /// True if a new log joins an installation that exists, instead.
     pub is_guest: bool,
+    /// True if the log is compared with a backup, and appends wait for [`Shard::set_backup_check`].
+    pub has_backup: bool,
     /// Number of shards of the region.
     pub shards: u16,
     /// Timing of heartbeats and elections.
@@ -250,6 +252,9 @@ impl Shard {
         let jobs_room = Arc::new(Semaphore::new(JOBS_BYTES));
         let stop = watch::Sender::new(false);
         let inlet = Arc::new(Inlet::new().queueing(config.memory.imports));
+        if config.has_backup {
+            inlet.set_backup_check(BackupCheck::Pending);
+        }
         let wishes = Arc::new(Wishes::default());
         let watch = Watch::new(
             Arc::clone(&parts.clock),

@@ -96,14 +96,16 @@ impl Sources {
 
     /// Waits until this node has applied every append that the region has acknowledged.
     pub async fn catch_up(&self) -> Result<()> {
-        let shards = self.shards.iter().map(|shard| async move {
-            let caught_up = async { timeout(CATCH_UP_WITHIN, self.catch_up_in(shard)).await? };
-            caught_up.await.with_context(|| format!("failed to catch up in shard {}", shard.id()))
-        });
-        try_join_all(shards).await.map(drop)
+        try_join_all(self.shards.iter().map(|shard| self.catch_up_in(shard))).await.map(drop)
     }
 
-    async fn catch_up_in(&self, shard: &Shard) -> Result<()> {
+    /// Does as [`catch_up`](Self::catch_up), in one shard.
+    pub async fn catch_up_in(&self, shard: &Shard) -> Result<()> {
+        let caught_up = async { timeout(CATCH_UP_WITHIN, self.apply_committed(shard)).await? };
+        caught_up.await.with_context(|| format!("failed to catch up in shard {}", shard.id()))
+    }
+
+    async fn apply_committed(&self, shard: &Shard) -> Result<()> {
         let leadership =
             shard.raft().leadership().wait_for(|now| now.leader.is_some()).await?.clone();
         let end = match leadership.leader.filter(|_| !leadership.mine) {
@@ -131,17 +133,16 @@ impl Sources {
         self.catch_up().await?;
         let mut logs = Vec::new();
         for shard in &self.shards {
-            let end = shard.state().applied().borrow().index + 1;
-            logs.push(LocalLog {
-                of: self,
-                shard: shard.clone(),
-                life: life_of(shard)?,
-                first: shard.first_index(),
-                end,
-            });
+            logs.push(self.log(shard, life_of(shard)?));
         }
         self.save_keys().await?;
         Ok(logs)
+    }
+
+    /// Returns the applied part of a shard's log.
+    pub fn log(&self, shard: &Shard, life: Incarnation) -> LocalLog<'_> {
+        let end = shard.state().applied().borrow().index + 1;
+        LocalLog { of: self, shard: shard.clone(), life, first: shard.first_index(), end }
     }
 
     async fn save_keys(&self) -> Result<()> {

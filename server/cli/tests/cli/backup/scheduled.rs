@@ -52,8 +52,10 @@ async fn a_schedule_saves_keys_and_prunes_but_an_empty_region_or_a_trial_leaves_
 
     destroy(&mut eu);
     let verified = at(&eu, "backup verify");
-    eu.start();
-    eventually("the empty region refuses", || at(&eu, "status").contains("backups of another log"));
+    eu.spawn(anabranch::<&str>([]));
+    eventually("the empty region refuses", || {
+        try_at(&eu, "status").is_ok_and(|status| status.contains("backups of another log"))
+    });
     destroy(&mut eu);
     assert_eq!(at(&eu, "backup verify"), verified);
 

@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::{CONFIRM, Lead, Reign};
+use crate::shard::BackupCheck;
 use crate::shard::fitness::{Fitness, Forgetful};
 
 /// Longest time that another node has to take over the lead.
@@ -65,9 +66,24 @@ impl Reign {
     /// Returns what this leader may do, and the best known time in Unix milliseconds.
     pub(super) fn fitness(&mut self, lead: &mut Lead) -> (Fitness, u64) {
         let (fitness, time_ms) = lead.watch.judge(self.sequencer.last_stamp());
-        let fitness = self.recall(lead).unwrap_or(fitness);
+        let fitness = self.check_backup(lead).or_else(|| self.recall(lead)).unwrap_or(fitness);
         lead.raft.tell_whole(matches!(fitness, Fitness::Fit | Fitness::Doubted(_)));
         (fitness, time_ms)
+    }
+
+    /// Returns a fitness only if the backup forbids writing. It comes before the word of other regions, because
+    /// that renews the log, and the seal that follows would give up the events that only the backup has.
+    fn check_backup(&self, lead: &Lead) -> Option<Fitness> {
+        match lead.inlet.backup_check(Some(&self.own)) {
+            BackupCheck::Passed => None,
+            BackupCheck::Pending => Some(Fitness::Waits),
+            BackupCheck::Ahead(ahead) => {
+                let ours = self.sequencer.frontier().seq(&self.own);
+                let known = lead.inlet.knows_more(&self.own, ours);
+                let is_covered = known.is_some_and(|known| ahead.is_covered_by(&known));
+                (!is_covered).then_some(Fitness::BehindBackup(ahead, ours))
+            }
+        }
     }
 
     /// Compares this region's events in the log, and on their way into it, with those that other regions

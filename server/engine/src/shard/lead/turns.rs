@@ -161,7 +161,7 @@ impl Turns {
         }
         match (fitness, self.first) {
             (Fitness::Waits, _) => &[],
-            (Fitness::Forgetful(_), _) => &[Turn::Append],
+            (Fitness::Forgetful(_) | Fitness::BehindBackup(..), _) => &[Turn::Append],
             (_, Turn::Append) => &[Turn::Append, Turn::Import],
             (_, Turn::Import) => &[Turn::Import, Turn::Append],
         }
