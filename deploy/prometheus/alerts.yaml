@@ -103,6 +103,14 @@ groups:
           summary: "{{ $labels.region }}: another region has sent a wrong signature"
           runbook_url: docs/runbooks/signatures.md
 
+      # A new leader has to find the fork again, so a short gap does not end the alert.
+      - alert: AnabranchForked
+        expr: max by (region, of) (max_over_time(anabranch_forked[5m])) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.region }}: another region holds a different history of {{ $labels.of }}"
+          runbook_url: docs/runbooks/region-set-back.md
+
       - alert: AnabranchBackupAhead
         expr: max by (region) (anabranch_backup_ahead) == 1
         for: 1m

@@ -338,6 +338,21 @@ tests:
           - exp_labels: {severity: page, region: ch, from: eu}
             exp_annotations: {summary: "ch: imports wait for payloads from eu", runbook_url: docs/runbooks/payloads-missing.md}
 
+  - name: A fork outlasts a change of the leader, and is then resolved
+    interval: 1m
+    input_series:
+      - {series: 'anabranch_forked{region="us", node="1", of="eu"}', values: 0x4 1x4 stale}
+      - {series: 'anabranch_forked{region="us", node="2", of="eu"}', values: _x11 0 1x4 0x15}
+      - {series: 'anabranch_forked{region="us", node="2", of="asia"}', values: _x11 0x20}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: AnabranchForked
+        exp_alerts:
+          - exp_labels: {severity: page, region: us, of: eu}
+            exp_annotations: {summary: "us: another region holds a different history of eu", runbook_url: docs/runbooks/region-set-back.md}
+      - eval_time: 25m
+        alertname: AnabranchForked
+
   - name: A region is behind its backup until it is restored
     interval: 1m
     input_series:

@@ -107,6 +107,7 @@ fn add_region(all: &mut RegionStatus, one: RegionStatus, shard: u32) {
     all.watermark = all.watermark.min(one.watermark);
     all.homes = all.homes.max(one.homes);
     all.held |= one.held;
+    all.forked |= one.forked;
     // Only the leader of a shard knows its links.
     if one.link != "idle" {
         all.lag_ms = all.lag_ms.max(one.lag_ms);

@@ -18,7 +18,7 @@ use anabranch_core::{Origin, RegionName};
 use anabranch_engine::gateway::forward::{hops, was_forwarded};
 use anabranch_engine::gateway::route::{Ask, COORDINATE, Outgoing, Raw, Routed, VIA, Way};
 use anabranch_engine::gateway::{Gateway, Pass};
-use anabranch_engine::shard::{LAST_RECEIVED, Shard};
+use anabranch_engine::shard::{COMPARE_HEADS, Heads, LAST_RECEIVED, Shard};
 use anabranch_proto::convert::{REGION, invalid};
 use anabranch_proto::internal::Call;
 use anabranch_proto::v1::access_server::AccessServer;
@@ -75,7 +75,7 @@ pub(super) const METHODS: [&str; 16] = [
     "/anabranch.v1.Residency/List",
 ];
 /// Calls that only nodes may make. Only `DECIDE` is made on behalf of a user.
-const OF_NODES: [&str; 3] = [COORDINATE, LAST_RECEIVED, DECIDE];
+const OF_NODES: [&str; 4] = [COORDINATE, LAST_RECEIVED, COMPARE_HEADS, DECIDE];
 
 /// Serves what `inner` serves, and passes on calls that name a region.
 #[derive(Clone)]
@@ -233,6 +233,14 @@ impl Api {
             return match self.gateway.ask_region(shard, region, &call, way).await? {
                 Routed::Answered(answer) => Ok(answer),
                 Routed::Here(_) => shard.last_received(&origin),
+            };
+        }
+        if call.method == COMPARE_HEADS {
+            let heads = Heads::decode(call.message.clone())?;
+            let shard = self.gateway.shards().get(heads.shard())?;
+            return match self.gateway.ask_region(shard, region, &call, way).await? {
+                Routed::Answered(answer) => Ok(answer),
+                Routed::Here(_) => Ok(shard.compare_heads(heads).await),
             };
         }
         let left = match self.gateway.ask_region(self.shard_of(&call)?, region, &call, way).await? {

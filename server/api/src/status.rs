@@ -109,6 +109,7 @@ impl Api {
         let mut statuses = shard.state().region(|region| regions(region, &heard, &held));
         let waited_for = shard.state().waited_for();
         let own = self.gateway.identity().region().as_str();
+        let forks = shard.forks();
         for status in &mut statuses {
             let is_named = |region: &RegionName| region.as_str() == status.region;
             if status.region == own {
@@ -131,6 +132,11 @@ impl Api {
                 if !status.held {
                     status.problem = problem;
                 }
+            }
+            if let Some(fork) = forks.iter().find(|fork| is_named(&fork.origin.region)) {
+                status.forked = true;
+                let separator = if status.problem.is_empty() { "" } else { "; " };
+                status.problem = format!("{fork}{separator}{}", status.problem);
             }
             status.lag_ms = self.lag_ms(shard.state(), &heard, &status.region);
             let carried = self.gateway.carried().of(&status.region);

@@ -80,6 +80,9 @@ impl Page {
     pub(super) fn forgeries(&mut self, tally: &Tally) {
         self.counter("forgeries", "Events, digests and claims with a wrong signature that other regions sent to this node", [([], tally.forgeries())])
     }
+    pub(super) fn forked(&mut self, of: impl IntoIterator<Item = (String, bool)>) {
+        self.gauge("forked", "1 if another region holds other events of region `of` than this one does. Known to the leader", of.into_iter().map(|(of, is)| ([("of", of)], u64::from(is))))
+    }
     pub(super) fn replication_lag(&mut self, to: impl IntoIterator<Item = (String, Duration)>) {
         self.gauge("replication_lag_seconds", "Age of the oldest event of this region that region `to` is not known to hold; 0 if it holds all. Known to the leader", to.into_iter().map(|(to, lag)| ([("to", to)], lag.as_secs_f64())))
     }

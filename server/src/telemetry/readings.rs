@@ -239,6 +239,8 @@ impl Readings {
     fn regions(&self, page: &mut Page, shard: &Shard, status: &StatusResponse, leads: bool) {
         let others = || status.regions.iter().filter(|region| leads && region.link != "own");
         let links = if leads { self.0.gossip.links(shard.id()) } else { Vec::new() };
+        let all = status.regions.iter().chain(&status.outside).filter(|_| leads);
+        page.forked(all.map(|of| (of.region.clone(), of.forked)));
         page.replication_lag(
             others().map(|to| (to.region.clone(), Duration::from_millis(to.lag_ms))),
         );

@@ -166,7 +166,8 @@ fn as_text(endpoint: &str, status: &StatusResponse) -> String {
     for region in all.filter(|region| !matches!(&*region.part, "member" | "")) {
         text += &format!("  {}: {} (anabranch regions list)\n", region.region, region.part);
     }
-    for region in status.regions.iter().filter(|region| !region.problem.is_empty()) {
+    let forked = status.outside.iter().filter(|region| region.forked);
+    for region in status.regions.iter().filter(|region| !region.problem.is_empty()).chain(forked) {
         text += &format!("  problem of {}: {}\n", region.region, clean(&region.problem));
     }
     if let Some(hint) = ask_the_leader(status) {
@@ -292,6 +293,7 @@ fn as_json(endpoint: &str, status: &StatusResponse) -> Value {
             "lag_ms": region.lag_ms,
             "link": region.link,
             "held": region.held,
+            "forked": region.forked,
             "problem": region.problem,
             "carried_to": region.carried_to,
             "carried_failed": region.carried_failed,

@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 ///
 /// While writes continue, regions rarely hold the same events at the same time. Then the command compares
 /// the global order up to the point that is final in all of them, and each region's own events where two
-/// regions hold the same number of them.
+/// regions hold the same number of them. The command also fails if a region reports a fork.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Longest time to wait until all regions hold the same events, in seconds
@@ -76,6 +76,21 @@ impl Asked {
         let held = convert::held(&self.endpoint, answer.into_inner(), status.into_inner());
         held.with_context(|| format!("{} sent an answer that cannot be read", self.endpoint))
     }
+
+    /// Describes a fork that the region's leader knows of.
+    async fn fork(&self, shard: u32) -> Result<Option<String>> {
+        let mut cluster = self.cluster.clone();
+        let failed = |status| answered(&self.endpoint, status);
+        let request = self.request(StatusRequest { shard });
+        let mut status = cluster.status(request).await.map_err(failed)?.into_inner();
+        if status.leader != 0 && status.leader != status.node {
+            let mut request = Request::new(StatusRequest { shard });
+            request.metadata_mut().insert(convert::REGION, status.region.parse()?);
+            status = cluster.status(request).await.map_err(failed)?.into_inner();
+        }
+        let forked = status.regions.iter().chain(&status.outside).find(|region| region.forked);
+        Ok(forked.map(|region| format!("{} reports that {}", status.region, region.problem)))
+    }
 }
 
 /// Compares the regions. Waits for a full comparison as long as `args.wait` allows.
@@ -106,7 +121,15 @@ async fn compare_shard(asked: &[Asked], shard: u32, deadline: Instant) -> Result
             }
             held => held?,
         };
-        match compare(&held) {
+        let compared = compare(&held);
+        // Branches of different lengths have no hashes in common that could be compared here.
+        if matches!(compared, Ok(Agreement::Partial { .. })) {
+            let forks = try_join_all(asked.iter().map(|asked| asked.fork(shard))).await?;
+            if let Some(difference) = forks.into_iter().flatten().next() {
+                return Ok(Report::Differ { difference, streams: BTreeMap::new() });
+            }
+        }
+        match compared {
             Ok(Agreement::Partial { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
             Ok(agreement) => return Ok(Report::agree(&held, agreement)),
             Err(difference) => return differ(asked, shard, difference).await,
@@ -161,5 +184,5 @@ async fn differ(asked: &[Asked], shard: u32, difference: Difference) -> Result<R
         }
         _ => BTreeMap::new(),
     };
-    Ok(Report::Differ { difference, streams })
+    Ok(Report::Differ { difference: difference.to_string(), streams })
 }

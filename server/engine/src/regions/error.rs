@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anabranch_core::RegionName;
 
+use crate::shard::Fork;
+
 /// Reason why a region does not have the wanted status.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
@@ -96,6 +98,16 @@ pub enum ChangeError {
         sealed: RegionName,
         /// Warning for a holder of resident payloads, or empty.
         caution: &'static str,
+    },
+    /// Two regions hold different events under the same numbers. They would differ for good.
+    #[error(
+        "nothing was changed: {origin} has forked, and {holder} holds another branch than this region. Stop {holder} and \
+         keep its disks; then seal it, and join the branches with `anabranch regions recover`. \
+         docs/runbooks/region-set-back.md has all steps", origin = .fork.origin, holder = .fork.holder
+    )]
+    Forked {
+        /// First fork that was found.
+        fork: Fork,
     },
     /// The steps before are done. Asking again continues from there.
     #[error("not finished after {}s: {problem}; run the command again to continue", waited.as_secs())]

@@ -4,6 +4,7 @@
 //! for something. It keeps no state of its own, and each step first looks if it is done. So an operator can
 //! ask again at any time, also after the leader has died.
 
+mod branches;
 mod error;
 mod holders;
 mod join;

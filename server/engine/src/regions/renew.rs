@@ -9,10 +9,13 @@ use crate::shard::{ask_founders, caution};
 
 impl Procedure<'_> {
     pub(super) async fn renew(&self, terms: &Terms) -> Result<(), ChangeError> {
+        // Before the wait, whose remedy would empty the only disks with the other branch.
+        self.check_branches().await?;
         self.await_new_log().await?;
         let wish = |state: &Region, links: &Links| self.end_of_old_log(state, links, terms);
         if self.look(wish)?.is_some() {
             self.check_copies(terms).await?;
+            self.check_branches().await?;
         }
         self.decide(&terms.deciders, wish).await?;
         if self.look(|state, _| self.status(state))? == Status::Sealed {
@@ -62,8 +65,8 @@ impl Procedure<'_> {
             && links.direct(region).is_some_and(|link| link.holds.covers(held))
             && self.shard.held().iter().all(|(origin, _)| origin != life);
         (!is_done).then(|| format!(
-            "{region} has not begun a new log, so nothing was changed. If it was set back and has written \
-             since, start it with empty data folders{}",
+            "{region} has not begun a new log, so nothing was changed. If it was set back, see what its \
+             status says before you start it with empty data folders (docs/runbooks/region-set-back.md){}",
             caution(state, self.region)
         ))
     }

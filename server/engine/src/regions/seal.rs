@@ -34,6 +34,7 @@ impl Procedure<'_> {
         };
         if self.look(wish)?.is_some() {
             self.check_copies(terms).await?;
+            self.check_branches().await?;
         }
         self.decide(&terms.deciders, wish).await?;
         if before == Status::Guest

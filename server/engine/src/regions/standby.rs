@@ -52,6 +52,7 @@ impl Procedure<'_> {
                 return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
             }
             let before = self.look(|state, _| state.membership().change());
+            self.check_branches().await?;
             self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
             self.stand_by().await?;

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use super::backup_check::BackupCheck;
 use super::clock_guard::{Judged, Reading, Times};
 use super::fitness::Forgetful;
+use super::forks::Fork;
 use super::memory::ShardMemory;
 use super::payloads::Waits;
 use super::state::ShardState;
@@ -74,6 +75,8 @@ struct AboutUs {
     unheard: Vec<RegionName>,
     /// Regions that now have another incarnation than the one that this region knows.
     reborn: BTreeMap<RegionName, Origin>,
+    /// Forks that this leadership has found by comparing with other regions.
+    forks: Vec<Fork>,
     /// Result of the last comparison with the backup.
     backup: BackupCheck,
     /// Result of the last check of this node's own clock.
@@ -200,6 +203,24 @@ impl Inlet {
         Some(Forgetful { origin, knows, theirs, ours: Seq(0) })
     }
 
+    pub(super) fn set_forks(&self, forks: Vec<Fork>) {
+        self.about_us.lock().forks = forks;
+    }
+
+    /// Returns the forks that comparisons have shown, and those that the importer has met.
+    pub(super) fn forks(&self) -> Vec<Fork> {
+        let mut forks = self.about_us.lock().forks.clone();
+        for (origin, held) in self.importer.lock().iter().flat_map(Importer::held) {
+            let holder = match held {
+                Held::Fork { .. } => &origin.region,
+                Held::TwoHistories { via, .. } => via,
+                _ => continue,
+            };
+            forks.push(Fork { origin: origin.clone(), holder: holder.clone() });
+        }
+        forks
+    }
+
     pub(super) fn set_backup_check(&self, check: BackupCheck) {
         self.about_us.lock().backup = check;
         self.offered.notify_one();
@@ -266,6 +287,7 @@ impl Inlet {
     pub(super) fn set(&self, importer: Option<Importer>) {
         *self.importer.lock() = importer;
         self.set_forgetful(None);
+        self.set_forks(Vec::new());
         self.taken.send_modify(|count| *count += 1);
     }
 

@@ -50,6 +50,7 @@ use self::upgrade::Upgrade;
 use self::votes::Votes;
 use super::append::{AppendError, weight};
 use super::fitness::{Fitness, WORD, Watch};
+use super::forks::watch_forks;
 use super::inlet::{Inlet, InletSink};
 use super::recall::Recall;
 use super::state::ShardState;
@@ -242,6 +243,12 @@ impl Lead {
             gossip: (*self.gossip).clone(),
         };
         let recalling = recall.begin().boxed();
+        let comparing = watch_forks(
+            Arc::clone(&self.state),
+            Arc::clone(&self.inlet),
+            (*self.gossip).clone(),
+            own.clone(),
+        );
         let upgrading = Upgrade::of(self).run(term);
         let taker = self.taker(term);
         let need = tokio::select! {
@@ -250,6 +257,7 @@ impl Lead {
             () = reign.run(self, leadership) => None,
             never = gathering => match never {},
             never = recalling => match never {},
+            never = comparing.boxed() => match never {},
             need = taker.await_need().boxed() => Some(need),
         };
         self.pull(false);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anabranch_core::compare::{Agreement, Difference, Held};
+use anabranch_core::compare::{Agreement, Held};
 use indicatif::HumanCount;
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ pub enum Report {
     },
     /// A contradiction was found.
     Differ {
-        difference: Difference,
+        difference: String,
         /// Streams that differ, each with its number of events at each address.
         streams: BTreeMap<String, Vec<(String, u64)>>,
     },
@@ -111,7 +111,7 @@ impl Report {
                 let streams = streams.iter().map(|(stream, held)| (stream.clone(), counts(held)));
                 json!({
                     "outcome": "different",
-                    "difference": difference.to_string(),
+                    "difference": difference,
                     "streams": streams.collect::<Value>(),
                 })
             }
