@@ -41,6 +41,7 @@ use super::residency::rules::Rules;
 use super::{Exit, kurrentdb};
 use earlier::Earlier;
 use links::Links;
+pub(super) use own::carry;
 use own::{Fate, Own};
 use repeats::Repeats;
 use replay::{Checked, Step};

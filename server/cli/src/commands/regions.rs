@@ -1,5 +1,6 @@
 //! `anabranch regions`.
 
+mod branches;
 mod recover;
 pub(super) mod say;
 

@@ -18,6 +18,7 @@ use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use self::known::Known;
+use super::branches::{Forks, has_operations};
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
@@ -33,6 +34,8 @@ const ATTEMPTS: usize = 100;
 ///
 /// Start the sealed region from its old disks first. Its lost events are appended to the ends of their streams,
 /// without conditions. Events that are in their stream already are left out, so you can run this again.
+///
+/// After a fork, this joins the branches: it also appends the events whose numbers other events have here.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Address of a node of the sealed region
@@ -59,6 +62,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     );
     ensure!(there.leader != 0, "{region} has no leader yet; start a majority of its nodes");
     let mut context: Context = required("frontier", there.frontier.clone())?.try_into()?;
+    let forks = Forks::find(&member, &sealed, &here, &context).await?;
     // Each shard has an origin of its own.
     let mut origins = BTreeSet::new();
     while let Some(lost) = first_loss(&member, &context, region).await?
@@ -66,6 +70,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     {
         lost.remove_from(&mut context);
     }
+    forks.add_to(&mut context, &mut origins);
     if origins.is_empty() {
         println!("no event of {region} is lost");
         return Ok(Exit::Done);
@@ -80,14 +85,15 @@ pub async fn run(args: Args) -> Result<Exit> {
         if !origins.contains(&event.dot.origin) {
             continue;
         }
-        let is_of_the_store =
-            event.stream.starts_with('$') || (event.kind.starts_with('$') && *event.kind != *LINK);
+        let is_of_the_store = event.stream.starts_with('$')
+            || (event.kind.starts_with('$') && *event.kind != *LINK && !forks.carries(&mut event));
         let holders = take_holders(&mut event.metadata);
         let barred = barred(&event, holders.as_ref(), &now, &here.region);
         let is_redone = event
             .source
             .as_ref()
             .is_some_and(|source| commits.wrote(&event.stream, &event.dot, source.identity));
+        forks.rename(&mut event);
         let outcome = if is_redone {
             "left out: its transaction's offsets are lost too, so its input is handled again"
         } else if event.is_withheld() {
@@ -203,6 +209,11 @@ async fn append(member: &Client, known: &mut Known, lost: &Event) -> Result<&'st
                 return Ok("left out: its stream is closed");
             }
             Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
+            Err(AppendError::Refused(
+                Refusal::RightsShort { .. } | Refusal::BadRights(_) | Refusal::Invalid(_),
+            )) if has_operations(lost) => {
+                return Ok("left out: its aggregate refuses it");
+            }
             Err(error) => {
                 return Err(error).context(format!("append {} to {}", lost.dot, lost.stream));
             }

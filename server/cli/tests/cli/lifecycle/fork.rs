@@ -1,55 +1,163 @@
-//! The drill for two branches in docs/runbooks/region-set-back.md.
+//! The drills for two branches in docs/runbooks/region-set-back.md.
+
+use tempfile::TempDir;
 
 use super::*;
+use crate::backup::{destroy, roll_back, save_disk};
+
+const RUNBOOK: &str = "docs/runbooks/region-set-back.md";
+
+fn spawn(region: &mut Region) {
+    region.spawn(anabranch::<&str>([]));
+}
+
+/// Appends an event that looks like all others.
+fn pay(region: &Region, regions: u32) {
+    at(region, &format!("append account-1 Paid --regions {regions} --within 60"));
+}
+
+fn payments(region: &Region) -> usize {
+    at(region, "read --stream account-1").lines().count()
+}
+
+/// Returns three regions that hold one payment, after eu has saved its disk.
+fn before_the_fork() -> (TempDir, [Region; 3]) {
+    let (dir, [asia, mut eu, us]) = three_regions();
+    earn_a_voucher(&eu);
+    pay(&eu, 3);
+    agree(&us);
+    eu.stop();
+    save_disk(&eu);
+    (dir, [asia, eu, us])
+}
+
+fn shows_the_fork(region: &Region) {
+    eventually("the fork is named", || {
+        text(&run(["status", "--json", "-e", &region.endpoint]).stdout).contains(r#""forked":true"#)
+    });
+    assert!(text(&run(["status", "-e", &region.endpoint]).stdout).contains("has forked"));
+    eventually("verify fails", || {
+        let verified = run(["verify", "--wait", "0", "-e", &region.endpoint]);
+        !verified.status.success() && text(&verified.stdout).starts_with("DIFFERENT")
+    });
+}
+
+fn start_empty(region: &mut Region) {
+    destroy(region);
+    region.configure("guest = true");
+    spawn(region);
+}
+
+fn is_resolved(regions: [&Region; 3], paid: usize) {
+    agree(regions[0]);
+    for region in regions {
+        eventually("no fork is left", || !at(region, "status").contains("forked"));
+        assert_eq!(payments(region), paid);
+    }
+}
+
+/// Leaves one branch in us, and another one in asia and eu. Each has one payment.
+fn split() -> (TempDir, [Region; 3]) {
+    let (dir, [mut asia, mut eu, mut us]) = before_the_fork();
+    asia.kill();
+    eu.start();
+    pay(&eu, 2);
+    roll_back(&mut eu);
+    us.stop();
+    spawn(&mut asia);
+    eu.start();
+    pay(&eu, 2);
+    (dir, [asia, eu, us])
+}
 
 #[test]
-fn both_branches_of_a_fork_are_kept_even_if_their_events_look_alike() {
-    let (dir, [mut asia, mut eu, mut us]) = three_regions();
-    let pay = |region: &Region| at(region, "append account-1 Paid --regions 2 --within 60");
-    let start = |region: &mut Region| region.spawn(anabranch::<&str>([]));
-    agree(&us);
-    asia.kill();
-    eu.stop();
-    let copy = dir.path().join("copy");
-    assert!(Command::new("cp").arg("-a").arg(eu.data()).arg(&copy).status().unwrap().success());
-    eu.start();
-    pay(&eu);
-    eu.kill();
-    us.stop();
-    std::fs::remove_dir_all(eu.data()).unwrap();
-    std::fs::rename(copy, eu.data()).unwrap();
-    start(&mut asia);
-    eu.start();
-    pay(&eu);
-    pay(&eu);
-    pay(&asia);
-    start(&mut us);
-    eventually("the fork is named", || {
-        let said = |region: &Region, command| text(&run([command, "-e", &region.endpoint]).stdout);
-        [&eu, &us].iter().all(|region| said(region, "status").contains("has forked"))
-    });
-
-    let files = [&asia, &eu].map(|region| {
-        let file = region.data().with_extension("ndjson").display().to_string();
-        at(region, &format!("export {file}"));
-        file
-    });
-    for region in [&mut asia, &mut eu] {
-        region.kill();
-        std::fs::remove_dir_all(region.data()).unwrap();
-        region.configure("guest = true");
+fn a_fork_between_members_stays_visible_and_stops_seals_until_the_branches_are_joined() {
+    let (_dir, [mut asia, mut eu, mut us]) = split();
+    // This reaches us, which takes the other branch for its cause.
+    pay(&asia, 2);
+    spawn(&mut us);
+    [&asia, &eu, &us].into_iter().for_each(shows_the_fork);
+    destroy(&mut eu);
+    for region in [&mut asia, &mut us] {
+        region.stop();
+        spawn(region);
     }
+    eventually("us hears asia", || try_at(&us, "status").is_ok_and(|it| it.contains("direct")));
+    refused(&us, "regions seal eu --take-rights", "asia holds another branch");
+    spawn(&mut eu);
+    refused(&asia, "regions renew eu --take-rights", "us holds another branch");
+    [&asia, &us].into_iter().for_each(shows_the_fork);
+    eventually("the payment of asia is in us", || payments(&us) == 3);
+
+    asia.stop();
+    destroy(&mut eu);
     us.stop();
     at(&us, "recover --as installation");
     us.start();
-    start(&mut asia);
-    start(&mut eu);
+    at(&us, "regions seal asia --take-rights");
+    follow_page(RUNBOOK, "seal", &us, "");
+    spawn(&mut asia);
+    recover_twice(&us, &asia);
+    start_empty(&mut asia);
+    eu.configure("guest = true");
+    spawn(&mut eu);
     for name in ["asia", "eu"] {
-        at(&us, &format!("regions renew {name} --take-rights --within 120"));
+        at(&us, &format!("regions renew {name} --within 120"));
     }
-    for file in files {
-        at(&us, &format!("import {file} --batch 2"));
+    is_resolved([&us, &asia, &eu], 4);
+}
+
+#[test]
+fn events_that_depend_on_a_longer_branch_are_joined_once_from_each_region_that_has_them() {
+    let (_dir, [mut asia, mut eu, mut us]) = split();
+    pay(&eu, 2);
+    pay(&asia, 2);
+    at(&us, "recover --as installation");
+    us.start();
+    for name in ["asia", "eu"] {
+        at(&us, &format!("regions seal {name} --take-rights"));
     }
-    agree(&us);
-    assert_eq!(at(&eu, "read --stream account-1").lines().count(), 4);
+    for sealed in [&mut eu, &mut asia] {
+        recover_twice(&us, sealed);
+    }
+    assert_eq!(payments(&us), 5);
+}
+
+#[test]
+fn a_branch_that_only_the_forked_region_has_is_joined_with_its_aggregates() {
+    let (_dir, [mut asia, mut eu, mut us]) = before_the_fork();
+    let earn = |region: &Region| {
+        done(["aggregate", "do", "voucher-1", "free += 1", "--endpoint", &region.endpoint])
+    };
+    eu.start();
+    earn(&eu);
+    (0..3).for_each(|_| pay(&eu, 3));
+    roll_back(&mut eu);
+    asia.stop();
+    us.stop();
+    eu.start();
+    earn(&eu);
+    (0..20).for_each(|_| pay(&eu, 1));
+    spawn(&mut asia);
+    spawn(&mut us);
+    [&asia, &eu, &us].into_iter().for_each(shows_the_fork);
+    refused(&us, "regions renew eu --take-rights", "eu holds another branch");
+
+    eu.stop();
+    eventually("eu is silent", || try_at(&us, "regions seal eu --take-rights").is_ok());
+    spawn(&mut eu);
+    recover_twice(&us, &eu);
+    start_empty(&mut eu);
+    at(&us, "regions renew eu --within 120");
+    is_resolved([&us, &asia, &eu], 24);
+    assert_eq!((0..5).take_while(|_| spends_a_voucher(&us)).count(), 3);
+}
+
+fn recover_twice(member: &Region, sealed: &Region) {
+    eventually("the sealed region has a leader", || {
+        try_at(member, &format!("regions recover --dry-run --from {}", sealed.endpoint)).is_ok()
+    });
+    follow_page(RUNBOOK, "recover", member, &format!("OLD={}", sealed.endpoint));
+    let again = at(member, &format!("regions recover --from {}", sealed.endpoint));
+    assert!(again.ends_with("appended: 0\n"), "{again}");
 }
