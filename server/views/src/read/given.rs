@@ -5,6 +5,7 @@
 //! the whole log. So a token takes all events that another region holds too, and only the *tail* is searched: the
 //! events of this region that would be lost with it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -145,11 +146,9 @@ impl Given {
         let streams = Arc::clone(&self.streams);
         let began = self.began.take();
         for view in span.iter() {
-            if batch.has_passed_deleted
-                || began.as_ref().is_some_and(|began| skips_deleted(view, &streams, began))
-            {
-                self.add_deletions(view, &streams.target)?;
-            }
+            let leaps = began.as_ref().is_some_and(|began| skips_deleted(view, &streams, began));
+            let passed = batch.deleted_in.iter().cloned().map(Target::Stream);
+            self.add_deletions(view, passed.chain(leaps.then(|| streams.target.clone())))?;
         }
         self.before.clone_from(&self.cursor);
         for one in &batch.events {
@@ -165,19 +164,31 @@ impl Given {
         Ok(())
     }
 
-    /// Adds the deletions in the tail that can concern the target. If they are lost, events that the reader has passed
-    /// come back.
-    fn add_deletions(&mut self, view: &impl View, target: &Target) -> Result<(), StoreError> {
+    /// Adds the deletions in the tail that can have hidden events of these streams or categories. If they are lost, events
+    /// that the reader has passed come back.
+    fn add_deletions(
+        &mut self,
+        view: &impl View,
+        hidden: impl Iterator<Item = Target>,
+    ) -> Result<(), StoreError> {
+        let mut hidden = hidden.peekable();
+        if hidden.peek().is_none() {
+            return Ok(());
+        }
         let tail = Tail::of(view)?;
         let types = vec![DELETED.to_owned(), TOMBSTONED.to_owned()];
-        let markers = Selection::new(target.clone(), Filter { types, ..Filter::default() });
-        let records = match target {
-            Target::Stream(name) => Target::Stream([retention::PREFIX, category(name)].concat()),
-            Target::Category(name) => Target::Stream([retention::PREFIX, name].concat()),
-            Target::All => Target::Category(category(retention::PREFIX).to_owned()),
-        };
-        tail.add_last(view, &markers, u64::MAX, &mut self.cursor)?;
-        tail.add_last(view, &all_of(records), u64::MAX, &mut self.cursor)
+        let markers = |of| Selection::new(of, Filter { types: types.clone(), ..Filter::default() });
+        let has_markers = tail.last(view, &markers(Target::All), u64::MAX)? > Seq(0);
+        let mut categories = BTreeSet::new();
+        for target in hidden {
+            let (Target::Stream(name) | Target::Category(name)) = &target else { continue };
+            categories.insert([retention::PREFIX, category(name)].concat());
+            if has_markers && matches!(target, Target::Stream(_)) {
+                tail.add_last(view, &markers(target), u64::MAX, &mut self.cursor)?;
+            }
+        }
+        let mut records = categories.into_iter().map(Target::Stream).map(all_of);
+        records.try_for_each(|of| tail.add_last(view, &of, u64::MAX, &mut self.cursor))
     }
 
     /// Adds the events that the revisions in a batch count. An event of this log needs none: it depends on all earlier ones.

@@ -1,5 +1,6 @@
 //! Walks through a shard's events.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_core::refusal::Withheld;
@@ -41,8 +42,8 @@ pub(super) struct Batch {
     pub(super) payloads_required: bool,
     /// The event before which it has ended for that reason.
     pub(super) withheld: Option<Withheld>,
-    /// True if a deleted event was left out.
-    pub(super) has_passed_deleted: bool,
+    /// Streams of the deleted events that were left out.
+    pub(super) deleted_in: BTreeSet<String>,
     bytes: usize,
     events_max: usize,
     bytes_max: usize,
@@ -59,7 +60,7 @@ impl Batch {
             is_decoded: false,
             payloads_required: false,
             withheld: None,
-            has_passed_deleted: false,
+            deleted_in: BTreeSet::new(),
             bytes: 0,
             events_max,
             bytes_max,
@@ -115,7 +116,9 @@ impl Batch {
         global_position: Option<u64>,
     ) -> Option<PlacedEvent> {
         if is_deleted(view, &event) {
-            self.has_passed_deleted = true;
+            if !self.deleted_in.contains(&*event.event.stream) {
+                self.deleted_in.insert(event.event.stream.to_string());
+            }
             return None;
         }
         let event = without_spent_payload(view, event);
