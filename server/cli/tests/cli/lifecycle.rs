@@ -3,6 +3,7 @@
 mod fork;
 mod lost;
 mod owners;
+mod recover;
 mod witnesses;
 
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! `anabranch regions recover`.
 
 mod known;
+mod outputs;
 
 use std::collections::BTreeSet;
 
@@ -18,6 +19,7 @@ use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use self::known::Known;
+use self::outputs::Outputs;
 use super::branches::{Forks, has_operations};
 use super::say;
 use crate::commands::Exit;
@@ -76,7 +78,9 @@ pub async fn run(args: Args) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let now = Rules::in_force(&member).await?;
-    let after = From::Cursor(Cursor { order: Order::Regional, context });
+    let after = Cursor { order: Order::Regional, context };
+    let outputs = Outputs::find(&member, (&args.connect, &args.from), &after, &origins).await?;
+    let after = From::Cursor(after);
     let mut commits = lost_commits(&sealed, after.clone(), &origins).await?;
     let mut events = sealed.read_all().with_sources().from(after).events();
     let mut known = Known::default();
@@ -100,6 +104,8 @@ pub async fn run(args: Args) -> Result<Exit> {
             "left out: the sealed region lacks its payload"
         } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
+        } else if let Some(reason) = outputs.objection(&event.dot) {
+            reason
         } else if is_forgotten(&member, &event).await? {
             "left out: its subject is forgotten"
         } else if let Some(reason) = known.objection(&member, &event).await? {
