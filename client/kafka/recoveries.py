@@ -6,7 +6,7 @@ from contextlib import closing
 from subprocess import CompletedProcess
 
 from cluster import SOON, Cluster, eventually
-from confluent_kafka import Message, TopicPartition
+from confluent_kafka import Message, Producer, TopicPartition
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from librdkafka import Region, keyed, send, values
 from topics import create
@@ -44,10 +44,9 @@ def send_same_batch(region: Region) -> None:
     eventually(f"{region.name} takes the batch", is_written)
 
 
-def transform(region: Region, id: str, group: str | None) -> None:
-    producer = region.transactional(id)
+def transform(region: Region, producer: Producer, value: str, group: str | None) -> None:
     producer.begin_transaction()
-    send(producer, "output", keyed([id, id]))
+    send(producer, "output", keyed([value, value]))
     if group:
         with closing(region.consumer(group)) as consumer:
             producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, 5)], consumer.consumer_group_metadata(), SOON)
@@ -67,13 +66,14 @@ def recovery_brings_records_back_once(_: World) -> str:
         cluster, (eu, us, _asia) = world.cluster, world.regions
         world.await_topic(create(eu, "kv", {"cleanup.policy": "compact"}), 1)
         world.log_topic("output", eu)
-        transform(eu, "kept", "transformer")
+        producer = eu.transactional("transformer")
+        transform(eu, producer, "kept", "transformer")
         world.settle(eu)
         cluster.kill("us", "asia")
         send(eu.producer(), "kv", [*AS_PRODUCED, {"key": "changed", "value": "old"}])
         send_same_batch(eu)
-        transform(eu, "with offsets", "transformer")
-        transform(eu, "without offsets", None)
+        transform(eu, producer, "with offsets", "transformer")
+        transform(eu, producer, "without offsets", None)
         cluster.kill("eu")
         cluster.start("us", "asia")
         cluster.seal("eu", by="us")
