@@ -20,7 +20,7 @@ use anabranch_log::disk::{Disk, MemoryDisk};
 use anabranch_proto::carried::{self, Carried};
 use anabranch_server::env::{CHECKPOINTS, Clock, OsSeeds, RealStorage, SystemClock, TokioNet};
 use anabranch_server::raft::{Identity, Node, Timings};
-use anabranch_server::shard::{Shard, ShardConfig, ShardParts};
+use anabranch_server::shard::{COMPARE_HEADS, Heads, Shard, ShardConfig, ShardParts};
 use anabranch_server::views::states::SharedStates;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -432,7 +432,7 @@ pub async fn ready(shard: &Shard) {
     tokio::time::timeout(Duration::from_secs(10), born).await.expect("a lone node leads soon");
 }
 
-/// Stand-in for the gateway. It answers questions about payloads, and takes any other for the question for the founders.
+/// Stand-in for the gateway. It answers questions about payloads and heads, and takes any other for the question for the founders.
 struct Answers {
     founders: Vec<RegionName>,
     shard: Shard,
@@ -447,8 +447,15 @@ impl Answer for Answers {
         _: Duration,
     ) -> BoxFuture<'a, Result<Bytes, NotReady>> {
         Box::pin(async move {
-            if let Ok(Carried::Payloads(asked)) = Carried::decode(question) {
-                return Ok(carried::answered(self.shard.give_payloads(from, asked).await));
+            match Carried::decode(question) {
+                Ok(Carried::Payloads(asked)) => {
+                    return Ok(carried::answered(self.shard.give_payloads(from, asked).await));
+                }
+                Ok(Carried::Call(call)) if call.method == COMPARE_HEADS => {
+                    let heads = Heads::decode(call.message).unwrap();
+                    return Ok(carried::answered(Ok(self.shard.compare_heads(heads).await)));
+                }
+                _ => {}
             }
             let mut names: Vec<_> = self.founders.iter().map(RegionName::as_str).collect();
             names.sort_unstable();
