@@ -1,6 +1,6 @@
 //! Scheduled backups while the wall clock steps.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anabranch_server::env::{Clock, SystemClock};
 use tempfile::TempDir;
@@ -115,8 +115,8 @@ async fn a_doubted_clock_purges_nothing() {
         writer.append("brief-1", vec![event("Brief").payload(vec![7; 50]); 1_000]).await.unwrap();
     }
     at(&eu, "delete brief-1");
+    let jumped = Instant::now();
     eu.set_clock(YEAR_MS);
-    sleep(Duration::from_secs(5)).await;
-    assert!(oldest.exists(), "the log was purged an hour early");
     eventually("the clock is trusted in the end", || !oldest.exists());
+    assert!(jumped.elapsed() >= Duration::from_secs(10), "the only region doubts it for that long");
 }
