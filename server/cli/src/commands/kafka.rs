@@ -145,16 +145,17 @@ async fn create(client: &Client, category: &str, partitions: u32, regions: u8) -
         creation.request.events.push(shape.topic.with(configs).event(category));
     }
     let classes = client.classes();
-    let home = match classes
-        .get(category)
-        .await
-        .map_err(explain)?
-        .filter(|homed| homed.category == category)
-    {
+    let homed = classes.get(category).await.map_err(explain)?;
+    let homed = homed.filter(|homed| homed.category == category);
+    let was_homed = homed.is_some();
+    let home = match homed {
         Some(homed) => homed.home.region,
         None => classes.declare(category, first_home(client, category).await?).await?.home.region,
     };
     let missing = classes.await_all(category, CONFIRMED_WITHIN).await.map_err(explain)?;
+    if !missing.is_empty() && !was_homed {
+        classes.end(category, None).await.context("end the home that not all regions confirm")?;
+    }
     ensure!(
         missing.is_empty(),
         "{} must first confirm its home; try again later",

@@ -1,4 +1,4 @@
-//! Consumer groups that several regions create while they cannot reach each other.
+//! Consumer groups and topics that regions create while they cannot reach each other.
 
 use super::{agree, at, refused, try_at};
 use crate::region::{Region, eventually, three_regions};
@@ -46,4 +46,16 @@ fn regions_that_create_a_group_at_once_all_succeed_with_one_home() {
         agree(&regions[0]);
         assert_eq!(at(&regions[0], &format!("read --stream $group-g{nth}")).lines().count(), 1);
     }
+}
+
+#[test]
+fn a_topic_that_a_region_cannot_confirm_leaves_no_home() {
+    let (_dir, [mut asia, eu, us]) = three_regions();
+    agree(&eu);
+    asia.kill();
+    refused(&eu, "kafka create orders", "asia must first confirm");
+    assert!(!at(&eu, "classes list").contains("orders"));
+    asia.start();
+    agree(&eu);
+    assert!(at(&us, "kafka create orders").contains("the home us"));
 }
