@@ -22,13 +22,16 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "client"))
 from regions import Regions, eventually
 
-LAST_RELEASE = "62a1b47"
+LAST_RELEASE = "0cb36f22"
 REGIONS = ["eu", "us", "asia"]
 IDS = [1, 2, 3]
 NODES = [(region, number) for number in IDS for region in REGIONS]
 PORT = int(os.environ.get("UPGRADE_PORT", "21000"))
 PATIENCE_SECONDS = 180
 FRACTION = {"category": "shop", "version": 1, "fields": {"price": "pn-counter"}, "on": {"Sold": ["price += 4.99"]}}
+# A command that needs the new format, and a read of what it writes.
+NEW_FEATURE = "kafka create ledger --min-regions 2"
+READ_FEATURE = "read --stream $kafka.topic-ledger"
 
 Node = tuple[str, int]
 
@@ -124,12 +127,13 @@ class Drill(Regions):
     def upgrade(self) -> None:
         first = NODES[0]
         self.await_writes()
+        self.succeeds([first], "aggregate define shop.json")
         self.roll(NODES[:-1], self.new)
-        for command in ["upgrade finalize", "aggregate define shop.json"]:
-            self.refuses(first, command, "node 3 of asia is too old")
+        self.refuses(first, "upgrade finalize", "node 3 of asia is too old")
+        self.succeeds([first], "groups create billing --category shop")
         self.succeeds([first], "delete probe-1")
         self.roll(NODES[-1:], self.new)
-        self.refuses(first, "aggregate define shop.json", "anabranch upgrade finalize")
+        self.refuses(first, NEW_FEATURE, "anabranch upgrade finalize")
         self.roll(NODES, self.old)
         self.roll(NODES, self.new)
         assert not any("cannot read the checkpoint" in log.read_text() for log in Path().glob("*.log"))
@@ -138,12 +142,12 @@ class Drill(Regions):
         shutil.copytree("eu-3", "before")
         self.roll([("eu", 3)], self.new)
         self.succeeds([first], "upgrade finalize", "finalized at format")
-        self.succeeds([NODES[-1]], "aggregate define shop.json")
+        self.succeeds([NODES[-1]], NEW_FEATURE)
         print(self.ask([first], "upgrade status").stdout)
 
     def go_back_too_late(self) -> None:
         for node in [("eu", 2), ("us", 2)]:
-            self.succeeds([node], "read --stream $definition-shop", "DefinitionDeclared")
+            self.succeeds([node], READ_FEATURE, "ledger@0")
             self.restart(node, self.old)
             assert self.running[node].wait(PATIENCE_SECONDS) != 0
             print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
@@ -156,7 +160,7 @@ class Drill(Regions):
         self.restart(node, self.old)
         until("it refuses its leader", lambda: any("eu/format-" in log.read_text() for log in Path().glob("eu-*.log")))
         until("it is not healthy", lambda: self.ask([node], "health").returncode != 0)
-        assert "DefinitionDeclared" not in self.ask([node], "read --stream $definition-shop").stdout
+        assert "ledger@0" not in self.ask([node], READ_FEATURE).stdout
         self.roll([node], self.new)
 
     def check(self, node: Node) -> None:
@@ -168,6 +172,7 @@ class Drill(Regions):
             return acknowledged <= set(held)
 
         until(f"{name(node)} holds every acknowledged event", holds_all)
+        self.succeeds([node], "groups list", "billing")
         self.succeeds([node], f"aggregate get {min(acknowledged)}", "4.99")
         print(f"{name(node)} holds all {len(acknowledged)} acknowledged events")
 
