@@ -191,7 +191,7 @@ impl Given {
         records.try_for_each(|of| tail.add_last(view, &of, u64::MAX, &mut self.cursor))
     }
 
-    /// Adds the events that the revisions in a batch count. An event of this log needs none: it depends on all earlier ones.
+    /// Adds the events that the revisions in a batch count.
     fn add_revisions(
         &mut self,
         view: &impl View,
@@ -199,6 +199,14 @@ impl Given {
         batch: &Batch,
     ) -> Result<(), StoreError> {
         let Some(own) = view.region(|region| region.origin().cloned()) else { return Ok(()) };
+        // The context of an event of this log has all earlier events of the others.
+        let sources = batch.events.iter().map(|one| &one.event.source);
+        let bundles =
+            sources.chain(batch.runs.iter().map(|run| &run.slice.source)).map(|of| of.bundle());
+        let written_here = bundles.filter(|bundle| *bundle.origin() == own);
+        if let Some(last) = written_here.max_by_key(|bundle| bundle.first()) {
+            self.token.merge(&last.header().context);
+        }
         let is_remote = |origin: &Origin| origin.shard == own.shard && *origin != own;
         let counts = |one: &PlacedEvent| one.revision > 0 && is_remote(one.origin());
         let events = batch.events.iter().map(|one| &one.event).filter(|one| counts(one));

@@ -1,3 +1,4 @@
+mod given;
 mod indexed;
 mod purged;
 mod queries;

@@ -1,0 +1,57 @@
+//! Cursors and tokens of a region whose last events reach no other one.
+
+use super::*;
+
+/// Returns `eu` and `us`. In `eu`, an event of `us` lies between two that only `eu` has.
+fn cut_off(first_lost: &str) -> (Arc<Site>, Arc<Site>) {
+    let [eu, us] = ["eu", "us"].map(|name| Site::new(name, &["eu", "us"], 4));
+    let add = |site: &Site, ms, stream, kind| site.append(ms, vec![vec![event(stream, kind, 1)]]);
+    add(&eu, 1, "order-1", "Placed");
+    us.import(&eu, 9);
+    add(&eu, 2, first_lost, "Seen");
+    add(&us, 3, "order-1", "Paid");
+    eu.import(&us, 9);
+    add(&eu, 4, "visit-2", "Seen");
+    (eu, us)
+}
+
+fn reads_of_orders() -> Vec<Spec> {
+    let stream = Spec::of(Target::Stream("order-1".into()));
+    let paid = Filter { types: vec!["Paid".into()], ..Filter::default() };
+    vec![
+        Spec::of(Target::Category("order".into())),
+        Spec { filter: paid, ..Spec::of(Target::All) },
+        Spec {
+            direction: Direction::Backwards,
+            from: From::End,
+            max_events: Some(1),
+            ..stream.clone()
+        },
+        stream,
+    ]
+}
+
+#[tokio::test]
+async fn a_reader_that_was_given_no_lost_event_continues_in_another_region() {
+    let (eu, us) = cut_off("visit-1");
+    us.append(5, vec![vec![event("order-1", "Paid", 1)]]);
+    let at_the_end = Spec { from: From::End, ..Spec::of(Target::Category("order".into())) };
+    for spec in reads_of_orders().into_iter().chain([at_the_end]) {
+        let last = frames(&eu, &spec, &Tuning::DEFAULT).await.pop().unwrap();
+        assert!(us.frontier().covers(&last.token.context), "{spec:?}");
+        let Some(cursor) = last.cursor else { continue };
+        let from = From::Cursor(Cursor::decode(cursor.encode()).unwrap());
+        let rest = frames(&us, &Spec { from, ..spec.clone() }, &Tuning::DEFAULT).await;
+        let rest = Vec::from_iter(rest.iter().flat_map(delivered).map(|one| one.event.revision));
+        assert_eq!(rest, [2], "{spec:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_holds_a_lost_event_that_a_revision_counts_and_no_later_one() {
+    let (eu, _) = cut_off("order-1");
+    for spec in reads_of_orders() {
+        let last = frames(&eu, &spec, &Tuning::DEFAULT).await.pop().unwrap();
+        assert_eq!(last.token.context.seq(&origin("eu")), Seq(2), "{spec:?}");
+    }
+}
