@@ -8,7 +8,7 @@ const ORDER: &str = "
     planted errors codec json durations stamp format id context system lww
     happened fingerprint event query subject submission chain signature digest bundle signing
     declared aggregate rights conflict class prepared groups limits cursor refusal residency topic retention atlas
-    command region order compare import kafka purge sequencer shard";
+    command region claim order compare import kafka purge sequencer shard";
 /// The root, and the modules that only tests have.
 const EXEMPT: [&str; 4] = ["lib", "layers", "recorded", "sample"];
 

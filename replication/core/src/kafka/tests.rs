@@ -503,6 +503,8 @@ fn each_topic_has_a_category_of_its_own() {
 #[test]
 fn a_clock_that_was_an_hour_ahead_blocks_nothing() {
     let mut state = open();
+    state.handle(150, transaction::Request::Abort(FIRST)).unwrap();
+    state.handle(3_600_000, transaction::Request::Add(FIRST, None)).unwrap();
     state.handle(3_600_000, transaction::Request::Abort(FIRST)).unwrap();
     state.correct_time(200);
     assert!(state.handle(200, transaction::Request::Add(FIRST, None)).is_ok());

@@ -90,7 +90,7 @@ fn old_copies_are_spent_when_the_log_is_finalized_and_their_stubs_keep_type_and_
 
 #[test]
 fn staged_batches_are_spent_once_they_are_copied_aborted_or_fenced() {
-    let init = |nonce| Request::Init { user: String::new(), nonce, timeout_ms: 1, known: None };
+    let init = |nonce| Request::Init { user: String::new(), nonce, timeout_ms: 9, known: None };
     let by = Producer { id: 1, epoch: 0 };
     for end in [Request::Commit(by), Request::Abort(by), init(2), Request::Expire("1.1".into())] {
         let mut log = Log::finalized();
@@ -105,7 +105,8 @@ fn staged_batches_are_spent_once_they_are_copied_aborted_or_fenced() {
         state.handle(0, Request::Stage(by, vec![("t-0".into(), Sequences::of(0, 1))])).unwrap();
         log.write("eu", "$kafka.staged-a/eu", "BatchStaged", "copy");
         store(&mut log, &state);
-        state.handle(9, end).unwrap();
+        let at_ms = if matches!(end, Request::Expire(_)) { 9 } else { 8 };
+        state.handle(at_ms, end).unwrap();
         if state.commit().is_some() {
             store(&mut log, &state);
             state.copied(1);
