@@ -1,0 +1,108 @@
+"""The shop and the bank on the Python client."""
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from anabranch import (
+    Client, Conflict, Delivery, Dot, Event, GroupRefused, Login, NewEvent, Tls, Unavailable, Unknown, WriteLost, event,
+)
+from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, crash, note, sale, serve
+
+
+def connect() -> Client:
+    nodes = {each["name"]: [f"https://127.0.0.1:{each['api']}"] for each in SETTINGS["regions"]}
+    own = SETTINGS["regions"][0]["name"]
+    tls = Tls(ca=Path(SETTINGS["ca"]).read_bytes())
+    login = Login.password(SETTINGS["user"], SETTINGS["password"])
+    return Client(nodes.pop(own), region=own, fallback_regions=nodes, tls=tls, login=login)
+
+
+client = connect()
+# Visitors have a session of their own, which holds no order.
+visitor = connect()
+
+
+def handle(error: Exception) -> None:
+    note(error)
+    if isinstance(error, WriteLost):
+        with suppress(Unavailable):
+            client.give_up()
+
+
+def answering(call: Callable[[Json], str | None]) -> Callable[[Json], Json]:
+    def answer(request: Json) -> Json:
+        try:
+            return {"outcome": "done", "region": call(request)}
+        except (Unavailable, Conflict, WriteLost, Unknown) as error:
+            handle(error)
+            return {"outcome": "unknown" if isinstance(error, Unknown) else "refused"}
+
+    return answer
+
+
+def order(request: Json) -> str:
+    return client.append([event(f"pythonorder-{request['id']}", "Placed", sale(request))]).region
+
+
+def transfer(request: Json) -> None:
+    def decide(history: list[Event]) -> list[NewEvent]:
+        # A recovered transfer was decided on other balances, so it does not count.
+        ledger = [each.json() for each in history if "recovered-from" not in each.metadata]
+        return [event("pythonledger-1", "Transferred", booked(request, ledger))]
+
+    client.update("pythonledger-1", decide, expect_elsewhere=True)
+
+
+def browse(_: Json) -> None:
+    assert list(visitor.read("product-1"))
+
+
+def work(group: str) -> None:
+    def issue(delivery: Delivery) -> None:
+        placed = delivery.event.json()
+        try:
+            client.append([event(f"python{OUTPUTS[group]}-{placed['id']}", "Issued", placed)], done=delivery)
+        except (Unavailable, GroupRefused, WriteLost, Unknown) as error:
+            handle(error)
+            raise
+        except Exception as error:
+            crash(error)
+
+    while True:
+        try:
+            client.create_group(f"python{group}", category="pythonorder")
+            client.consume(f"python{group}", issue, threading.Event())
+        except (Unavailable, WriteLost, Unknown) as error:
+            handle(error)
+            time.sleep(0.5)
+
+
+def project() -> None:
+    model = ReadModel()
+
+    def cursor() -> bytes | None:
+        return model.cursor and bytes.fromhex(model.cursor)
+
+    def dot(row: Json) -> Dot:
+        region, incarnation, shard, seq = row["dot"]
+        return Dot(region, bytes.fromhex(incarnation), shard, seq)
+
+    while True:
+        try:
+            for batch in client.follow(category="pythonorder", cursor=cursor()):
+                for each in batch.events:
+                    place = [each.dot.region, each.dot.incarnation.hex(), each.dot.shard, each.dot.seq]
+                    model.rows.append(each.json() | {"dot": place})
+                model.save(batch.cursor.hex())
+        except WriteLost as error:
+            note(error)
+            with suppress(Unavailable):
+                rest = client.give_up(cursor())
+                model.rows = [row for row in model.rows if not any(dot(row) in lost for lost in rest.lost)]
+                model.save(rest.cursor and rest.cursor.hex())
+
+
+serve({call.__name__: answering(call) for call in (order, transfer, browse)}, project, work)
