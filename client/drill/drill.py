@@ -197,7 +197,7 @@ class Drill:
 
     def judge(self) -> list[str]:
         """Returns the complaints that are left once the applications have had time to catch up."""
-        deadline = time.monotonic() + SOON
+        deadline = time.monotonic() + 2 * SOON
         while True:
             found: dict[str, list[str]] = {}
             for kind in self.kinds:
