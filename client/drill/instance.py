@@ -14,12 +14,13 @@ from pathlib import Path
 from threading import Event, Lock, Thread
 from typing import Any
 
-from world import World
+from world import BINARY, World
 
 APPS = Path(__file__).parent / "apps"
 COMMANDS = {
     "python": [sys.executable, APPS / "on_python.py"],
     "typescript": ["node", "../on_typescript.mjs"],
+    "rust": [Path(BINARY).parent / "examples/drill"],
     "http": [sys.executable, APPS / "on_http.py"],
     "kurrentdb": [sys.executable, APPS / "on_kurrentdb.py"],
     "kafka": [sys.executable, APPS / "on_kafka.py"],
