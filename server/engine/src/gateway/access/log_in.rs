@@ -9,7 +9,7 @@ use anabranch_base::admission::Caller;
 use anabranch_base::env::{Remote, blocking};
 use anabranch_core::Refusal;
 use anabranch_core::atlas::access::check_name;
-use anabranch_core::refusal::Invalid;
+use anabranch_core::refusal::{Inactive, Invalid};
 use anabranch_gossip::Certified;
 use anabranch_login::password;
 use anabranch_login::scram::{Exchange, Scram};
@@ -339,7 +339,10 @@ impl Gateway {
 
     /// Lets the client ask another node, if this one may not have heard of the user yet.
     fn unless_behind(&self, refusal: Refusal) -> Refusal {
-        match self.shard_of_access().why_not_healthy() {
+        let shard = self.shard_of_access();
+        let is_guest = shard.state().region(|region| region.inactive()) == Some(Inactive::Guest);
+        let catches_up = is_guest.then_some("the region has not joined yet, and catches up");
+        match shard.why_not_healthy().or(catches_up) {
             Some(why) => Refusal::no_leader(format!("{refusal}, as far as this node knows; {why}")),
             None => refusal,
         }
