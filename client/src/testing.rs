@@ -90,6 +90,21 @@ impl DevStore {
         self.command(&["heal"]).await
     }
 
+    /// Stops all nodes of a region at once. Their data stays.
+    pub async fn kill(&self, region: &str) -> Result<()> {
+        self.command(&["kill", region]).await
+    }
+
+    /// Starts a killed region again. Its nodes serve a moment later.
+    pub async fn restart(&self, region: &str) -> Result<()> {
+        self.command(&["start", region]).await
+    }
+
+    /// Gives up a region that is killed or cut off, for good. Events that only it holds are lost.
+    pub async fn seal(&self, region: &str) -> Result<()> {
+        self.command(&["seal", region]).await
+    }
+
     async fn command(&self, words: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(&self.binary);
         let done =

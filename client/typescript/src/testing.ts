@@ -68,6 +68,21 @@ export class DevStore {
     return this.command("heal");
   }
 
+  /** Stops all nodes of a region at once. Their data stays. */
+  kill(region: string): Promise<void> {
+    return this.command("kill", region);
+  }
+
+  /** Starts a killed region again. Its nodes serve a moment later. */
+  restart(region: string): Promise<void> {
+    return this.command("start", region);
+  }
+
+  /** Gives up a region that is killed or cut off, for good. Events that only it holds are lost. */
+  seal(region: string): Promise<void> {
+    return this.command("seal", region);
+  }
+
   private async command(...words: string[]): Promise<void> {
     await promisify(execFile)(this.binary, ["dev", ...words, `--port=${this.port}`]);
   }

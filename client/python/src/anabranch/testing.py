@@ -69,6 +69,18 @@ class DevStore:
         """Restores all links."""
         self._command("heal")
 
+    def kill(self, region: str) -> None:
+        """Stops all nodes of a region at once. Their data stays."""
+        self._command("kill", region)
+
+    def restart(self, region: str) -> None:
+        """Starts a killed region again. Its nodes serve a moment later."""
+        self._command("start", region)
+
+    def seal(self, region: str) -> None:
+        """Gives up a region that is killed or cut off, for good. Events that only it holds are lost."""
+        self._command("seal", region)
+
     def _command(self, *words: str) -> None:
         done = subprocess.run([self._binary, "dev", *words, f"--port={self._port}"], capture_output=True, text=True)
         if done.returncode != 0:

@@ -137,9 +137,7 @@ impl Cluster {
         let mut cluster = Self { sites, claims: ports.claims, folder };
         cluster.lengthen_cables(&plan.map);
         for region in 0..cluster.sites.len() {
-            for place in 0..usize::from(plan.nodes) {
-                cluster.start_node(region, place).await?;
-            }
+            cluster.start_region(region).await?;
         }
         Ok(cluster)
     }
@@ -172,9 +170,9 @@ impl Cluster {
             .filter_map(|site| Some((&site.region, site.seats[0].config.listen.kafka.as_deref()?)))
     }
 
-    /// Returns the configuration file of the first node.
-    pub fn config_file(&self) -> PathBuf {
-        self.folder.join(format!("{}-1.toml", self.sites[0].region))
+    /// Returns the configuration file of a region's first node.
+    pub fn config_file(&self, region: usize) -> PathBuf {
+        self.folder.join(format!("{}-1.toml", self.sites[region].region))
     }
 
     /// Returns the socket on the first port of the cluster, which no node uses.
@@ -215,6 +213,30 @@ impl Cluster {
     pub async fn kill_node(&mut self, region: usize, place: usize) {
         let node = self.sites[region].seats[place].node.take().expect("the node is running");
         node.kill().await;
+    }
+
+    /// Starts the nodes of a region that are down.
+    ///
+    /// # Errors
+    /// If a node does not start.
+    pub async fn start_region(&mut self, region: usize) -> anyhow::Result<()> {
+        for place in 0..self.sites[region].seats.len() {
+            if self.sites[region].seats[place].node.is_none() {
+                self.start_node(region, place).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills the running nodes of a region, all at once.
+    pub async fn kill_region(&mut self, region: usize) {
+        let nodes = self.sites[region].seats.iter_mut().filter_map(|seat| seat.node.take());
+        futures_util::future::join_all(nodes.map(Running::kill)).await;
+    }
+
+    /// Returns true if a node of the region runs.
+    pub fn runs(&self, region: usize) -> bool {
+        self.sites[region].seats.iter().any(|seat| seat.node.is_some())
     }
 
     /// Cuts all links between a region and the others, in both directions.

@@ -70,7 +70,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         port: args.port,
         has_kafka: args.kafka,
     };
-    let cluster = tokio::select! {
+    let mut cluster = tokio::select! {
         biased;
         () = interrupted() => bail!("interrupted"),
         started = start(&plan) => started?,
@@ -79,7 +79,7 @@ pub async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Some(data) => println!("Events are kept in {}.\n", data.display()),
         None => println!("Events are removed at the end. To keep them, start with --data DIR.\n"),
     }
-    let ran = keep_running(&cluster, false).await;
+    let ran = keep_running(&mut cluster, false).await;
     cluster.drain().await;
     ran.map(|()| ExitCode::SUCCESS)
 }

@@ -128,7 +128,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
         () = serve::interrupted() => bail!("interrupted"),
         performed = perform(&args, folder.path()) => performed,
     };
-    let (report, cluster) = match performed {
+    let (report, mut cluster) = match performed {
         Ok(performed) => performed,
         Err(error) => {
             return Err(match folder.keep_what_is_there() {
@@ -141,7 +141,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<ExitCode> {
     };
     println!("{}", if args.json { report.to_json() } else { report.to_text() });
     if args.serve {
-        serve::keep_running(&cluster, args.json).await?;
+        serve::keep_running(&mut cluster, args.json).await?;
     }
     // An orderly stop is only needed if the data is used again.
     if args.serve || args.data.is_some() {

@@ -30,7 +30,7 @@ pub async fn interrupted() {
 
 /// Prints how to use the regions, and keeps them running until Ctrl-C. Prints to standard error if standard
 /// output is for JSON.
-pub async fn keep_running(cluster: &Cluster, json: bool) -> anyhow::Result<()> {
+pub async fn keep_running(cluster: &mut Cluster, json: bool) -> anyhow::Result<()> {
     let serving = async {
         let text = invitation(cluster)?;
         if json {
@@ -71,7 +71,7 @@ fn invitation(cluster: &Cluster) -> anyhow::Result<String> {
         text += &format!("  export KAFKA_{}={broker}\n", variable(region.as_str()));
     }
     text += &format!("  export ANABRANCH_ENDPOINT=${}\n", variable(endpoints[0].region.as_str()));
-    text += &format!("  export ANABRANCH_CONFIG={}\n", quoted(&cluster.config_file()));
+    text += &format!("  export ANABRANCH_CONFIG={}\n", quoted(&cluster.config_file(0)));
     let port = cluster.own_port().local_addr()?.port();
     if port != FIRST_PORT {
         text += &format!("  export ANABRANCH_DEV_PORT={port}\n");

@@ -1,4 +1,4 @@
-//! Cuts and heals the links of running regions, on orders from another terminal.
+//! Cuts, kills and seals running regions, on orders from another terminal.
 //!
 //! An order is one line of JSON on the first port of the cluster, which only this machine reaches. So is its
 //! answer. A web page cannot send such a line.
@@ -6,21 +6,24 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::cluster::Cluster;
 
 /// Longest line, in bytes.
-const LINE_BYTES_MAX: u64 = 1024;
-/// Longest wait for a line.
-const LINE_WITHIN: Duration = Duration::from_secs(5);
+const LINE_BYTES_MAX: u64 = 16_384;
+/// Longest wait for an order, once its caller has connected.
+const ORDER_WITHIN: Duration = Duration::from_secs(5);
+/// Longest wait for an answer. A seal may take 30 s.
+const ANSWER_WITHIN: Duration = Duration::from_secs(90);
 
-/// Change of the links between regions.
+/// Fault of running regions, or its end.
 #[derive(Debug, Serialize, Deserialize, clap::Subcommand)]
 pub enum Order {
     /// Cut a region off from all others, or cut the link between two regions
@@ -32,6 +35,23 @@ pub enum Order {
     },
     /// Restore all links
     Heal,
+    /// Stop all nodes of a region at once, as a power failure does; their data stays
+    Kill {
+        /// Region to kill
+        region: String,
+    },
+    /// Start a killed region again, with its data
+    Start {
+        /// Region to start
+        region: String,
+    },
+    /// Give up a region that is killed or cut off, for good
+    ///
+    /// This runs `anabranch regions seal` in the first other region that runs, which takes over the homes.
+    Seal {
+        /// Region to seal
+        region: String,
+    },
 }
 
 /// Sentence for the user: what was done, or why not.
@@ -46,7 +66,7 @@ impl Order {
         let asked = async {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
             write(&mut stream, self).await?;
-            read::<Answer>(&mut stream).await
+            read::<Answer>(&mut stream, ANSWER_WITHIN).await
         };
         let nobody = || {
             format!("no regions run at port {port}; start them with `anabranch dev --regions 3`")
@@ -54,16 +74,25 @@ impl Order {
         asked.await.with_context(nobody)?.map_err(|refusal| anyhow!(refusal))
     }
 
-    fn carry_out(&self, cluster: &Cluster) -> Answer {
+    async fn carry_out(&self, cluster: &mut Cluster) -> anyhow::Result<String> {
         let names: Vec<_> = cluster.endpoints().iter().map(|at| at.region.to_string()).collect();
         let find = |region: &String| {
             let unknown =
                 || format!("there is no region {region}; the regions are {}", names.join(", "));
-            names.iter().position(|name| name == region).ok_or_else(unknown)
+            names.iter().position(|name| name == region).with_context(unknown)
         };
         match self {
+            Self::Kill { region } => {
+                cluster.kill_region(find(region)?).await;
+                Ok(format!("{region} is down; `anabranch dev start {region}` starts it again"))
+            }
+            Self::Start { region } => {
+                cluster.start_region(find(region)?).await?;
+                Ok(format!("{region} is started"))
+            }
+            Self::Seal { region } => seal(cluster, find(region)?, &names).await,
             _ if names.len() == 1 => {
-                Err("one region has no links; start three with `anabranch dev --regions 3`".into())
+                bail!("one region has no links; start three with `anabranch dev --regions 3`")
             }
             Self::Cut { region, other: None } => {
                 cluster.cut_off(find(region)?);
@@ -72,7 +101,7 @@ impl Order {
                 ))
             }
             Self::Cut { region, other: Some(other) } if region == other => {
-                Err(format!("{region} has no link to itself; name two different regions"))
+                bail!("{region} has no link to itself; name two different regions")
             }
             Self::Cut { region, other: Some(other) } => {
                 cluster.cut(find(region)?, find(other)?);
@@ -86,17 +115,32 @@ impl Order {
     }
 }
 
+/// Runs an operator's command in the successor, and returns its output.
+async fn seal(cluster: &Cluster, lost: usize, names: &[String]) -> anyhow::Result<String> {
+    let region = &names[lost];
+    let successor = (0..names.len()).find(|&other| other != lost && cluster.runs(other));
+    let successor = successor.with_context(|| format!("no other region runs to seal {region}"))?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["regions", "seal", region, "--config"]).arg(cluster.config_file(successor));
+    let done = command.kill_on_drop(true).output().await.context("run `regions seal`")?;
+    let problem = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "{}", problem.trim().trim_start_matches("error: "));
+    Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned())
+}
+
 /// Carries out orders, one after the other, for ever.
-pub(super) async fn obey(cluster: &Cluster) -> anyhow::Result<Infallible> {
+pub(super) async fn obey(cluster: &mut Cluster) -> anyhow::Result<Infallible> {
     let listener = cluster.own_port().try_clone()?;
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     loop {
         let (mut stream, _) =
-            listener.accept().await.context("wait for `dev cut` and `dev heal`")?;
-        if let Ok(order) = read::<Order>(&mut stream).await {
+            listener.accept().await.context("wait for orders such as `dev cut`")?;
+        if let Ok(order) = read::<Order>(&mut stream, ORDER_WITHIN).await {
+            let answer: Answer =
+                order.carry_out(cluster).await.map_err(|error| format!("{error:#}"));
             // A caller that is gone needs no answer.
-            let _ = write(&mut stream, &order.carry_out(cluster)).await;
+            let _ = write(&mut stream, &answer).await;
         }
     }
 }
@@ -106,9 +150,9 @@ async fn write(stream: &mut TcpStream, value: &impl Serialize) -> anyhow::Result
     Ok(stream.write_all(line.as_bytes()).await?)
 }
 
-async fn read<T: DeserializeOwned>(stream: &mut TcpStream) -> anyhow::Result<T> {
+async fn read<T: DeserializeOwned>(stream: &mut TcpStream, within: Duration) -> anyhow::Result<T> {
     let mut line = String::new();
     let mut lines = BufReader::new(stream.take(LINE_BYTES_MAX));
-    timeout(LINE_WITHIN, lines.read_line(&mut line)).await??;
+    timeout(within, lines.read_line(&mut line)).await??;
     Ok(serde_json::from_str(&line)?)
 }

@@ -107,6 +107,16 @@ fn the_documentation_can_be_followed_backwards_in_three_regions_of_dev() {
     follow(dev, PAGES.into_iter().rev());
 }
 
+#[test]
+fn a_region_of_dev_can_be_killed_started_and_sealed() {
+    let dev = Dev::start(&["dev", "--regions", "3", "--port", "22200"]);
+    refused(&["dev", "kill", "mars", "--port", "22200"], "the regions are eu, us, asia");
+    eventually("all links are direct", || dev.direct_links() == 6);
+    refused(&["dev", "seal", "asia", "--port", "22200"], "asia");
+    assert_eq!(run_page("docs/dev.md", &dev.exports), 11);
+    assert_eq!(dev.stop(), Some(0));
+}
+
 fn refused(args: &[&str], words: &str) {
     let output = run(args);
     let said = text(&output.stderr);
