@@ -36,6 +36,9 @@ impl Base {
     pub(crate) fn home(&self) -> usize {
         self.home
     }
+    pub(crate) fn is_away(&self) -> bool {
+        *self.present.lock() != self.home
+    }
     /// Notes that a call succeeded in `region` after it had left `failed`. A client that has left `failed` before only goes home.
     pub(crate) fn settled(&self, failed: usize, region: usize) {
         if failed != region {

@@ -26,6 +26,8 @@ pub(crate) struct Route {
     region: usize,
     at: usize,
     retry: ReadRetry,
+    /// True if the client has been in a fallback region together with this read.
+    has_moved_along: bool,
 }
 
 impl Route {
@@ -36,7 +38,7 @@ impl Route {
         let region = if portable { client.first_region() } else { client.base().home() };
         let chosen = &client.regions()[region];
         let retry = ReadRetry::new(now, chosen.size(), policy(client, now, patience, portable));
-        Self { began: Some(region), region, at: chosen.turn(), retry }
+        Self { began: Some(region), region, at: chosen.turn(), retry, has_moved_along: false }
     }
     /// Forgets earlier failures.
     pub(crate) fn fresh(&mut self, client: &Client, patience: Option<Duration>, portable: bool) {
@@ -83,12 +85,19 @@ impl Route {
     pub(crate) fn is_away(&self, client: &Client) -> bool {
         self.region != client.base().home()
     }
+    /// Returns true if the client is back in its own region, and has left this endless read behind. The read would
+    /// add events to the session that the own region may never get.
+    pub(crate) fn is_left_behind(&self, client: &Client) -> bool {
+        self.has_moved_along && client.first_region() == client.base().home()
+    }
     /// Notes that the node has answered, so that other calls start there.
     pub(crate) fn settled(&mut self, client: &Client) {
         client.regions()[self.region].answered(self.at);
         if let Some(began) = self.began.replace(self.region) {
             client.base().settled(began, self.region);
         }
+        self.has_moved_along =
+            self.is_away(client) && (self.has_moved_along || client.base().is_away());
     }
     /// Returns once no node of the region answers, if the read is `portable`.
     pub(crate) fn silence(

@@ -236,6 +236,11 @@ impl Feed {
             }
             let portable = self.portable();
             let (client, patience) = (&self.client, self.plan.patience);
+            if self.plan.follow
+                && self.route.take_if(|route| route.is_left_behind(client)).is_some()
+            {
+                self.open = None;
+            }
             let route = self.route.get_or_insert_with(|| Route::new(client, patience, portable));
             let silence = route.silence(client, portable);
             let failure = match unless(silence, self.step()).await.unwrap_or_else(Err) {

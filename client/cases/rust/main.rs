@@ -142,9 +142,10 @@ impl Steps {
         }
         let links = feed.cut_off_from().await.ok();
         let caught_up = message == Some(Message::CaughtUp);
-        Ok(
-            json!({ "caught_up": caught_up, "types": types, "has_problem": links.is_none(), "cut_off_from": links }),
-        )
+        Ok(json!({
+            "caught_up": caught_up, "types": types, "region": feed.region(),
+            "has_problem": links.is_none(), "cut_off_from": links,
+        }))
     }
 
     /// Starts a member whose handlers wait for each other.

@@ -86,6 +86,9 @@ impl Watch {
     async fn next(&mut self) -> Result<ExactAggregate, ReadError> {
         loop {
             let client = &self.of.client;
+            if self.route.take_if(|route| route.is_left_behind(client)).is_some() {
+                self.open = None;
+            }
             let route = self.route.get_or_insert_with(|| Route::new(client, None, true));
             let silence = route.silence(client, true);
             match unless(silence, self.step()).await.unwrap_or_else(Err) {

@@ -72,6 +72,8 @@ export class Attempts {
   private began?: Nodes;
   /** True if no node of the region has answered during the last attempt. */
   private isSilent = false;
+  /** True if the client has been in a fallback region together with this call. */
+  private hasMovedAlong = false;
   /** Time limit of the last attempt, unless it was a stream. */
   private limitMs?: number;
   private started = 0;
@@ -102,10 +104,27 @@ export class Attempts {
     return this.region !== this.regions.own;
   }
 
+  /**
+   * Returns to the own region if the client has done so. Returns true in that case.
+   * An endless call that stayed away would add events to the session that the own region may never get.
+   */
+  followClient(): boolean {
+    const { own, present } = this.regions;
+    const isDue = this.hasMovedAlong && present === own;
+    if (isDue) {
+      this.hasMovedAlong = false;
+      this.region = this.began = own;
+      this.node = own.current;
+      this.restart();
+    }
+    return isDue;
+  }
+
   /** Lets later calls begin in the region that this call has moved to. */
   answered(): void {
     if (this.began) this.regions.leave(this.began, this.region);
     this.began = this.region;
+    this.hasMovedAlong = this.isAway() && (this.hasMovedAlong || this.regions.present !== this.regions.own);
   }
 
   /** Makes one attempt of a call that has one answer. */

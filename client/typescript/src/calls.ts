@@ -39,13 +39,10 @@ export class Calls {
     return this.with({ session, isSideSession: true });
   }
 
-  /** Begins a call. If the client has moved, this also checks the own region, without putting the call at risk. */
+  /** Begins a call. */
   attempts(policy: Partial<Policy> = {}): Attempts {
     const { regions, timeoutMs, isSideSession } = this;
-    if (regions.present !== regions.own && !regions.checking) {
-      regions.checking = true;
-      this.returnIfHealthy().catch(() => {}).finally(() => (regions.checking = false));
-    }
+    this.checkOwnRegion();
     return new Attempts(regions, { timeoutMs, isSideSession, ...policy });
   }
 
@@ -113,9 +110,10 @@ export class Calls {
       const connecting = setTimeout(() => call.cancel(), this.attemptTimeoutMs);
       call.on("metadata", () => clearTimeout(connecting));
       let answered = false;
+      let hasReturned = false;
       try {
         const answers: AsyncIterator<A> = call[Symbol.asyncIterator]();
-        for (;;) {
+        while (!hasReturned) {
           const { done, value: answer } = await attempts.watching(answers.next(), call);
           if (done) break;
           answered = true;
@@ -125,8 +123,13 @@ export class Calls {
             tokens = [answer.sessionToken];
           }
           yield answer as Awaited<A>;
+          if (endless) {
+            this.checkOwnRegion();
+            hasReturned = attempts.followClient();
+          }
         }
         if (!endless) return;
+        if (hasReturned) continue;
         if (answered) attempts.restart();
         await attempts.moveOn(new Unavailable("the node ended the call", {}));
       } catch (error) {
@@ -165,6 +168,14 @@ export class Calls {
     const frames = this.withSession(tokens).stream(Events.Read, request, this.attempts(policy));
     for await (const frame of frames) return frame.sessionToken;
     throw new Error("a subscription ended without an answer");
+  }
+
+  /** Lets a client that has moved find out if it can return, without putting a call at risk. */
+  private checkOwnRegion(): void {
+    const { regions } = this;
+    if (regions.present === regions.own || regions.checking) return;
+    regions.checking = true;
+    this.returnIfHealthy().catch(() => {}).finally(() => (regions.checking = false));
   }
 
   private async returnIfHealthy(): Promise<void> {

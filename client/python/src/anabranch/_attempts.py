@@ -89,6 +89,7 @@ class Attempts:
         self.waits_if_behind = False
         self.is_side_session = False  # true if other sessions share the region in which calls begin
         self._is_silent = False  # true if no node of the region has answered during the last attempt
+        self._has_moved_along = False  # true if the client has been in a fallback region together with this call
         self._limit: float | None = None  # time limit of the last attempt, unless it was a stream
         self._call: Any = None
         self._regions = regions
@@ -117,6 +118,22 @@ class Attempts:
         if self._began and self._began is not self.region:
             self._regions.leave(self._began, self.region)
         self._began = self.region
+        has_client_moved = self._regions.present is not self._regions.own
+        self._has_moved_along = self.is_away() and (self._has_moved_along or has_client_moved)
+
+    def follow_client(self) -> bool:
+        """Returns to the own region if the client has done so. Returns true in that case.
+
+        An endless call that stayed away would add events to the session that the own region may never get.
+        """
+        own = self._regions.own
+        is_due = self._has_moved_along and self._regions.present is own
+        if is_due:
+            self._has_moved_along = False
+            self.region = self._began = own
+            self.node = own.current
+            self.restart()
+        return is_due
 
     async def send(self, method: Callable[[Node], Any], request: Any, limit: float, **options: Any) -> Any:
         """Makes one attempt of a call that has one answer."""

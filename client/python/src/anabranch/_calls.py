@@ -37,9 +37,8 @@ class Calls:
     is_side_session: bool = False  # true for a client from `with_session`
 
     def attempts(self, *, only: Nodes | None = None, writes: bool = False, timeout: float | None = None) -> Attempts:
-        """Begins a call. If the client has moved, this also checks the own region, without putting the call at risk."""
-        if self.regions.present is not self.regions.own and self.regions.checking.get().acquire(blocking=False):
-            threading.Thread(target=self._return_if_healthy, daemon=True).start()
+        """Begins a call."""
+        self._check_own_region()
         attempts = Attempts(self.regions, self.timeout if timeout is None else timeout, only=only, writes=writes)
         attempts.is_side_session = self.is_side_session
         return attempts
@@ -124,6 +123,7 @@ class Calls:
         while True:
             request.session_token = b"".join(tokens)
             call = method(attempts.node)(request)
+            has_returned = False
             try:
                 _cancel.check(call)
                 if len(self.regions.all) > 1:
@@ -134,8 +134,14 @@ class Calls:
                         self.session.add(answer.session_token, tokens)
                         tokens = [answer.session_token]
                     yield answer
+                    if endless:
+                        self._check_own_region()
+                        if has_returned := attempts.follow_client():
+                            break
                 if not endless:
                     return
+                if has_returned:
+                    continue
                 finish(attempts.move_on(Unavailable("the node ended the call")))
             except grpc.RpcError as error:
                 finish(attempts.failed(error))
@@ -160,6 +166,11 @@ class Calls:
         request = ReadRequest(all={}, end={}, follow=True)
         calls = replace(self, session=Session(tokens))
         return next(calls.stream(lambda node: node.events.Read, request, self.attempts(only=only))).session_token
+
+    def _check_own_region(self) -> None:
+        """Lets a client that has moved find out if it can return, without putting a call at risk."""
+        if self.regions.present is not self.regions.own and self.regions.checking.get().acquire(blocking=False):
+            threading.Thread(target=self._return_if_healthy, daemon=True).start()
 
     def _return_if_healthy(self) -> None:
         own = self.regions.own
