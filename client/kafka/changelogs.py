@@ -89,7 +89,7 @@ def a_restore_waits_for_open_transactions(world: World) -> str:
 
 
 def a_restore_ends_after_a_time_out(world: World) -> str:
-    topic = changelog(world, "abandoned")
+    topic = changelog(world, "forsaken")
     flushed(world.us, topic, ["abandoned"], transaction_timeout_ms=20_000, message_timeout_ms=20_000)
     assert Restore(world.eu, topic).finish() == []
     return "although its producer never asks again"
