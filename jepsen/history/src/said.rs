@@ -34,6 +34,8 @@ pub const SUNK: &str = "Sunk";
 pub const TOLD: &str = "Told";
 /// Type of a sink's report of a prepare. The payload has the region and the time of the prepare, and its event's payload.
 pub const OFFERED: &str = "Offered";
+/// Type of the claim that a region writes before it creates a group.
+const CLAIMED: &str = "Claimed";
 const OF_SINKS: [&str; 6] = [SUNK, OFFERED, TOLD, PREPARED, COMMITTED, ABORTED];
 
 /// Types of the events by which regions decide which of them are members.
@@ -64,7 +66,7 @@ impl Said {
         }
         // Regions write votes by themselves. They also write the events that pass rights and homes on.
         let read = match Class::of(Name::of(id).writer) {
-            _ if [rights::EVENT_TYPE, class::RELEASED, HANDLED].contains(&kind)
+            _ if [rights::EVENT_TYPE, class::RELEASED, CLAIMED, HANDLED].contains(&kind)
                 || OF_SINKS.contains(&kind)
                 || VOTES.contains(&kind) =>
             {
@@ -107,7 +109,7 @@ impl Said {
     /// Returns true if a region may have written the event by itself, or for a consumer or a sink. The ledger has none of them.
     pub fn is_of_the_store(&self) -> bool {
         VOTES.contains(&&*self.kind)
-            || [class::RELEASED, OF_GROUP, HANDLED].contains(&&*self.kind)
+            || [class::RELEASED, CLAIMED, OF_GROUP, HANDLED].contains(&&*self.kind)
             || OF_SINKS.contains(&&*self.kind)
             || self.passes_on()
     }
