@@ -64,14 +64,14 @@ impl Client {
         });
         let begin = || {
             // A task goes on while its callers are not polled.
-            let task = tokio::spawn(self.clone().is_any_node_alive(region));
+            let task = tokio::spawn(self.clone().any_node_answers(region));
             let is_answered = task.map(|answered| answered.unwrap_or(true)).boxed().shared();
             Probe { began: Instant::now(), is_answered }
         };
         newest.get_or_insert_with(begin).clone()
     }
 
-    async fn is_any_node_alive(self, region: usize) -> bool {
+    async fn any_node_answers(self, region: usize) -> bool {
         let region = &self.regions()[region];
         let nodes = || (0..region.size()).map(|at| region.node(at));
         let limit = (self.options().region_patience / 2).max(PROBE_MIN);

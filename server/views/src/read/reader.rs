@@ -63,6 +63,9 @@ impl Content {
     }
 }
 
+/// Walk through the events, and the events that the consumer depends on.
+type Walking<V> = (Box<dyn Walk<Span<V>>>, Given);
+
 /// A read in progress.
 pub struct Reader<V: View> {
     span: Arc<Span<V>>,
@@ -75,8 +78,8 @@ pub struct Reader<V: View> {
     has_ended: bool,
     /// Progress of the cursor while the walk stood still.
     passed: Option<Passed>,
-    /// Walk through the events, and the events that the consumer depends on. None while a step is running.
-    walk: Option<(Box<dyn Walk<Span<V>>>, Given)>,
+    /// None while a step is running.
+    walk: Option<Walking<V>>,
     /// Number of events that may still be delivered.
     left: Option<u64>,
     phase: Phase,
