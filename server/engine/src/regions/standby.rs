@@ -52,9 +52,9 @@ impl Procedure<'_> {
                 return Err(ChangeError::Unfit { region, problem: obstacle(Status::Parked) });
             }
             let before = self.look(|state, _| state.membership().change());
-            self.check_branches().await?;
             self.check_prepares(terms).await?;
             self.check_copies(terms).await?;
+            self.check_branches().await?;
             self.stand_by().await?;
             // The last events may be prepares, and a holder may have taken them without their payloads.
             self.check_prepares(terms).await?;
