@@ -166,7 +166,14 @@ fn check_outcome(verdict: &mut Verdict, truth: &Truth<'_>, number: usize, attemp
 fn check_region(verdict: &mut Verdict, truth: &Truth<'_>, fact: &Fact<'_>, condition: &Condition) {
     let Condition { query, within, after, .. } = condition;
     let held = &fact.stored.held;
-    verdict.check(held.covers(after), || format!("{fact} was written before its cursor {after}"));
+    // A region need not hold the events that the reader has only passed, unless they match (ADR 0047).
+    let lacks_a_match = truth
+        .matching(query, within)
+        .map(Fact::dot)
+        .any(|dot| after.covers_dot(dot) && !held.covers_dot(dot) && truth.survives(dot));
+    verdict.check(held.covers(&after.given()) && !lacks_a_match, || {
+        format!("{fact} was written before its cursor {after}")
+    });
     // A parked region can get the stub of an event before its deletion.
     let gets_stubs = truth.parked.contains(fact.dot().origin.region.as_str());
     let (deleted, missed): (Vec<_>, Vec<_>) = truth
