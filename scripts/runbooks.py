@@ -49,7 +49,12 @@ def main() -> None:
 
             answers.check("signatures", "members have to agree to the next one")
 
-            answers.of("anabranch groups create billing --attempts 1; anabranch groups consume billing --limit 1 --run false")
+            # A new group needs both regions.
+            us = cluster.start_node("us", 1, stderr=subprocess.DEVNULL)
+            answers.of("until anabranch groups create billing --attempts 1; do sleep 0.5; done")
+            us.kill()
+            us.wait()
+            answers.of("anabranch groups consume billing --limit 1 --run false")
             answers.check("groups", "lag: … events", "parked at … in attempt …")
 
             answers.of("cp certs/us.pem certs/eu.pem; cp certs/us-key.pem certs/eu-key.pem")
@@ -85,6 +90,7 @@ def main() -> None:
             cluster.kill("eu")
             subprocess.run(["umount", folder], check=True)
         check_missing_payloads(folder, answers)
+        check_backup_ahead(folder, answers)
     alerts = Path(ROOT, "deploy/prometheus/alerts.yaml").read_text()
     unchecked = set(re.findall(r"runbook_url: \S+/([\w-]+)\.md", alerts)) - answers.checked
     assert not unchecked, f"alerts name the pages {unchecked}, but their commands did not run"
@@ -107,6 +113,17 @@ def check_missing_payloads(folder: str, answers: "Answers") -> None:
         answers.check("payloads-missing", "this holder lacks payloads of patient")
 
 
+def check_backup_ahead(folder: str, answers: "Answers") -> None:
+    """Starts the only region on an empty disk, after it has made a backup."""
+    Path(folder, "backups").mkdir()
+    with BackedUp("backed-up", 7101, sizes={"solo": 1}, folder=folder, binary=BINARY) as cluster:
+        cluster.start("solo")
+        answers.of("until anabranch backup verify backups/solo; do sleep 0.5; done")
+        cluster.destroy("solo")
+        cluster.start_node("solo", 1)
+        answers.check("region-set-back", "is ahead of this region's log")
+
+
 class Holders(regions.Regions):
     """Regions of one node each. The commands of the pages reach ch."""
 
@@ -115,6 +132,13 @@ class Holders(regions.Regions):
 
     def endpoint_flags(self, region: str, ports: list[int]) -> list[str]:
         return ["--endpoint", f"http://{HOST}.1:{ports[0]}"]
+
+
+class BackedUp(Holders):
+    """A region of one node with a schedule."""
+
+    def settings_of(self, region: str) -> str:
+        return f'backup = {{to = "{self.folder}/backups", every = "200ms"}}'
 
 
 class Cluster(regions.Regions):
