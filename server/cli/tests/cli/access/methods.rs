@@ -126,7 +126,6 @@ fn of_writers(channel: &Channel) -> Vec<Asked> {
 /// Calls whose answers name wages only to those who may know of them.
 fn lists(channel: &Channel, region: Option<&str>) -> Vec<Asked> {
     let mut all: Vec<Asked> = calls! { channel, None;
-        Events.give_up GiveUpRequest {};
         Residency.list ListResidencyRequest {};
         Retention.list_rules ListRulesRequest {};
         Retention.deleted_ids DeletedIdsRequest { streams: ["wageslips-9".to_owned()] };
@@ -203,6 +202,7 @@ async fn no_method_changes_or_shows_the_streams_of_others() {
     let mut untested = methods();
     let status: Vec<Asked> = calls! { nobody, None;
         Cluster.status StatusRequest {};
+        Events.give_up GiveUpRequest {};
         Groups.list_kafka ListKafkaGroupsRequest {};
     };
     for (calls, code) in [

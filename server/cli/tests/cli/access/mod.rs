@@ -293,14 +293,14 @@ async fn a_region_that_is_cut_off_serves_users_for_a_limited_time() {
 
 #[tokio::test]
 async fn a_region_that_catches_up_lets_an_unknown_user_try_again() {
-    let (_dir, [mut process, _member]) = two_regions_down();
-    let mut config = Config::read(process.config().as_ref()).unwrap();
-    config.access = Default::default();
-    config.guest = true;
-    std::fs::write(process.config(), config.to_toml()).unwrap();
-    process.spawn(anabranch::<&str>([]));
-    let guest = Node { url: process.endpoint.replace("http", "https"), config, process };
-    guest.await_done("read --stream probe");
+    let (_dir, regions) = two_regions_down();
+    let [mut guest, _member] = Node::start(regions, |_| {});
+    guest.await_done("append probe Probed --regions 2");
+    crate::backup::destroy(&mut guest.process);
+    guest.config.guest = true;
+    std::fs::write(guest.process.config(), guest.config.to_toml()).unwrap();
+    guest.process.spawn(anabranch::<&str>([]));
+    guest.await_refusal("append probe Probed", "has not joined yet");
     let mut events =
         anabranch_client::wire::events_client::EventsClient::new(guest.channel(Some("ann")));
     let refused = events.read(anabranch_client::wire::ReadRequest::default()).await.unwrap_err();
