@@ -4,6 +4,7 @@ mod known;
 mod outputs;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anabranch_client::{
     Append, AppendError, Client, Context, Cursor, Event, Filter, From, NewEvent, Order, Origin,
@@ -17,6 +18,7 @@ use anabranch_proto::convert::required;
 use anabranch_server::kafka::recovery::{LostCommits, keep_time};
 use anabranch_server::kurrentdb::event::LINK;
 use anyhow::{Context as _, Result, bail, ensure};
+use tokio::time::{Instant, sleep};
 
 use self::known::Known;
 use self::outputs::Outputs;
@@ -31,6 +33,8 @@ use crate::history::take_holders;
 const APPENDED: &str = "appended";
 /// Number of attempts to append a record to a compacted partition that others write too.
 const ATTEMPTS: usize = 100;
+/// Longest wait until a sealed region that has just started has a leader.
+const LEADER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Append the events that only a sealed region has
 ///
@@ -54,7 +58,12 @@ pub struct Args {
 pub async fn run(args: Args) -> Result<Exit> {
     let member = args.connect.client().await?;
     let sealed = args.connect.other_client(&args.from)?;
-    let there = sealed.status().await?;
+    let deadline = Instant::now() + LEADER_WITHIN;
+    let mut there = sealed.status().await?;
+    while there.leader == 0 && Instant::now() < deadline {
+        sleep(LEADER_WITHIN / 100).await;
+        there = sealed.status().await?;
+    }
     let region = &there.region;
     let here = member.status().await?;
     ensure!(
