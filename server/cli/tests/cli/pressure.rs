@@ -56,6 +56,7 @@ async fn writers_are_slowed_for_a_region_that_lags_but_not_for_one_that_is_gone(
         .timeout(SOON)
         .await
         .unwrap();
+    client.group("passes").create().category("cart").await.unwrap();
     client.append("person-1", event("Named").subject("p1")).await.unwrap();
     let refusal = async {
         loop {
@@ -66,7 +67,7 @@ async fn writers_are_slowed_for_a_region_that_lags_but_not_for_one_that_is_gone(
     };
     let refusal = timeout(SOON, refusal).await.expect("an append is refused");
     assert!(refusal.contains("that us does not hold yet"), "{refusal}");
-    client.group("passes").create().category("cart").await.expect("system writes pass");
+    client.group("passes").delete().await.expect("system writes pass");
     us.kill();
     // With the throttle, this would take 200 s.
     let many = async {

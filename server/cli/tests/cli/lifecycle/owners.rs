@@ -56,6 +56,7 @@ fn a_topic_that_a_region_cannot_confirm_leaves_no_home() {
     refused(&eu, "kafka create orders", "asia must first confirm");
     assert!(!at(&eu, "classes list").contains("orders"));
     asia.start();
-    agree(&eu);
-    assert!(at(&us, "kafka create orders").contains("the home us"));
+    eventually("us creates the topic", || {
+        try_at(&us, "kafka create orders").is_ok_and(|said| said.contains("the home us"))
+    });
 }
