@@ -55,7 +55,8 @@ async fn a_caller_that_was_given_no_lost_event_continues_without_a_seal() {
         "read --all --order global",
         "aggregate get stock-1",
         "aggregate query stock",
-        "conflicts list",
+        // The probes of the start may conflict with each other.
+        "conflicts list --category order",
         "groups create billing --category order",
         &format!("read --category order --save-cursor {}", file("orders")),
         &format!("read --tag ada --save-cursor {}", file("ada")),
