@@ -1,5 +1,9 @@
 """A transaction whose end was lost is never committed in part."""
 
+import shutil
+from signal import SIGCONT, SIGSTOP
+from threading import Timer
+
 from cluster import SOON, Cluster, eventually
 from confluent_kafka import KafkaException, Producer
 from librdkafka import Region, keyed, send, values
@@ -75,4 +79,39 @@ def a_seal_fences_transactional_producers(_: World) -> str:
     return "but not those of other regions"
 
 
-CHECKS = [a_seal_fences_transactional_producers, a_restore_fences_transactional_producers]
+def a_region_on_older_disks_confirms_no_lost_commit(_: World) -> str:
+    with Cluster(21576, "older-disks", sizes={"eu": 1, "us": 1, "asia": 1}) as cluster:
+        cluster.start(*cluster.ports)
+        world = World(cluster)
+        world.settle(*world.regions)
+        world.log_topic(TOPIC, world.us)
+        producer = begun(world.eu, "bank", "first")
+        producer.commit_transaction(SOON)
+        disk, copy = cluster.folder / "eu-1", cluster.folder / "copy"
+        cluster.kill("eu")
+        shutil.copytree(disk, copy)
+        cluster.start("eu")
+        producer.begin_transaction()
+        send(producer, TOPIC, keyed(["second"]))
+        world.settle(world.eu)
+        cluster.kill("eu")
+        shutil.rmtree(disk)
+        copy.rename(disk)
+        # The others tell it of its loss only just before it would write without them.
+        for other in ("us", "asia"):
+            cluster.running[other, 1].send_signal(SIGSTOP)
+            Timer(1.5, cluster.running[other, 1].send_signal, [SIGCONT]).start()
+        cluster.start_node("eu", 1)
+        try:
+            producer.commit_transaction(8)
+        except KafkaException as error:
+            return error.args[0].name()
+        assert values(world.us.read(TOPIC, 1))[1:] == ["second"], "the commit is confirmed, but not written"
+    return "it is written"
+
+
+CHECKS = [
+    a_seal_fences_transactional_producers,
+    a_restore_fences_transactional_producers,
+    a_region_on_older_disks_confirms_no_lost_commit,
+]
