@@ -8,8 +8,11 @@ use anabranch_base::env::blocking;
 use anabranch_core::atlas::access::{Streams, Verb};
 use anabranch_core::conflict::{Breach, Declaration, Policy, RESOLVED, Resolution};
 use anabranch_core::context::Scope;
+use anabranch_core::declared::Declare;
+use anabranch_core::event::category;
 use anabranch_core::limits::{HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT};
 use anabranch_core::{Context, Cursor, Dot, ReadOrder, RegionName, SessionToken, ShardId};
+use anabranch_engine::gateway::read::covering;
 use anabranch_engine::gateway::{Pass, Shards, seen_in};
 use anabranch_engine::shard::Shard;
 use anabranch_proto::convert::{self, Problem, invalid, read_order, refusal_status};
@@ -31,6 +34,7 @@ use super::read::session_token;
 use super::refusal::{of_conflict, write_lost};
 use super::rules::in_each;
 use super::scope;
+use super::withheld::until_sealed;
 
 #[tonic::async_trait]
 impl Service for Api {
@@ -113,7 +117,7 @@ impl Service for Api {
                 }
             }
         });
-        Ok(Response::new(self.while_allowed(pass, quotas, frames)))
+        Ok(Response::new(self.while_allowed(pass, quotas, until_sealed(&self.gateway, frames))))
     }
 
     async fn set_policy(
@@ -307,9 +311,7 @@ impl Lists {
         let deadline = Instant::now() + within;
         let mut response = v1::ListConflictsResponse::default();
         let cursor = self.all.after.get_or_insert(Cursor::start(self.all.order));
-        let given = cursor.context.given();
-        let is_within_event =
-            self.of.iter().any(|(shard, _)| cursor.scope().listed(shard.id()).is_some());
+        let mut given = cursor.context.given();
         let scope = scope::of_target(&self.all.target);
         let seen = &mut self.all.session;
         for (shard, query) in &mut self.of {
@@ -320,23 +322,25 @@ impl Lists {
             }
             let page = shard.conflicts().page(query, deadline).await;
             let page = page.map_err(|error| of_conflict(error, within))?;
-            for mut shown in page.shown.into_iter().filter(|shown| may_read(pass, shown)) {
+            let listed = Vec::from_iter(page.shown.into_iter().filter(|one| may_read(pass, one)));
+            if !listed.is_empty() {
+                given.merge(&covering(shard, sources_of(&listed)).await);
+            }
+            for mut shown in listed {
                 // The cursor may be in the middle of a bundle.
                 seen.advance(&shown.conflict.events.origin, shown.conflict.events.last);
                 if let Some(Breach { by, .. }) = &shown.breach {
                     seen.advance(&by.dot.origin, by.dot.seq);
                 }
                 replace_part(cursor, shard, &shown.cursor, &scope);
-                shown.cursor = cursor.clone();
+                shown.cursor = noting(cursor, &given);
                 response.conflicts.push(conflict_wire(&shown));
             }
             replace_part(cursor, shard, &page.cursor, &scope);
             response.more |= page.more;
             (query.after, query.from) = (Some(page.cursor), Some(page.next));
         }
-        if response.conflicts.is_empty() && !is_within_event {
-            *cursor = cursor.clone().with_given(given.clone(), given);
-        }
+        *cursor = noting(cursor, &given);
         seen.merge(&cursor.context.given());
         response.cursor = cursor.encode();
         response.session_token = SessionToken { context: seen.clone() }.encode();
@@ -347,6 +351,26 @@ impl Lists {
 fn may_read(pass: &Pass, shown: &Shown) -> bool {
     pass.may_on(Verb::Read, &shown.conflict.stream)
         && shown.breach.as_ref().is_none_or(|breach| pass.may_on(Verb::Read, &breach.by.stream))
+}
+
+/// Returns the streams whose events and policies decide these conflicts.
+fn sources_of(listed: &[Shown]) -> Vec<Target> {
+    let mut streams = BTreeSet::new();
+    for Shown { conflict, breach, .. } in listed {
+        streams.insert(conflict.stream.to_string());
+        streams.insert(Declaration::stream_of(category(&conflict.stream)));
+        streams.extend(breach.as_ref().map(|breach| breach.by.stream.clone()));
+    }
+    streams.into_iter().map(Target::Stream).collect()
+}
+
+/// Returns a cursor that depends only on the `given` events, unless it stands among the breaches of one event.
+fn noting(cursor: &Cursor, given: &Context) -> Cursor {
+    if cursor.context.iter().any(|(origin, _)| cursor.scope().listed(origin.shard).is_some()) {
+        return cursor.clone();
+    }
+    let given = given.meet(&cursor.context);
+    cursor.clone().with_given(given.clone(), given)
 }
 
 /// Moves a cursor within one shard. Its scope becomes `target`, with the last listed breach of each shard.
