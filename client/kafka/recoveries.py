@@ -24,10 +24,10 @@ def shown(message: Message) -> dict[str, object]:
     return {"key": message.key(), "value": message.value(), "headers": message.headers(), "timestamp": message.timestamp()[1]}
 
 
-def send_same_batch(region: Region) -> None:
+def send_same_batch(region: Region, producer: int) -> None:
     """Sends the first batch of one idempotent producer. A real client would not repeat it after an acknowledgement."""
-    builder = DefaultRecordBatchBuilder(2, 0, False, producer_id=7, producer_epoch=0, base_sequence=0, batch_size=1024)
-    builder.append(0, timestamp=1_000, key=None, value=b"retried", headers=[])
+    builder = DefaultRecordBatchBuilder(2, 0, False, producer_id=producer, producer_epoch=0, base_sequence=0, batch_size=1024)
+    builder.append(0, timestamp=1_000, key=None, value=f"of {producer}".encode(), headers=[])
     batch = bytes(builder.build())
     # Version 3 of Produce, without a client's name or a transaction, for one partition of one topic.
     head = struct.pack(">hhihhhiih", 0, 3, 1, 0, -1, -1, 30_000, 1, len(TOPIC))
@@ -71,19 +71,25 @@ def recovery_brings_records_back_once(_: World) -> str:
         world.settle(eu)
         cluster.kill("us", "asia")
         send(eu.producer(), "kv", [*AS_PRODUCED, {"key": "changed", "value": "old"}])
-        send_same_batch(eu)
+        send_same_batch(eu, 7)
+        send_same_batch(eu, 8)
         transform(eu, producer, "with offsets", "transformer")
         transform(eu, producer, "without offsets", None)
         cluster.kill("eu")
         cluster.start("us", "asia")
         cluster.seal("eu", by="us")
         send(us.producer(), "kv", [{"key": "changed", "value": "new"}])
-        send_same_batch(us)
+        send_same_batch(us, 7)
+        # Its batches are staged at the revisions of the lost ones.
+        successor = us.transactional("transformer")
+        transform(us, successor, "anew", None)
+        transform(us, successor, "anew", None)
         cluster.start("eu")
 
         said = recover(cluster)
-        assert values(us.read(TOPIC, 11))[10:] == ["retried"]
-        assert values(us.read("output", 4)) == ["kept"] * 2 + ["without offsets"] * 2
+        send_same_batch(us, 8)
+        assert values(us.read(TOPIC, 12))[10:] == ["of 7", "of 8"]
+        assert values(us.read("output", 8)) == ["kept"] * 2 + ["anew"] * 4 + ["without offsets"] * 2
         newer, *recovered = us.messages("kv", 4)
         assert (newer.value(), [shown(each) for each in recovered]) == (b"new", AS_PRODUCED)
         assert "its key has a newer value" in said, said

@@ -765,6 +765,10 @@ impl Region {
     pub fn has_written(&self, tag: crate::event::ProducerTag) -> Option<bool> {
         self.requests.has_written(tag)
     }
+    /// Returns the result of the request with this sequence, if it is remembered.
+    pub fn receipt_of(&self, tag: crate::event::ProducerTag) -> Option<Arc<Receipt>> {
+        self.requests.receipt_of(tag)
+    }
     /// Returns true if this very request is remembered as written. Encrypted and resident payloads are not compared.
     pub fn remembers(&self, request: &Request) -> bool {
         let ids: Vec<_> = request.ids().collect();

@@ -8,10 +8,11 @@ use anabranch_proto::v1;
 use anabranch_views::read::Delivered;
 
 /// Returns the source and the holders of each event. Decodes a bundle once for all neighbours that are in it. `places` has
-/// those of each shard.
+/// those of each shard. Whoever knows the id of a producer can fence it, so only operators get the `producers`.
 pub(super) fn sources(
     events: &[Delivered],
     places: &[Places],
+    producers: bool,
 ) -> Vec<(v1::Source, Option<Holders>)> {
     let bundle_of = |one: &Delivered| {
         // Two excerpts of one bundle differ in their positions.
@@ -35,6 +36,7 @@ pub(super) fn sources(
                     .of(&dot.origin, dot.seq, bundle.stamp())
                     .0,
                 index: nth,
+                producer: request.producer.filter(|_| producers).map(Into::into),
             };
             sources.push((source, placed.event.holders()));
         }

@@ -13,8 +13,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anabranch_core::event::{ContentHash, ProducerTag};
-use anabranch_core::happened::SKEW_MS;
+use anabranch_core::event::{ContentHash, ProducerTag, RequestRef};
+use anabranch_core::happened::{RECOVERED_KEY, SKEW_MS};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::region::{Known, RequestKey};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
@@ -286,6 +286,17 @@ impl Writer<'_> {
     }
 }
 
+/// Returns a request without the ids that `regions recover` has given to its records.
+fn as_produced<'a>(request: &RequestRef<'a>) -> RequestRef<'a> {
+    let mut request = request.clone();
+    for event in &mut request.events {
+        if event.metadata().any(|(key, _)| key == RECOVERED_KEY) {
+            event.id = None;
+        }
+    }
+    request
+}
+
 /// Searches revisions of a stream backwards, one bundle at a time, up to an earlier batch of the producer.
 fn search(
     store: &Store,
@@ -310,7 +321,7 @@ fn search(
             let Some(other) = request.producer.filter(|other| other.id == tag.id) else { continue };
             if other == tag {
                 let offset = offset.saturating_sub(request.purged);
-                return Ok(Searched::At(offset, last.stamp(), request.content_hash()));
+                return Ok(Searched::At(offset, last.stamp(), as_produced(request).content_hash()));
             }
             if other.epoch > tag.epoch {
                 return Ok(Searched::Fenced(other.epoch));

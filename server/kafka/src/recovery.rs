@@ -33,16 +33,27 @@ pub fn keep_time(kind: &str, metadata: &mut BTreeMap<String, String>, appended_m
     }
 }
 
-/// Commits that were lost together with their offsets. The group handles that input again, so their records must stay lost.
+/// State in which a region has lost a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It has not ended. Its producer was not told of it, and some of its records may be missing.
+    Interrupted,
+    /// Its offsets are lost too, so the group handles that input again.
+    Redone,
+    /// Nobody repeats it. The successor uses the retry keys of its records for other commits.
+    Complete,
+}
+
+/// Commits whose beginning is lost, so that no successor finishes them.
 #[derive(Default)]
 pub struct LostCommits {
     /// States of transactional ids, each with a flag that is true while it commits.
     ledgers: BTreeMap<String, (Value, bool)>,
-    /// Commits that have not ended, by id. Their groups have not kept the offsets, or not all.
+    /// Commits that have not ended, by id.
     begun: BTreeMap<String, LostCommit>,
     ended: Vec<LostCommit>,
-    /// Retry key of the last record that was found, and its place in that append.
-    last: Option<(ProducerTag, u64)>,
+    /// Retry key of the last record that was found, its place in that append, and the fate of its commit.
+    last: Option<(ProducerTag, u64, Fate)>,
 }
 
 struct LostCommit {
@@ -53,6 +64,7 @@ struct LostCommit {
     during: Range<Seq>,
     /// True if one of the groups was coordinated in the sealed region.
     has_lost_group: bool,
+    fate: Fate,
 }
 
 fn name_in<'a>(stream: &'a str, prefix: &str) -> Option<&'a str> {
@@ -76,37 +88,40 @@ impl LostCommits {
         let Some(seq) = lost else { return };
         match state.commit() {
             // The successor finishes a commit whose beginning it holds.
-            Some(commit) if !was_committing && !commit.groups.is_empty() => {
+            Some(commit) if !was_committing => {
                 let lost = LostCommit {
                     staging: format!("{STAGED_PREFIX}{id}/{}", state.born_in),
                     staged: commit.staged,
                     groups: commit.groups,
                     during: seq..Seq(u64::MAX),
                     has_lost_group: false,
+                    fate: Fate::Interrupted,
                 };
                 self.begun.insert(id.to_owned(), lost);
             }
             Some(_) => {}
             None => {
-                let lost = self.begun.remove(id).filter(|commit| commit.has_lost_group);
-                self.ended
-                    .extend(lost.map(|one| LostCommit { during: one.during.start..seq, ..one }));
+                let Some(lost) = self.begun.remove(id) else { return };
+                let fate = if lost.has_lost_group { Fate::Redone } else { Fate::Complete };
+                self.ended.push(LostCommit { during: lost.during.start..seq, fate, ..lost });
             }
         }
     }
 
-    /// Returns true if one of these commits has written an event. It must be asked about all lost events, in their order.
-    pub fn wrote(&mut self, stream: &str, dot: &Dot, of_event: EventId) -> bool {
+    /// Returns the fate of the commit that has written an event, if it is one of these. It must be asked about all lost
+    /// events, in their order.
+    pub fn fate_of(&mut self, stream: &str, dot: &Dot, of_event: EventId) -> Option<Fate> {
         let commits = self.ended.iter().chain(self.begun.values());
         let firsts = commits.filter(|commit| commit.during.contains(&dot.seq)).flat_map(|commit| {
-            commit.staged.clone().map(|page| (copy_tag(&commit.staging, stream, page), 0))
+            let first = |page| (copy_tag(&commit.staging, stream, page), 0, commit.fate);
+            commit.staged.clone().map(first)
         });
-        let next = self.last.map(|(tag, nth)| (tag, nth + 1));
-        let is_it = |(tag, nth): &(ProducerTag, u64)| {
+        let next = self.last.map(|(tag, nth, fate)| (tag, nth + 1, fate));
+        let is_it = |(tag, nth, _): &(ProducerTag, u64, Fate)| {
             identity(None, Some(tag), *nth, dot).to_be_bytes() == of_event.0
         };
         self.last = next.into_iter().chain(firsts).find(is_it);
-        self.last.is_some()
+        self.last.map(|(.., fate)| fate)
     }
 }
 
@@ -118,8 +133,8 @@ mod tests {
 
     const LEDGER: &str = "$kafka.transaction-a/eu";
 
-    /// Returns true if the two records of a commit stay lost. It begins with the event 10, and ends with 20.
-    fn stay_lost(groups: &str, began: Option<Seq>, kept_in: &str, ends: bool) -> bool {
+    /// Returns the fate of the two records of a commit. It begins with the event 10, and ends with 20.
+    fn fate(groups: &str, began: Option<Seq>, kept_in: &str, ends: bool) -> Option<Fate> {
         let mut commits = LostCommits::default();
         let open = r#"{"born_in":"us","status":"Open","staged":{"start":4,"end":6},"groups":"#;
         commits.note(LEDGER, "State", format!("{open}{groups}}}").as_bytes(), None);
@@ -132,21 +147,23 @@ mod tests {
         let mut wrote = |seq, staging, nth| {
             let dot = Dot { origin: origin("eu"), seq: Seq(seq) };
             let of_event = identity(None, Some(&copy_tag(staging, "t-0", 5)), nth, &dot);
-            commits.wrote("t-0", &dot, EventId(of_event.to_be_bytes()))
+            commits.fate_of("t-0", &dot, EventId(of_event.to_be_bytes()))
         };
         let first = wrote(12, "$kafka.staged-a/us", 0);
         assert_eq!(wrote(13, "$kafka.staged-a/us", 1), first);
-        assert!(!wrote(14, "$kafka.staged-b/us", 0), "a record of another producer");
+        assert_eq!(wrote(14, "$kafka.staged-b/us", 0), None, "a record of another producer");
         first
     }
 
     #[test]
-    fn the_records_of_a_commit_stay_lost_only_with_its_offsets() {
+    fn the_records_of_a_commit_return_only_if_it_has_ended_and_nobody_repeats_it() {
         let (began, own, other) = (Some(Seq(10)), "$kafka.group-g/eu", "$kafka.group-h/eu");
-        assert!(stay_lost(r#"["g"]"#, began, own, true));
-        assert!(stay_lost(r#"["g"]"#, began, other, false), "the group was never told");
-        assert!(!stay_lost(r#"["g"]"#, began, other, true), "another region has the offsets");
-        assert!(!stay_lost(r#"["g"]"#, None, own, true), "the successor commits the offsets");
-        assert!(!stay_lost("[]", began, own, false));
+        assert_eq!(fate(r#"["g"]"#, began, own, true), Some(Fate::Redone));
+        assert_eq!(fate(r#"["g"]"#, began, other, true), Some(Fate::Complete), "offsets elsewhere");
+        assert_eq!(fate(r#"["g"]"#, None, own, true), None, "the successor commits the offsets");
+        assert_eq!(fate("[]", began, own, true), Some(Fate::Complete));
+        for groups in [r#"["g"]"#, "[]"] {
+            assert_eq!(fate(groups, began, other, false), Some(Fate::Interrupted));
+        }
     }
 }

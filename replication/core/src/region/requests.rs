@@ -336,6 +336,10 @@ impl Requests {
         Some(tag.epoch < producer.epoch || (tag.epoch == producer.epoch && is_known()))
     }
 
+    pub(super) fn receipt_of(&self, tag: ProducerTag) -> Option<Arc<Receipt>> {
+        self.find(&Name::Sequence(tag)).map(|record| Arc::clone(&record.receipt))
+    }
+
     fn known_by_sequence(&self, tag: ProducerTag, key: &RequestKey<'_>) -> Known {
         let share = &self.shares[share_of(&tag.id.0)];
         let unknown = share.new_or_forgotten(key.first_sent);

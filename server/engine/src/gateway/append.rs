@@ -23,7 +23,7 @@ use super::carry::HOPS_MAX;
 use super::first_release::later_feature;
 use super::read::covering;
 use super::residency::check_holders;
-use super::retry::Sent;
+use super::retry::{Sent, take_recovered_ids};
 use super::rights::may_ask;
 use super::validate::check;
 use super::{AppendError, Failed, Gateway, Pass, seen_in, subjects};
@@ -370,6 +370,10 @@ impl Gateway {
         let place = account.try_queue(admitted.held.bytes());
         let place =
             place.ok_or_else(|| Refusal::queue_full("of this caller waiting", BUSY_RETRY))?;
+        if let Err(error) = take_recovered_ids(shard, account, &mut submission.request).await {
+            let why = format!("the first attempt cannot be read: {error}");
+            return Err(AppendError::late(why, began.elapsed()));
+        }
         let plain = subjects::encrypt(shard, account, &mut submission.request).await?;
         let sent = Sent::of(shard, &submission, plain);
         self.await_users(shard, call, deadline).await?;

@@ -5,7 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
+use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::refusal::Withheld;
+use anabranch_core::region::Receipt;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::subject::SUBJECT;
 use anabranch_core::{Dot, Event, EventId, EventView, Refusal, Request};
@@ -50,10 +52,7 @@ impl Sent {
         account: &Account,
         first: &Appended,
     ) -> Result<(), AppendError> {
-        let receipt = &first.receipt;
-        let dot =
-            |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
-        let dots: Vec<_> = (0..receipt.events).map(dot).collect();
+        let dots = dots_of(&first.receipt);
         let state = Arc::clone(shard.state());
         account.append_work(move |_| self.compare(&state, &dots)).await
     }
@@ -90,6 +89,37 @@ impl Sent {
             None => Refusal::SequenceReused { sequence: self.sequence },
         })
     }
+}
+
+/// Makes a retry equal to its first attempt, if that was lost and recovered. The recovery gives each event an id.
+pub(super) async fn take_recovered_ids(
+    shard: &Shard,
+    account: &Account,
+    request: &mut Request,
+) -> Result<(), StoreError> {
+    let first = |tag| shard.state().region(|region| region.receipt_of(tag));
+    let first = request.producer.and_then(first);
+    let Some(first) = first.filter(|first| first.content != request.content_hash()) else {
+        return Ok(());
+    };
+    let state = Arc::clone(shard.state());
+    let reading = account.append_work(move |_| {
+        by_dots(state.store(), dots_of(&first), |one| {
+            let is_recovered = one.event.metadata().iter().any(|(key, _)| **key == *RECOVERED_KEY);
+            one.event.id.filter(|_| is_recovered)
+        })
+    });
+    let ids = Box::pin(reading).await?;
+    for (event, id) in request.events.iter_mut().zip(ids.into_values()) {
+        event.id = event.id.or(id);
+    }
+    Ok(())
+}
+
+fn dots_of(receipt: &Receipt) -> Vec<Dot> {
+    let dot =
+        |nth: u32| Dot { origin: receipt.origin.clone(), seq: receipt.first.plus(nth.into()) };
+    (0..receipt.events).map(dot).collect()
 }
 
 /// Returns true if the events have different subjects or payloads.

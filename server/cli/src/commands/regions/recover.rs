@@ -1,28 +1,31 @@
 //! `anabranch regions recover`.
 
+mod appends;
+mod copies;
 mod known;
 mod outputs;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anabranch_client::{
-    Append, AppendError, Client, Context, Cursor, Event, Filter, From, NewEvent, Order, Origin,
-    ReadError, Refusal, WriteLost, event,
+    Client, Context, Cursor, Event, Filter, From, Order, Origin, ReadError, WriteLost,
 };
-use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
-use anabranch_core::kafka::{GROUP_PREFIX, RECORD, TRANSACTION_PREFIX, WHOLE_EVERY};
+use anabranch_core::kafka::{GROUP_PREFIX, TRANSACTION_PREFIX, WHOLE_EVERY};
 use anabranch_core::residency::Holders;
-use anabranch_core::{Limits, subject};
+use anabranch_core::subject;
 use anabranch_proto::convert::required;
-use anabranch_server::kafka::recovery::{LostCommits, keep_time};
+use anabranch_server::kafka::recovery::{Fate, LostCommits};
 use anabranch_server::kurrentdb::event::LINK;
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 
+use self::appends::{LostAppend, LostAppends};
+use self::copies::{APPENDED, append_all};
 use self::known::Known;
 use self::outputs::Outputs;
-use super::branches::{Forks, has_operations};
+use super::branches::Forks;
 use super::say;
 use crate::commands::Exit;
 use crate::commands::connect::Connect;
@@ -30,9 +33,6 @@ use crate::commands::print::clean;
 use crate::commands::residency::rules::Rules;
 use crate::history::take_holders;
 
-const APPENDED: &str = "appended";
-/// Number of attempts to append a record to a compacted partition that others write too.
-const ATTEMPTS: usize = 100;
 /// Longest wait until a sealed region that has just started has a leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -72,6 +72,8 @@ pub async fn run(args: Args) -> Result<Exit> {
         "{region} is not sealed, so none of its events are lost"
     );
     ensure!(there.leader != 0, "{region} has no leader yet; start a majority of its nodes");
+    warnings::of_open_source(&there);
+    warnings::of_access(&member, &sealed, region).await;
     let mut context: Context = required("frontier", there.frontier.clone())?.try_into()?;
     let forks = Forks::find(&member, &sealed, &here, &context).await?;
     // Each shard has an origin of its own.
@@ -86,51 +88,105 @@ pub async fn run(args: Args) -> Result<Exit> {
         println!("no event of {region} is lost");
         return Ok(Exit::Done);
     }
-    let now = Rules::in_force(&member).await?;
     let after = Cursor { order: Order::Regional, context };
-    let outputs = Outputs::find(&member, (&args.connect, &args.from), &after, &origins).await?;
-    let after = From::Cursor(after);
-    let mut commits = lost_commits(&sealed, after.clone(), &origins).await?;
-    let mut events = sealed.read_all().with_sources().from(after).events();
-    let mut known = Known::default();
+    let mut recovery = Recovery {
+        member: &member,
+        region: &here.region,
+        rules: Rules::in_force(&member).await?,
+        commits: lost_commits(&sealed, From::Cursor(after.clone()), &origins).await?,
+        forks,
+        known: Known::default(),
+        outputs: Outputs::default(),
+        overtaken: BTreeSet::new(),
+        is_dry: args.dry_run,
+    };
+    let mut appends = LostAppends::read((&args.connect, &args.from), &after, origins).await?;
     let mut appended = 0;
-    while let Some(mut event) = events.next().await.transpose()? {
-        if !origins.contains(&event.dot.origin) {
-            continue;
+    while let Some(lost) = appends.next().await? {
+        appended += recovery.recover(lost).await?;
+    }
+    warnings::of_overtaken(&recovery.overtaken);
+    println!("events of {region} that were appended: {appended}");
+    Ok(Exit::Done)
+}
+
+/// A recovery under way.
+struct Recovery<'a> {
+    member: &'a Client,
+    /// Name of the member.
+    region: &'a str,
+    rules: Rules,
+    commits: LostCommits,
+    forks: Forks,
+    known: Known,
+    outputs: Outputs,
+    /// Streams in which a recovered event follows one that its writer did not know.
+    overtaken: BTreeSet<String>,
+    is_dry: bool,
+}
+
+impl Recovery<'_> {
+    /// Recovers one append, and lists its events. Returns the number of those that were appended.
+    async fn recover(&mut self, lost: LostAppend) -> Result<usize> {
+        let LostAppend { mut producer, mut events, .. } = lost;
+        let as_output = self.outputs.objection(self.member, &events).await?;
+        let mut objections = Vec::new();
+        for event in &mut events {
+            let identity = event.source.as_ref().map(|source| source.identity);
+            let fate = identity.and_then(|id| self.commits.fate_of(&event.stream, &event.dot, id));
+            self.forks.rename(event);
+            let id = event.id();
+            if let Some(source) = event.source.as_mut().filter(|_| fate == Some(Fate::Complete)) {
+                (producer, source.identity) = (None, id);
+            }
+            objections.push(self.objection(event, fate, as_output).await?);
         }
+        let wanted = events.iter().zip(&objections).filter(|(_, objection)| objection.is_none());
+        let wanted = Vec::from_iter(wanted.map(|(event, _)| event));
+        let overtaken = wanted.iter().filter(|event| self.known.has_overtaken(event));
+        self.overtaken.extend(overtaken.map(|event| event.stream.clone()));
+        let outcomes = if self.is_dry {
+            vec!["would be appended"; wanted.len()]
+        } else {
+            append_all(self.member, &mut self.known, producer, &wanted).await?
+        };
+        let mut of_wanted = outcomes.iter().copied();
+        for (event, objection) in events.iter().zip(&objections) {
+            let outcome = objection.as_deref().or_else(|| of_wanted.next()).unwrap_or_default();
+            println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
+        }
+        Ok(outcomes.iter().filter(|outcome| **outcome == APPENDED).count())
+    }
+
+    /// Returns the reason not to append an event, if there is one. Otherwise the event is ready to be copied.
+    async fn objection(
+        &mut self,
+        event: &mut Event,
+        fate: Option<Fate>,
+        as_output: Option<&'static str>,
+    ) -> Result<Option<String>> {
         let is_of_the_store = event.stream.starts_with('$')
-            || (event.kind.starts_with('$') && *event.kind != *LINK && !forks.carries(&mut event));
+            || (event.kind.starts_with('$') && *event.kind != *LINK && !self.forks.carries(event));
         let holders = take_holders(&mut event.metadata);
-        let barred = barred(&event, holders.as_ref(), &now, &here.region);
-        let is_redone = event
-            .source
-            .as_ref()
-            .is_some_and(|source| commits.wrote(&event.stream, &event.dot, source.identity));
-        forks.rename(&mut event);
-        let outcome = if is_redone {
+        let reason = if fate == Some(Fate::Redone) {
             "left out: its transaction's offsets are lost too, so its input is handled again"
+        } else if fate == Some(Fate::Interrupted) {
+            "left out: its transaction was not committed in full"
         } else if event.is_withheld() {
             "left out: the sealed region lacks its payload"
         } else if is_of_the_store && !event.stream.starts_with(subject::STREAM_PREFIX) {
             "left out: it rests on what only the sealed region knew"
-        } else if let Some(reason) = outputs.objection(&event.dot) {
+        } else if let Some(reason) = as_output {
             reason
-        } else if is_forgotten(&member, &event).await? {
+        } else if is_forgotten(self.member, event).await? {
             "left out: its subject is forgotten"
-        } else if let Some(reason) = known.objection(&member, &event).await? {
+        } else if let Some(reason) = self.known.objection(self.member, event).await? {
             reason
-        } else if let Some(reason) = &barred {
-            reason
-        } else if args.dry_run {
-            "would be appended"
         } else {
-            append(&member, &mut known, &event).await?
+            return Ok(barred(event, holders.as_ref(), &self.rules, self.region));
         };
-        appended += usize::from(outcome == APPENDED);
-        println!("{}  {}  {}  {outcome}", event.dot, clean(&event.stream), clean(&event.kind));
+        Ok(Some(reason.to_owned()))
     }
-    println!("events of {region} that were appended: {appended}");
-    Ok(Exit::Done)
 }
 
 /// Returns the reason why residency rules keep a payload from the member `here`, if they do.
@@ -195,51 +251,4 @@ async fn lost_commits(
         commits.note(&lost.stream, &lost.kind, &lost.payload, Some(lost.dot.seq));
     }
     Ok(commits)
-}
-
-/// Returns the event that takes the place of a lost one. It names that event and its time, if it has room.
-fn copy_of(lost: &Event) -> NewEvent {
-    let mut metadata = lost.metadata.clone();
-    keep_time(&lost.kind, &mut metadata, lost.unix_ms());
-    let is_record = lost.kind == RECORD;
-    let time = (!is_record).then(|| (TIME_KEY, lost.happened_ms().to_string()));
-    for (key, value) in [(RECOVERED_KEY, lost.dot.to_string())].into_iter().chain(time) {
-        let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
-        let fits = is_record || bytes + key.len() + value.len() <= Limits::DEFAULT.metadata_bytes;
-        if fits && metadata.len() < Limits::DEFAULT.metadata_entries {
-            metadata.insert(key.to_owned(), value);
-        }
-    }
-    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
-    metadata.into_iter().fold(new, |new, (key, value)| new.metadata(key, value))
-}
-
-/// Appends a lost event, and returns the outcome.
-async fn append(member: &Client, known: &mut Known, lost: &Event) -> Result<&'static str> {
-    for _ in 0..ATTEMPTS {
-        let append = member.append(&lost.stream, copy_of(lost));
-        match known.expected(lost).into_iter().fold(append, Append::expect).await {
-            Ok(_) => return Ok(APPENDED),
-            Err(AppendError::Refused(Refusal::Tombstoned { .. })) => {
-                return Ok("left out: its stream is closed");
-            }
-            Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
-            Err(AppendError::Refused(
-                Refusal::RightsShort { .. } | Refusal::BadRights(_) | Refusal::Invalid(_),
-            )) if has_operations(lost) => {
-                return Ok("left out: its aggregate refuses it");
-            }
-            Err(error) => {
-                return Err(error).context(format!("append {} to {}", lost.dot, lost.stream));
-            }
-        }
-        if let Some(reason) = known.objection(member, lost).await? {
-            return Ok(reason);
-        }
-    }
-    bail!(
-        "{} is written all the time, so {} could hide a newer value; pause its producers, and run this again in its home",
-        lost.stream,
-        lost.dot
-    )
 }

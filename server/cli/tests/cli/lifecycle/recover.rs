@@ -1,10 +1,10 @@
 //! `regions recover` repeats nothing that the members have written again, or will.
 
-use anabranch_client::{Client, ProducerId, event};
+use anabranch_client::{Appended, Client, EventId, ProducerId, event};
 
 use super::{at, try_at};
-use crate::anabranch;
 use crate::region::{Region, eventually, two_regions};
+use crate::{anabranch, run, text};
 
 fn client_of(region: &Region) -> Client {
     Client::builder().region("any", [&region.endpoint]).build().unwrap()
@@ -14,6 +14,16 @@ fn client_of(region: &Region) -> Client {
 async fn pay(client: &Client) {
     let producer = client.producer_with(ProducerId([7; 16]), 0, 1);
     producer.append("payment-1", event("Paid")).await.unwrap();
+}
+
+/// Sends an append of two streams as the first one of a producer. Its events have these ids.
+async fn transfer(client: &Client, producer: u8, ids: Option<[u8; 2]>) -> Appended {
+    let new = |nth: usize| {
+        ids.into_iter().fold(event("Moved"), |new, ids| new.id(EventId([ids[nth]; 16])))
+    };
+    let [from, to] = ["from", "to"].map(|side| format!("{side}-{producer}"));
+    let producer = client.producer_with(ProducerId([producer; 16]), 0, 1);
+    producer.append(from, new(0)).and(to, new(1)).await.unwrap()
 }
 
 async fn bill(client: &Client) {
@@ -72,4 +82,58 @@ async fn retries_outputs_and_commits_are_recovered_once() {
     }
     assert_eq!(counts, [1; 6]);
     assert_eq!(read("note-1").await[0].happened_ms(), noted_ms);
+}
+
+#[tokio::test]
+async fn a_retry_that_comes_after_the_recovery_is_not_written_again() {
+    let (_dir, [mut eu, mut us]) = two_regions();
+    at(&eu, "append order-1 Placed --regions 2");
+    us.stop();
+    let client = client_of(&eu);
+    transfer(&client, 1, None).await;
+    transfer(&client, 2, Some([1, 2])).await;
+    client.producer_with(ProducerId([3; 16]), 0, 1).append("fenced-1", event("Old")).await.unwrap();
+    let id = client.read_stream("from-1").collect().await.unwrap()[0].id();
+    eu.kill();
+    us.start();
+    at(&us, "regions seal eu --accept-loss test");
+
+    let client = client_of(&us);
+    client.producer_with(ProducerId([3; 16]), 1, 1).append("fenced-1", event("New")).await.unwrap();
+    eu.spawn(anabranch::<&str>([]));
+    let recover = format!("regions recover --from {}", eu.endpoint);
+    eventually("the lost events are recovered", || try_at(&us, &recover).is_ok());
+    assert!(transfer(&client, 1, None).await.repeated);
+    assert!(transfer(&client, 2, Some([1, 2])).await.repeated);
+    assert!(at(&us, &recover).ends_with("appended: 0\n"));
+
+    let read = async |stream| client.read_stream(stream).collect().await.unwrap();
+    let mut counts = Vec::new();
+    for stream in ["from-1", "to-1", "from-2", "to-2", "fenced-1"] {
+        counts.push(read(stream).await.len());
+    }
+    assert_eq!(counts, [1, 1, 1, 1, 2]);
+    assert_eq!(read("from-1").await[0].id(), id);
+}
+
+#[test]
+fn the_operator_is_warned_of_a_lost_revocation_and_of_streams_that_went_on() {
+    let (_dir, [mut eu, mut us]) = two_regions();
+    at(&eu, "access allow temps read copy");
+    at(&eu, "append copy-1 Added --regions 2");
+    at(&eu, "append copy-2 Added --regions 2");
+    us.stop();
+    at(&eu, "access revoke temps read copy");
+    at(&eu, "append copy-1 Lent");
+    at(&eu, "append copy-2 Lent");
+    eu.kill();
+    us.start();
+    at(&us, "regions seal eu --accept-loss test");
+    at(&us, "append copy-1 Lent");
+    eu.spawn(anabranch::<&str>([]));
+    let recover = format!("regions recover --dry-run --from {} -e {}", eu.endpoint, us.endpoint);
+    eventually("the sealed region answers", || run(recover.split(' ')).status.success());
+    let said = text(&run(recover.split(' ')).stderr);
+    assert!(said.contains("with eu for: role temps\n"), "{said}");
+    assert!(said.contains("may contradict them: copy-1\n"), "{said}");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anabranch_client::{Client, Dot, Event, EventId, From, Stamp};
+use anabranch_client::{Client, Context, Dot, Event, EventId, From, Stamp};
 use anabranch_core::event::category;
 use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::kafka::kind::adds_partition;
@@ -23,10 +23,14 @@ pub(super) struct Known {
 
 #[derive(Default)]
 struct Stream {
+    /// False if it must be read up to its end before the next answer.
+    is_current: bool,
     /// Number of its events that were read, deleted ones included.
     length: u64,
     /// Identities of its events: their ids, or else those that follow from their retry keys.
     identities: BTreeSet<EventId>,
+    /// Cut that covers its events, except the recovered ones.
+    written: Context,
     /// Stamp of its last deletion.
     deleted: Stamp,
     /// Last record of each key, with the lost event that it stands for. Only compacted topics have them.
@@ -47,11 +51,11 @@ impl Known {
             // They were read without their keys.
             self.streams.retain(|stream, _| category(stream) != topic);
         }
-        let must_be_current = self.depends_on_end(lost) || !self.streams.contains_key(&lost.stream);
         let compacts = self.compacts.get(topic) == Some(&true);
         let known = self.streams.entry(lost.stream.clone()).or_default();
-        if must_be_current {
+        if !known.is_current {
             known.read(member, &lost.stream, compacts).await?;
+            known.is_current = true;
         }
         let identity = lost.source.as_ref().map(|source| source.identity);
         let is_there = [lost.id()].iter().chain(&identity).any(|id| known.identities.contains(id))
@@ -72,6 +76,28 @@ impl Known {
         Some(known.length.checked_sub(1).map_or(Expected::NoStream, Expected::Revision))
     }
 
+    /// Returns true if the stream of a lost event has events that the sealed region did not hold when it wrote that one.
+    pub(super) fn has_overtaken(&self, lost: &Event) -> bool {
+        let known = self.streams.get(&lost.stream).zip(lost.source.as_ref());
+        known.is_some_and(|(known, source)| {
+            !source.context.covers(&known.written.without(&lost.dot.origin))
+        })
+    }
+
+    /// Notes that a stream has grown, if an answer depends on its end.
+    pub(super) fn note_appended(&mut self, lost: &Event) {
+        if self.depends_on_end(lost) {
+            self.outdate(&lost.stream);
+        }
+    }
+
+    /// Makes the next answer about a stream read its new events.
+    pub(super) fn outdate(&mut self, stream: &str) {
+        if let Some(known) = self.streams.get_mut(stream) {
+            known.is_current = false;
+        }
+    }
+
     fn depends_on_end(&self, lost: &Event) -> bool {
         self.compacts.get(category(&lost.stream)) == Some(&true)
     }
@@ -89,6 +115,9 @@ impl Stream {
         while let Some(mut event) = events.next().await.transpose()? {
             self.length = self.length.max(event.revision + 1);
             self.identities.extend(event.source.map(|source| source.identity));
+            if !event.metadata.contains_key(RECOVERED_KEY) {
+                self.written.advance(&event.dot.origin, event.dot.seq);
+            }
             if is_marker(&event.kind) {
                 self.deleted = event.stamp.max(self.deleted);
             }

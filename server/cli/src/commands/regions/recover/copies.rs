@@ -1,0 +1,105 @@
+//! Appends the copies of lost events to a member.
+
+use std::collections::BTreeMap;
+
+use anabranch_client::{Append, AppendError, Client, Event, NewEvent, ProducerTag, Refusal, event};
+use anabranch_core::Limits;
+use anabranch_core::happened::{RECOVERED_KEY, TIME_KEY};
+use anabranch_core::kafka::RECORD;
+use anabranch_server::kafka::recovery::keep_time;
+use anyhow::{Context as _, Result, bail};
+
+use super::super::branches::has_operations;
+use super::known::Known;
+
+pub(super) const APPENDED: &str = "appended";
+/// Number of attempts to append a record to a compacted partition that others write too.
+const ATTEMPTS: usize = 100;
+
+/// Appends events that were appended together, and returns their outcomes.
+///
+/// They stay one append with their retry key, so that a late retry finds them. If that is refused, each is tried alone.
+pub(super) async fn append_all(
+    member: &Client,
+    known: &mut Known,
+    producer: Option<ProducerTag>,
+    lost: &[&Event],
+) -> Result<Vec<&'static str>> {
+    let [first, others @ ..] = lost else { return Ok(Vec::new()) };
+    let append = match producer {
+        Some(ProducerTag { id, epoch, sequence }) => {
+            member.producer_with(id, epoch, sequence).append(&first.stream, copy_of(first))
+        }
+        None => member.append(&first.stream, copy_of(first)),
+    };
+    let append = others.iter().fold(append, |append, one| append.and(&one.stream, copy_of(one)));
+    let expected = lost.iter().filter_map(|one| Some((&one.stream, known.expected(one)?)));
+    let expected = BTreeMap::from_iter(expected).into_iter();
+    match expected.fold(append, |append, (stream, end)| append.expect_of(stream, end)).await {
+        Ok(_) => {
+            lost.iter().for_each(|one| known.note_appended(one));
+            return Ok(vec![APPENDED; lost.len()]);
+        }
+        Err(AppendError::Refused(_) | AppendError::Forgotten { .. }) => {}
+        Err(error) => {
+            return Err(error).context(format!("append {} to {}", first.dot, first.stream));
+        }
+    }
+    let mut outcomes = Vec::new();
+    for one in lost {
+        outcomes.push(append_alone(member, known, one).await?);
+    }
+    Ok(outcomes)
+}
+
+/// Appends a lost event after a refusal, and returns the outcome.
+async fn append_alone(member: &Client, known: &mut Known, lost: &Event) -> Result<&'static str> {
+    for _ in 0..ATTEMPTS {
+        // A retry or a newer value may have come meanwhile.
+        known.outdate(&lost.stream);
+        if let Some(reason) = known.objection(member, lost).await? {
+            return Ok(reason);
+        }
+        let append = member.append(&lost.stream, copy_of(lost));
+        match known.expected(lost).into_iter().fold(append, Append::expect).await {
+            Ok(_) => {
+                known.note_appended(lost);
+                return Ok(APPENDED);
+            }
+            Err(AppendError::Refused(Refusal::Tombstoned { .. })) => {
+                return Ok("left out: its stream is closed");
+            }
+            Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
+            Err(AppendError::Refused(
+                Refusal::RightsShort { .. } | Refusal::BadRights(_) | Refusal::Invalid(_),
+            )) if has_operations(lost) => {
+                return Ok("left out: its aggregate refuses it");
+            }
+            Err(error) => {
+                return Err(error).context(format!("append {} to {}", lost.dot, lost.stream));
+            }
+        }
+    }
+    bail!(
+        "{} is written all the time, so {} could hide a newer value; pause its producers, and run this again in its home",
+        lost.stream,
+        lost.dot
+    )
+}
+
+/// Returns the event that takes the place of a lost one. It names that event and its time, if it has room.
+fn copy_of(lost: &Event) -> NewEvent {
+    let mut metadata = lost.metadata.clone();
+    keep_time(&lost.kind, &mut metadata, lost.unix_ms());
+    let is_record = lost.kind == RECORD;
+    let time = (!is_record).then(|| (TIME_KEY, lost.happened_ms().to_string()));
+    for (key, value) in [(RECOVERED_KEY, lost.dot.to_string())].into_iter().chain(time) {
+        let bytes: usize = metadata.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let fits = is_record || bytes + key.len() + value.len() <= Limits::DEFAULT.metadata_bytes;
+        if fits && metadata.len() < Limits::DEFAULT.metadata_entries {
+            metadata.insert(key.to_owned(), value);
+        }
+    }
+    let new = event(&lost.kind).id(lost.id()).payload(lost.payload.clone());
+    metadata.into_iter().fold(new, |new, (key, value)| new.metadata(key, value))
+}
