@@ -152,15 +152,14 @@ class Drill(Regions):
             assert self.running[node].wait(PATIENCE_SECONDS) != 0
             print(f"  the last release on {name(node)}: {Path(f'{name(node)}.log').read_text().splitlines()[-1]}")
             self.roll([node], self.new)
-        # With a folder from before, it starts. But it must get no further entry.
+        # With a folder from before, it starts. But it must stop at the entry that finalizes.
         node = ("eu", 3)
         self.stop(node)
         shutil.rmtree("eu-3")
         shutil.move("before", "eu-3")
         self.restart(node, self.old)
-        until("it refuses its leader", lambda: any("eu/format-" in log.read_text() for log in Path().glob("eu-*.log")))
-        until("it is not healthy", lambda: self.ask([node], "health").returncode != 0)
-        assert "ledger@0" not in self.ask([node], READ_FEATURE).stdout
+        assert self.running[node].wait(PATIENCE_SECONDS) != 0
+        assert "is finalized at format" in Path(f"{name(node)}.log").read_text()
         self.roll([node], self.new)
 
     def check(self, node: Node) -> None:
