@@ -6,6 +6,7 @@
 use anabranch_client::EventId;
 use anabranch_core::aggregate::{self, Action, Operation, Operations};
 use anabranch_core::atlas::members;
+use anabranch_core::claim::CLAIMED;
 use anabranch_core::class::{self, Change};
 use anabranch_core::event::category;
 use anabranch_core::groups::{Outcome, Record};
@@ -34,8 +35,6 @@ pub const SUNK: &str = "Sunk";
 pub const TOLD: &str = "Told";
 /// Type of a sink's report of a prepare. The payload has the region and the time of the prepare, and its event's payload.
 pub const OFFERED: &str = "Offered";
-/// Type of the claim that a region writes before it creates a group.
-const CLAIMED: &str = "Claimed";
 const OF_SINKS: [&str; 6] = [SUNK, OFFERED, TOLD, PREPARED, COMMITTED, ABORTED];
 
 /// Types of the events by which regions decide which of them are members.

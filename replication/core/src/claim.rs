@@ -18,7 +18,8 @@ use crate::stamp::Stamp;
 
 /// Beginning of the names of the streams with claims.
 pub const PREFIX: &str = "$owner.claim-";
-const CLAIMED: &str = "Claimed";
+/// Type of the event with which a region claims a name.
+pub const CLAIMED: &str = "Claimed";
 
 /// Thing that needs one owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
