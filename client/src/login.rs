@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anabranch_proto::convert::FALLBACK;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tonic::metadata::AsciiMetadataValue;
@@ -14,30 +15,35 @@ pub type Channel = InterceptedService<tonic::transport::Channel, Login>;
 
 /// Password or token of a user. The default has neither.
 #[derive(Clone, Default)]
-pub struct Login(Option<Arc<dyn Fn() -> String + Send + Sync>>);
+pub struct Login {
+    secret: Option<Arc<dyn Fn() -> String + Send + Sync>>,
+    /// True if each call says that the client has fallback regions.
+    pub(crate) has_fallback: bool,
+}
 
 impl Login {
     /// Logs in as a built-in user.
     pub fn password(user: &str, password: &str) -> Self {
         let value = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        Self(Some(Arc::new(move || value.clone())))
+        Self { secret: Some(Arc::new(move || value.clone())), has_fallback: false }
     }
 
     /// Logs in with a JWT. Most calls ask `token`, so it must be quick. Let it return a new token before the old one expires.
     ///
     /// A busy client may keep a token that is still valid for 35 s more.
     pub fn token(token: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(move || format!("Bearer {}", token().trim()))))
+        let value = move || format!("Bearer {}", token().trim());
+        Self { secret: Some(Arc::new(value)), has_fallback: false }
     }
 
     /// Returns true if there is a password or a token.
     pub fn has_secret(&self) -> bool {
-        self.0.is_some()
+        self.secret.is_some()
     }
 
     /// Returns the value of the header `authorization`, if there is one.
     pub(crate) fn authorization(&self) -> Option<String> {
-        self.0.as_ref().map(|value| value())
+        self.secret.as_ref().map(|value| value())
     }
 }
 
@@ -48,6 +54,9 @@ impl Interceptor for Login {
                 .map_err(|_| Status::unauthenticated("the token has a control character"))?;
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);
+        }
+        if self.has_fallback {
+            request.metadata_mut().insert(FALLBACK, AsciiMetadataValue::from_static("true"));
         }
         Ok(request)
     }

@@ -98,7 +98,7 @@ struct Tour {
     /// Reason of the last node that was reached, if it could not serve.
     reason: Option<Status>,
     backoff: Backoff,
-    /// True if the latest failure may lie in another region, so that it is no reason to leave this one.
+    /// True if the latest failure may lie in another region, so that the call stays in this one.
     is_excused: bool,
     /// True once the region counts as failed.
     has_failed: bool,
@@ -245,7 +245,7 @@ impl AppendRetry {
         self.tour.out_of_patience(now)
     }
 
-    /// Notes that the next failure is no reason to leave the region.
+    /// Keeps the call in its region after the next failure.
     pub(crate) fn excuse(&mut self) {
         self.tour.is_excused = true;
     }

@@ -68,6 +68,7 @@ impl Steps {
                 self.timeout = step.seconds("timeout", 60.0);
             }
             "store.cut" => self.store.as_ref().unwrap().cut(step.text(0)).await?,
+            "store.seal" => self.store.as_ref().unwrap().seal(step.text(0)).await?,
             "store.heal" => self.store.as_ref().unwrap().heal().await?,
             "in_region" => self.client = client.in_region(step.text(0)),
             "with_session" => {

@@ -7,7 +7,7 @@
 // A client leaves a region only if the region itself fails. A call that fails because of its stream stays: a region
 // that reaches the stream's home would add events to the session that the own region cannot get.
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client as Node, type Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
+import { type Client as Node, Metadata, status as Code, type ServiceError } from "@grpc/grpc-js";
 import {
   ConditionFailed, Conflict, Forgotten, GroupRefused, Invalid, NoDefinition, Refused, Unavailable, Unknown, Withheld,
   WriteLost,
@@ -127,11 +127,18 @@ export class Attempts {
     this.hasMovedAlong = this.isAway() && (this.hasMovedAlong || this.regions.present !== this.regions.own);
   }
 
+  /** Returns the metadata of an attempt. A sealed region refuses a caller that has fallback regions. */
+  metadata(given?: Metadata): Metadata {
+    const metadata = given?.clone() ?? new Metadata();
+    if (this.regions.all.length > 1) metadata.set("anabranch-fallback", "true");
+    return metadata;
+  }
+
   /** Makes one attempt of a call that has one answer. */
   send<R, A>(method: Method<R, A>, request: R, limitMs: number, metadata?: Metadata): Promise<A> {
     this.limitMs = limitMs;
     let call: { cancel(): void } | undefined;
-    const answer = unary(this.node, method, request, limitMs, metadata, (started) => (call = started));
+    const answer = unary(this.node, method, request, limitMs, this.metadata(metadata), (started) => (call = started));
     // A write without an answer gains nothing from an early end, unless it may move or should fail fast.
     const { moveInDoubt, failFast, writes } = this.policy;
     return this.watching(answer, moveInDoubt || failFast || !writes ? call : undefined);

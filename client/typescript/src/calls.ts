@@ -103,7 +103,9 @@ export class Calls {
     attempts.restart();
     for (;;) {
       const message = { ...request(), sessionToken: Buffer.concat(tokens) };
-      const call = attempts.node.makeServerStreamRequest(path, requestSerialize, responseDeserialize, message);
+      const call = attempts.node.makeServerStreamRequest(
+        path, requestSerialize, responseDeserialize, message, attempts.metadata(),
+      );
       const { reads } = attempts.region;
       reads.add(call);
       // gRPC has no time limit for connecting, and its pings begin only afterwards.

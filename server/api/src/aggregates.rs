@@ -204,7 +204,7 @@ impl Service for Api {
                             && told.events == now.events
                             && told.version == now.version
                     };
-                    match now {
+                    match api.gateway.check_not_sealed().map_err(refusal_status).and(now) {
                         Ok(now) if told.as_ref().is_some_and(|told| same(told, &now)) => {}
                         Ok(now) => {
                             let told = Some(now.clone());

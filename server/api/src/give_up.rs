@@ -2,7 +2,7 @@
 
 use anabranch_core::refusal::WriteLost;
 use anabranch_core::{Context, Cursor, Dot, SessionToken};
-use anabranch_proto::convert::invalid;
+use anabranch_proto::convert::{invalid, refusal_status};
 use anabranch_proto::v1;
 use tonic::Status;
 
@@ -14,6 +14,8 @@ impl Api {
         &self,
         request: v1::GiveUpRequest,
     ) -> Result<v1::GiveUpResponse, Status> {
+        // A sealed region holds its lost events, so it would name none.
+        self.gateway.check_not_sealed().map_err(refusal_status)?;
         let mut session = session_token(request.session_token)?.context;
         let cursor = Some(request.cursor).filter(|bytes| !bytes.is_empty()).map(Cursor::decode);
         let mut cursor =

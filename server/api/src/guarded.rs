@@ -9,7 +9,7 @@ use anabranch_base::env::Remote;
 use anabranch_core::Refusal;
 use anabranch_engine::gateway::forward::{FORWARDED, HOPS, ON_BEHALF};
 use anabranch_engine::gateway::{Credentials, Gateway, Pass, Taken};
-use anabranch_proto::convert::refusal_status;
+use anabranch_proto::convert::{FALLBACK, refusal_status};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -59,7 +59,9 @@ where
         // The service that is ready goes with the call.
         let Self { mut inner, gateway } = std::mem::replace(self, self.clone());
         async move {
-            if let Err(status) = super::withheld::check(&gateway, request.uri().path()).await {
+            let has_fallback = request.headers().contains_key(FALLBACK);
+            let path = request.uri().path();
+            if let Err(status) = super::withheld::check(&gateway, path, has_fallback).await {
                 return Ok(status.into_http());
             }
             if BEFORE_LOG_IN.contains(&request.uri().path()) && is_anonymous(&gateway, &request) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_base::traces::{Span, TraceParent};
+use anabranch_core::atlas::access::Rule;
 use anabranch_core::context::Scope;
 use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
@@ -34,6 +35,7 @@ use super::Api;
 use super::concurrency::Annotating;
 use super::refusal::of_read;
 use super::sources::sources;
+use super::withheld::until_sealed;
 
 /// Frames on their way to a caller.
 pub(super) type Frames = BoxStream<'static, Result<v1::ReadResponse, Status>>;
@@ -44,6 +46,7 @@ pub(super) struct Extras {
     scope: Scope,
     annotating: Option<Annotating>,
     with_sources: bool,
+    with_producers: bool,
 }
 
 impl Api {
@@ -71,14 +74,22 @@ impl Api {
         let scope = super::scope::of_spec(&spec, upcast);
         let scope = super::scope::with_permissions(scope, &spec, &pass);
         self.check_scope(&pass, &spec, &scope).await?;
-        let extras = Extras { scope, annotating, with_sources };
+        let with_producers = pass.may(&Rule::OPERATE);
+        let extras = Extras { scope, annotating, with_sources, with_producers };
+        let follows = spec.follow;
+        if follows {
+            self.gateway.check_not_sealed().map_err(refusal_status)?;
+        }
+        let guarded = |pass, frames| {
+            let frames = if follows { until_sealed(&self.gateway, frames) } else { frames };
+            self.while_allowed(pass, Vec::new(), frames)
+        };
         if upcast && (!spec.filter.types.is_empty() || spec.filter.query.has_types()) {
             let frames = self.upcast_by_type(Arc::clone(&pass), spec, extras, trace).await?;
-            return Ok(self.while_allowed(pass, Vec::new(), frames));
+            return Ok(guarded(pass, frames));
         }
         let reader = self.gateway.read(&pass, spec).await.map_err(not_read)?;
-        let frames = self.frames(reader, extras, trace);
-        let frames = self.while_allowed(pass, Vec::new(), frames);
+        let frames = guarded(pass, self.frames(reader, extras, trace));
         if !upcast {
             return Ok(frames);
         }
@@ -304,7 +315,7 @@ pub(super) async fn answer(
         Content::Batch(events) if extras.with_sources => {
             let places =
                 |shard: &Shard| shard.state().region(|region| region.membership().places().clone());
-            sources(events, &Vec::from_iter(shards.iter().map(places)))
+            sources(events, &Vec::from_iter(shards.iter().map(places)), extras.with_producers)
         }
         _ => Vec::new(),
     };

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anabranch_engine::gateway::Gateway;
-use anabranch_proto::convert::refused;
+use anabranch_proto::convert::{refusal_status, refused};
 use anabranch_proto::v1::refusal::{NotMember, Reason};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
@@ -18,9 +20,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const OF_OPERATORS: &str = "/anabranch.v1.Cluster/";
 
 /// Checks that the node may answer a call to `path`. Clients take each refusal to another node.
-pub(super) async fn check(gateway: &Gateway, path: &str) -> Result<(), Status> {
+pub(super) async fn check(gateway: &Gateway, path: &str, has_fallback: bool) -> Result<(), Status> {
     if path.starts_with(OF_OPERATORS) {
         return Ok(());
+    }
+    if has_fallback {
+        gateway.check_not_sealed().map_err(refusal_status)?;
     }
     let node = gateway.identity().node().0;
     for shard in gateway.shards().iter() {
@@ -46,4 +51,15 @@ pub(super) async fn check(gateway: &Gateway, path: &str) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+/// Ends a subscription once the region is sealed. The events that came with the seal are not sent.
+pub(super) fn until_sealed<T>(
+    gateway: &Gateway,
+    answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
+) -> BoxStream<'static, Result<T, Status>> {
+    let gateway = gateway.clone();
+    answers
+        .map(move |answer| gateway.check_not_sealed().map_err(refusal_status).and(answer))
+        .boxed()
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anabranch_core::RegionName;
 use anabranch_core::kafka::{Code, category_of, partition_stream};
-use anabranch_core::refusal::Inactive;
 use anabranch_core::topic::MIN_REGIONS;
 use tokio::time::Instant;
 
@@ -38,7 +37,7 @@ impl Session {
 
     /// Refuses with a code if this region is sealed. Its offsets and its groups differ from those of the members.
     pub(super) fn check_not_sealed(&self, code: Code) -> Result<(), Fault> {
-        if self.kafka.state().region(|region| region.inactive()) != Some(Inactive::Sealed) {
+        if self.gateway().check_not_sealed().is_ok() {
             return Ok(());
         }
         self.warn(SEALED);

@@ -49,6 +49,8 @@ OF_THE_HOME = {"home_unreachable", "not_home", "home_unconfirmed"}
 MAYBE_OF_THE_HOME = {None, "unknown", "not_leader"}
 # Nodes of release 0.3.0 have no `Invalid.withheld`, and put its facts into this text.
 WITHHELD_IN_0_3 = re.compile(r"this region does not hold the payloads of (.*); ask one of their holders: (\S+)", re.S)
+# A sealed region refuses a call with this metadata, because it would show lost events and no new ones.
+FALLBACK = ("anabranch-fallback", "true")
 # Pause after a refusal by an excluded fallback region. Without it, a call would circle while its own region is down.
 EXCLUDED_PAUSE = 0.25
 # Longest wait for the status of a region that is about to be left.
@@ -87,6 +89,7 @@ class Attempts:
         self.pause_max = math.inf
         self.fails_fast = False
         self.waits_if_behind = False
+        self.metadata = [FALLBACK] if len(regions.all) > 1 else []
         self.is_side_session = False  # true if other sessions share the region in which calls begin
         self._is_silent = False  # true if no node of the region has answered during the last attempt
         self._has_moved_along = False  # true if the client has been in a fallback region together with this call
@@ -138,6 +141,7 @@ class Attempts:
     async def send(self, method: Callable[[Node], Any], request: Any, limit: float, **options: Any) -> Any:
         """Makes one attempt of a call that has one answer."""
         self._limit = limit
+        options["metadata"] = [*(options.get("metadata") or ()), *self.metadata]
         # A write without an answer gains nothing from an early end, unless it may move or should fail fast.
         may_end = self._is_watched() and (self.move_in_doubt or self.fails_fast or not self._writes)
         with self.watching():

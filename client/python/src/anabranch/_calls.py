@@ -122,7 +122,7 @@ class Calls:
         attempts.restart()
         while True:
             request.session_token = b"".join(tokens)
-            call = method(attempts.node)(request)
+            call = method(attempts.node)(request, metadata=attempts.metadata)
             has_returned = False
             try:
                 _cancel.check(call)

@@ -78,6 +78,7 @@ use anabranch_base::admission::{Admission, Caller};
 use anabranch_base::env::{Clock, Connection, Kept, Listener, Net, Secured, Seeds, connections};
 use anabranch_base::traces::Traces;
 use anabranch_core::limits::SESSION_WAIT_DEFAULT;
+use anabranch_core::refusal::Inactive;
 use anabranch_core::{Refusal, ShardId};
 use anabranch_gossip::Gossip;
 use anabranch_raft::Identity;
@@ -264,6 +265,18 @@ impl Gateway {
             self.update_service();
         }
         if *self.inner.is_out_of_service.borrow() { Err(self.why_out_of_service()) } else { Ok(()) }
+    }
+    /// Refuses a caller who wants the present state, if this region is sealed. It shows lost events, and gets no new ones.
+    ///
+    /// # Errors
+    /// [`Refusal::Inactive`].
+    pub fn check_not_sealed(&self) -> Result<(), Refusal> {
+        let why = Inactive::Sealed;
+        let is_sealed = |shard: &Shard| shard.state().region(|one| one.inactive()) == Some(why);
+        if self.shards().iter().any(is_sealed) {
+            return Err(Refusal::Inactive { region: self.identity().region().clone(), why });
+        }
+        Ok(())
     }
     /// Waits until calls that have no end of their own must end, and returns why.
     pub async fn over(self) -> Over {

@@ -3,6 +3,7 @@
 use anabranch_client::{Client, Cursor, From, ReadError, event};
 
 use super::{agree, at, refused, try_at};
+use crate::anabranch;
 use crate::http::{Http, start};
 use crate::page::{blocks, run_block};
 use crate::region::{Region, eventually, regions_down};
@@ -40,11 +41,17 @@ fn lose_eu([asia, eu, us]: &mut [Region; 3]) {
 #[tokio::test]
 async fn a_caller_that_was_given_no_lost_event_continues_without_a_seal() {
     let (dir, mut regions) = regions_down(["asia", "eu", "us"]);
+    for region in &mut regions[1..] {
+        region.start();
+        at(region, "append seat-1 Taken");
+        region.stop();
+    }
     let [_, http_eu, http_us] = cut_off_eu(&mut regions);
     let file = |name: &str| dir.path().join(name).display().to_string();
     let eu = &regions[1];
     at(eu, "append visit-1 Seen");
     at(eu, "delete visit-1");
+    assert!(at(eu, "conflicts list").contains("seat-1"));
     let session = format!("--session {}", file("session"));
     for command in [
         "read --stream order-1",
@@ -55,8 +62,7 @@ async fn a_caller_that_was_given_no_lost_event_continues_without_a_seal() {
         "read --all --order global",
         "aggregate get stock-1",
         "aggregate query stock",
-        // The probes of the start may conflict with each other.
-        "conflicts list --category order",
+        "conflicts list",
         "groups create billing --category order",
         &format!("read --category order --save-cursor {}", file("orders")),
         &format!("read --tag ada --save-cursor {}", file("ada")),
@@ -143,4 +149,32 @@ async fn a_caller_that_was_given_a_lost_event_learns_which_and_gives_it_up() {
     refused(us, &format!("subscribe --category order {files}"), "were lost");
     let shell = format!("cd {} && export ANABRANCH_ENDPOINT={}", dir.path().display(), us.endpoint);
     run_block(&blocks("docs/lost-events.md")[0], &shell);
+}
+
+#[tokio::test]
+async fn clients_leave_a_sealed_region_that_runs_again() {
+    let (_dir, mut regions) = regions_down(["asia", "eu", "us"]);
+    let [_, http_eu, _] = cut_off_eu(&mut regions);
+    at(&regions[1], "append cart-1 Lost");
+    lose_eu(&mut regions);
+    let [_, eu, us] = &mut regions;
+    eventually("eu is sealed", || try_at(us, "regions seal eu").is_ok());
+    eu.spawn(anabranch::<&str>([]));
+    eventually("eu knows it", || {
+        try_at(eu, "append probe Probed").is_err_and(|why| why.contains("it is sealed"))
+    });
+    at(us, "append cart-1 New");
+
+    let moving = || {
+        let own = Client::builder().region("eu", [&eu.endpoint]);
+        own.fallback_region("us", [&us.endpoint]).build().unwrap()
+    };
+    let read = moving().read_stream("cart-1").collect().await.unwrap();
+    assert_eq!(Vec::from_iter(read.iter().map(|one| &*one.kind)), ["New"]);
+    let first = moving().subscribe_stream("cart-1").start().next_event().await.unwrap().unwrap();
+    assert_eq!(first.kind, "New");
+
+    assert!(at(eu, "read --stream cart-1").contains("Lost"), "an operator can still look");
+    assert_eq!(http_eu.post("give-up", "{}").json(503)["error"], "inactive");
+    assert_eq!(http_eu.get("streams/cart-1/follow").json(503)["error"], "inactive");
 }
