@@ -1,11 +1,12 @@
 """A transaction whose end was lost is never committed in part."""
 
 import shutil
+from contextlib import closing, suppress
 from signal import SIGCONT, SIGSTOP
 from threading import Timer
 
 from cluster import SOON, Cluster, eventually
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import KafkaException, Producer, TopicPartition
 from librdkafka import Region, keyed, send, values
 from restores import Restorable
 from world import World
@@ -87,6 +88,7 @@ def a_region_on_older_disks_confirms_no_lost_commit(_: World) -> str:
         world.log_topic(TOPIC, world.us)
         producer = begun(world.eu, "bank", "first")
         producer.commit_transaction(SOON)
+        world.eu.consume("billing", TOPIC, 1)
         disk, copy = cluster.folder / "eu-1", cluster.folder / "copy"
         cluster.kill("eu")
         shutil.copytree(disk, copy)
@@ -102,12 +104,15 @@ def a_region_on_older_disks_confirms_no_lost_commit(_: World) -> str:
             cluster.running[other, 1].send_signal(SIGSTOP)
             Timer(1.5, cluster.running[other, 1].send_signal, [SIGCONT]).start()
         cluster.start_node("eu", 1)
-        try:
-            producer.commit_transaction(8)
-        except KafkaException as error:
-            return error.args[0].name()
-        assert values(world.us.read(TOPIC, 1))[1:] == ["second"], "the commit is confirmed, but not written"
-    return "it is written"
+        with closing(world.us.consumer("billing")) as consumer:
+            for name, ask in {
+                "a commit": lambda: producer.commit_transaction(8),
+                "a group's offsets": lambda: consumer.committed([TopicPartition(TOPIC, 0)], 4),
+            }.items():
+                with suppress(KafkaException):
+                    answer = ask()
+                    raise AssertionError(f"it has answered for {name}: {answer}")
+    return "and tells no offsets"
 
 
 CHECKS = [

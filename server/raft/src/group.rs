@@ -343,6 +343,10 @@ impl RaftGroup {
     pub fn tell_whole(&self, whole: bool) {
         self.inner.whole.store(whole, Ordering::Relaxed);
     }
+    /// Returns the flag of [`tell_whole`](Self::tell_whole).
+    pub fn tells_whole(&self) -> bool {
+        self.inner.whole.load(Ordering::Relaxed)
+    }
     /// Returns true if the last leader that this node heard said, at most `within` ago, that the region's log
     /// is whole.
     pub fn was_told_whole(&self, within: Duration) -> bool {

@@ -1,6 +1,7 @@
 //! The health of a shard, for everyone who asks: the API's health service, the console and the metrics.
 
 use anabranch_core::planted::{self, Bug};
+use anabranch_core::refusal::Inactive;
 
 use super::Shard;
 
@@ -39,6 +40,13 @@ impl Shard {
         self.raft().is_left_behind().then_some(
             "another node holds a longer history, and no leader is there to send it (docs/runbooks/lost-majority.md)",
         )
+    }
+
+    /// Returns true if this leader's log has all that the region has decided, as far as other regions know. A log that was
+    /// rolled back lacks some: while its leader still listens to the others, and as a guest afterwards.
+    pub fn speaks_for_region(&self) -> bool {
+        self.raft().tells_whole()
+            && self.state().region(|region| region.inactive()) != Some(Inactive::Guest)
     }
 
     /// Returns why appends cannot succeed on this node, or why reads show the past. `None` if the node is

@@ -123,10 +123,7 @@ impl Coordinator {
         let placed = self.writers.place(gateway, (id, state), &asked.request, &answer);
         let written = staged_for(&asked.request).filter(|_| answer.is_ok());
         let written: Vec<_> = written.map(str::to_owned).collect();
-        if *state == before && answer.is_ok() && matches!(asked.request, Request::Commit(_)) {
-            // On older disks, a commit whose transaction is lost looks like a repeat of the one before. Such a region writes nothing.
-            open.ledger.store(gateway, Along::default()).await?;
-        } else if *state == before {
+        if *state == before {
             open.confirm(gateway).await?;
         } else {
             let along = if is_known {

@@ -8,8 +8,12 @@ use super::question::{Reply, Request, question};
 use super::{ANSWER_WITHIN, Trouble};
 
 /// Answers at the leader, once a quorum has confirmed that it still leads.
-pub(super) async fn answer(gateway: &Gateway) -> Result<Reply, Trouble> {
+pub(super) async fn answer(gateway: &Gateway, from: &str) -> Result<Reply, Trouble> {
     let shard = gateway.shard_of_access();
+    // A node of this region only wants to catch up with its leader.
+    if from != gateway.identity().region().as_str() && !shard.speaks_for_region() {
+        return Err(Trouble::Elsewhere);
+    }
     let before = shard.raft().leadership().borrow().clone();
     // A leader that is ready has applied the entries of earlier terms, and acknowledges only what it has applied.
     if !before.ready

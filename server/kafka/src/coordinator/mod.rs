@@ -158,6 +158,10 @@ impl<T: Default + Serialize + DeserializeOwned + Send + 'static> Open<T> {
     ) -> Result<(Self, Place), Trouble> {
         let shard = gateway.shard_of_access();
         let leadership = shard.raft().leadership().borrow().clone();
+        // Many answers need no write, so an older ledger would go unnoticed.
+        if !shard.speaks_for_region() {
+            return Err(Trouble::Elsewhere);
+        }
         let place = question.place(gateway).await?;
         let head = place.head.clone();
         let is_behind = head.as_ref().map_or(0, |head| head.epoch) < question.epoch;
@@ -250,7 +254,7 @@ impl Coordinator {
                     .await?
                     .map(Reply::Transaction)
             }
-            Request::Frontier => Ok(frontier::answer(gateway).await?),
+            Request::Frontier => Ok(frontier::answer(gateway, &question.from).await?),
             Request::Resume => {
                 self.handle_transaction(gateway, &question, None).await?.map(Reply::Transaction)
             }
