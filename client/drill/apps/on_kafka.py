@@ -101,6 +101,11 @@ def order(request: Json) -> Json:
         orders().flush()
     except KafkaException as failed:
         errors.append(failed.args[0])
+    except SystemError as failed:
+        # The binding wraps a fatal error like this if a delivery report is due in the same call.
+        if not isinstance(failed.__cause__, KafkaException):
+            raise
+        errors.append(failed.__cause__.args[0])
     if not errors[-1]:
         return {"outcome": "done"}
     expect(errors[-1])

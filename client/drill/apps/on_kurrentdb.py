@@ -63,6 +63,18 @@ def transfer(request: Json) -> None:
     append("transfer", "kurrentdbledger-1", "Transferred", transferred, expected)
 
 
+def issue(group: str, placed: Json) -> None:
+    """Writes the output of an order. Each return of the event would count as a retry, and the eleventh would park it."""
+    while True:
+        try:
+            # An event can come twice. The id and the expected revision make the second append harmless.
+            stream = f"kurrentdb{OUTPUTS[group]}-{placed['id']}"
+            return append(f"output of {group}", stream, "Issued", placed, StreamState.NO_STREAM)
+        except PASSING as error:
+            note(error)
+            time.sleep(0.5)
+
+
 def work(group: str) -> None:
     name = f"kurrentdb{group}"
     while True:
@@ -73,9 +85,7 @@ def work(group: str) -> None:
                 pass
             with client(group).read_subscription_to_stream(name, "$ce-kurrentdborder") as subscription:
                 for event in subscription:
-                    # An event can come twice. The id and the expected revision make the second append harmless.
-                    placed = json.loads(event.data)
-                    append(group, f"kurrentdb{OUTPUTS[group]}-{placed['id']}", "Issued", placed, StreamState.NO_STREAM)
+                    issue(group, json.loads(event.data))
                     subscription.ack(event)
         except PASSING as error:
             note(error)
