@@ -36,7 +36,7 @@ use std::time::Duration;
 use anabranch_base::admission::Caller;
 use anabranch_base::env::blocking;
 use anabranch_core::kafka::Code;
-use anabranch_core::kafka::group::Group;
+use anabranch_core::kafka::group::{self, Group};
 use anabranch_core::kafka::transaction::Transaction;
 use anabranch_core::residency::Holders;
 use anabranch_core::{Refusal, RegionName};
@@ -242,9 +242,14 @@ impl Coordinator {
     ) -> Result<Reply, Trouble> {
         let answer = match question.request.clone() {
             Request::Group(request) => {
+                // A transaction of another region outlasts this one, so its offsets must too.
+                let is_shared =
+                    matches!(request, group::Request::Pend(..) | group::Request::Keep(_))
+                        && asking_region(gateway, &question).is_some();
+                let regions = question.regions.max(if is_shared { 2 } else { 1 });
                 let answer = self.handle_group(gateway, &question, request).await?;
-                if !await_regions(gateway, question.regions).await {
-                    return Err(Trouble::RegionsShort(question.regions));
+                if !await_regions(gateway, regions).await {
+                    return Err(Trouble::RegionsShort(regions));
                 }
                 answer.map(Reply::Group)
             }
