@@ -141,7 +141,8 @@ class Attempts:
     async def send(self, method: Callable[[Node], Any], request: Any, limit: float, **options: Any) -> Any:
         """Makes one attempt of a call that has one answer."""
         self._limit = limit
-        options["metadata"] = [*(options.get("metadata") or ()), *self.metadata]
+        if self.metadata:
+            options["metadata"] = [*(options.get("metadata") or ()), *self.metadata]
         # A write without an answer gains nothing from an early end, unless it may move or should fail fast.
         may_end = self._is_watched() and (self.move_in_doubt or self.fails_fast or not self._writes)
         with self.watching():
