@@ -366,7 +366,10 @@ fn sources_of(listed: &[Shown]) -> Vec<Target> {
 
 /// Returns a cursor that depends only on the `given` events, unless it stands among the breaches of one event.
 fn noting(cursor: &Cursor, given: &Context) -> Cursor {
-    if cursor.context.iter().any(|(origin, _)| cursor.scope().listed(origin.shard).is_some()) {
+    let is_within_event =
+        cursor.context.iter().any(|(origin, _)| cursor.scope().listed(origin.shard).is_some());
+    // Without a note, a cursor depends on its whole cut.
+    if is_within_event || given.covers(&cursor.context) {
         return cursor.clone();
     }
     let given = given.meet(&cursor.context);
