@@ -221,7 +221,7 @@ class Drill:
             for fault, region, was_home, began, ended in self.outages:
                 free = [each.asked("browse") for each in copies if kind not in PINNED]
                 if kind not in PINNED or not was_home:
-                    free += [each.asked("order") for each in copies if each.name != region]
+                    free += [each.asked("order") for each in copies if not each.orders_in(region, began)]
                 if free:
                     pause = max(longest_pause(requests, began, ended) for requests in free)
                     is_late = pause > PAUSE_LIMITS[fault]

@@ -137,6 +137,11 @@ class Instance:
     def asked(self, wish: str) -> list[Request]:
         return [request for request in self.requests if request.body["do"] == wish]
 
+    def orders_in(self, region: str, moment: float) -> bool:
+        """Returns true if `region` is its own, or has written its last order before `moment`. Its session then needs that region."""
+        done = [each.region for each in self.asked("order") if each.outcome == "done" and each.sent < moment]
+        return region in (self.name, *done[-1:])
+
     def is_served_since(self, moment: float) -> bool:
         """Returns true if each customer has had a request done that was sent after `moment`."""
         done = {each.body["do"] for each in self.requests if each.sent > moment and each.outcome == "done"}

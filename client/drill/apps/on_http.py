@@ -14,6 +14,7 @@ from service import OUTPUTS, SETTINGS, Json, ReadModel, booked, note, sale, serv
 
 TLS = ssl.create_default_context(cafile=SETTINGS["ca"])
 LOGIN = "Basic " + b64encode(f"{SETTINGS['user']}:{SETTINGS['password']}".encode()).decode()
+HEADERS = {"Authorization": LOGIN, "Anabranch-Fallback": "true"}
 # Seconds until a region that is silent is left, and until it is tried again.
 PATIENCE = 3
 RETURN_AFTER = 10
@@ -73,7 +74,7 @@ class Session:
         connection.sock.settimeout(PATIENCE if method == "GET" else 15)
         url = f"/v1{path}?{urlencode({key: value for key, value in query.items() if value})}"
         try:
-            connection.request(method, url, None if body is None else json.dumps(body), {"Authorization": LOGIN})
+            connection.request(method, url, None if body is None else json.dumps(body), HEADERS)
             response = connection.getresponse()
             answer = json.load(response)
         except (OSError, HTTPException) as error:
