@@ -173,6 +173,7 @@ impl Client {
 
     /// Decides which event of a stream counts, if the policy of the category is `resolver`. This appends
     /// an event of type `$resolved`, so everything that applies to an [`Append`] applies here too.
+    /// Under any policy, it also closes the [breaches](FoundConflict::is_breach) of the append that begins with `winner`.
     ///
     /// `observed` is the token of the [`ConflictPage`] on which the decision is based. Events that it
     /// does not cover stay undecided, and so do events that the region has not received. `None` means all
@@ -227,7 +228,7 @@ impl Conflicts {
         self.from_now = true;
         self
     }
-    /// Selects only undecided conflicts, under the policy `resolver`.
+    /// Selects only undecided conflicts under the policy `resolver`, and breaches that are not resolved.
     pub fn open_only(mut self) -> Self {
         self.open_only = true;
         self

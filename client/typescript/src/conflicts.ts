@@ -84,7 +84,7 @@ export class Conflicts {
   }
 
   /**
-   * Decides which event counts, under the policy `resolver`.
+   * Decides which event counts, under the policy `resolver`. With the append of a breach, closes that breach.
    * With the token of a conflict as `observed`, events that arrived later stay undecided.
    */
   async resolve(stream: string, winner: Dot, observed?: Uint8Array): Promise<void> {

@@ -88,7 +88,7 @@ class Conflicts:
 
     @blocking
     async def resolve(self, stream: str, winner: Dot, observed: bytes = b"") -> None:
-        """Decides which event counts, under the policy `resolver`.
+        """Decides which event counts, under the policy `resolver`. With the append of a breach, closes that breach.
 
         With the token of a conflict as `observed`, events that arrived later stay undecided.
         """

@@ -1,6 +1,6 @@
 //! Breaches: events that match the condition of an append, and are concurrent with it.
 
-use super::{Conflict, ConflictId, Run};
+use super::{Conflict, ConflictId, Resolved, Run};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::context::Context;
 use crate::id::{Dot, Origin, Seq};
@@ -50,6 +50,11 @@ impl Breach {
     /// Returns the identity, which is the same in every region and order.
     pub fn id(&self) -> ConflictId {
         ConflictId::of(&[&self.append.dot, &self.by.dot])
+    }
+    /// Returns true if a resolution in the append's stream closes it: it covers both events, and names one of them.
+    pub fn is_resolved_by(&self, resolved: &Resolved) -> bool {
+        let dots = [&self.append.dot, &self.by.dot];
+        dots.contains(&&resolved.winner) && dots.iter().all(|dot| resolved.covers.covers_dot(dot))
     }
     /// Returns the conflict as which it is listed.
     pub fn conflict(&self) -> Conflict {

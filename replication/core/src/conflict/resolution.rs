@@ -146,12 +146,11 @@ impl Resolved {
     }
 }
 
-/// Returns the resolution that applies to an event and all events of `against`, if there is one.
+/// Returns the resolution that counts among those that `applies` accepts, if there is one.
 pub fn first_of<'a>(
     resolutions: impl IntoIterator<Item = &'a Resolved>,
-    event: &Dot,
-    against: &[Run],
+    applies: impl Fn(&Resolved) -> bool,
 ) -> Option<&'a Resolved> {
-    let covering = resolutions.into_iter().filter(|resolved| resolved.covers(event, against));
+    let covering = resolutions.into_iter().filter(|resolved| applies(resolved));
     covering.min_by_key(|resolved| (resolved.stamp, &resolved.by))
 }

@@ -327,8 +327,8 @@ fn a_resolution_covers_only_what_was_seen() {
     assert!(!less.covers(&event, &five), "eu:5 was not seen");
     assert!(!all.covers(&dot("us", 9), &four), "an event does not resolve itself");
     let both = [all.clone(), less.clone()];
-    assert_eq!(first_of(&both, &event, &four), Some(&less), "the first counts");
-    assert_eq!(first_of(&both, &event, &five), Some(&all));
+    assert_eq!(first_of(&both, |one| one.covers(&event, &four)), Some(&less), "the first counts");
+    assert_eq!(first_of(&both, |one| one.covers(&event, &five)), Some(&all));
     let mut out = Vec::new();
     less.encode(&mut out);
     assert_eq!(Resolved::decode(&mut Reader::new(out.into())), Ok(less));

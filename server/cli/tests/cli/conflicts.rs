@@ -147,4 +147,14 @@ fn the_page_about_conflicts_shows_what_happens() {
     assert_eq!((&both[0]["breach"], &both[0]["position"]), (&true.into(), &both[1]["position"]));
     let after = ["--after", both[0]["cursor"].as_str().unwrap()];
     assert_eq!(lines(&[&list[..], &after].concat(), &us), both[1..]);
+
+    let open = ["conflicts", "list", "--category", "ticket", "--open"];
+    let of_us = both.iter().find(|one| one["stream"] == "ticket-2").unwrap();
+    assert_eq!(lines(&open, &eu).len(), 2);
+    let append = format!("us:{}", of_us["events"]["first"]);
+    done(["conflicts", "resolve", "ticket-2", &append, "--endpoint", &eu.endpoint]);
+    eventually("one breach is left", || {
+        let left = |at| Vec::from_iter(lines(&open, at).iter().map(|one| one["stream"].clone()));
+        left(&eu) == ["ticket-1"] && left(&us) == ["ticket-1"]
+    });
 }

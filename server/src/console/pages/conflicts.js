@@ -35,7 +35,7 @@ export function page({ draw, asked }) {
   const content = ({ conflicts, next }) => {
     if (!conflicts.length) {
       return show === "open"
-        ? empty("There is nothing to decide", h("p", {}, "Only conflicts in categories with the policy “resolver” wait for a decision."))
+        ? empty("There is nothing to decide", h("p", {}, "Only breaches, and conflicts in categories with the policy “resolver”, wait for a decision."))
         : empty("There are no conflicts", h("p", {}, "No two regions have written to the same stream at the same time."));
     }
     return [
@@ -87,8 +87,8 @@ function card(conflict, state, { choose, decide }) {
   const { stream, sides, standing, winner, policy, resolved_by: resolved, breaching_stream: breaching } = conflict;
   const isOpen = standing === "open";
   const why = resolved ? ["Someone in ", region(resolved.region), " has decided it."]
-    : isOpen ? "Not decided yet. Choose the event that counts."
-      : breaching ? `The second event, in ${breaching}, breaches the condition of the first. Both count.`
+    : breaching ? `The second event, in ${breaching}, breaches the condition of the first. Both count.`
+      : isOpen ? "Not decided yet. Choose the event that counts."
         : REASONS[policy] ?? (winner ? "One event counts." : "All of them count.");
   const side = (side) => {
     const wins = winner && isOf(winner, side);
@@ -102,14 +102,19 @@ function card(conflict, state, { choose, decide }) {
   };
   const shown = (event) => {
     const isChosen = state.chosen?.event === event;
+    // A breach is resolved by naming its append.
+    const mayChoose = isOpen && (!breaching || event === sides[0].events[0]);
+    const [offer, warning, yes] = breaching
+      ? ["Mark as handled", "This also closes open conflicts between events of this stream. ", "Yes, it is handled"]
+      : ["This one counts", "All regions will follow this decision. ", "Yes, this one counts"];
     return h("div", { class: "written" },
       h("b", {}, event.type),
       h("pre", {}, h("code", {}, payload(event, true))),
-      isOpen && (isChosen
-        ? h("p", { class: "confirm" }, "All regions will follow this decision. ",
-          h("button", { type: "button", class: "strong", disabled: state.isSending, onclick: () => decide(state.chosen) }, "Yes, this one counts"),
+      mayChoose && (isChosen
+        ? h("p", { class: "confirm" }, warning,
+          h("button", { type: "button", class: "strong", disabled: state.isSending, onclick: () => decide(state.chosen) }, yes),
           h("button", { type: "button", disabled: state.isSending, onclick: () => choose(null) }, "Cancel"))
-        : h("button", { type: "button", onclick: () => choose({ conflict, event }) }, "This one counts")));
+        : h("button", { type: "button", onclick: () => choose({ conflict, event }) }, offer)));
   };
   const regions = [...new Set(sides.map(({ run }) => run.region))];
   return h("li", { "data-key": conflict.id, class: `conflict ${standing}` },

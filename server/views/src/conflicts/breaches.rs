@@ -1,4 +1,4 @@
-//! The rows of breaches. They lie apart from the other conflicts, because no policy or standing depends on them.
+//! The rows of breaches. They lie apart from the other conflicts, because no policy and no standing of an event depends on them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use anabranch_log::derived::states::{StateError, States};
 use bytes::Bytes;
 
 use super::rows::Keys;
-use super::{Place, Shown, Side};
+use super::{Place, Shown, Side, standing};
 
 /// A breach with its place in the order.
 #[derive(Debug, Clone)]
@@ -37,17 +37,22 @@ impl BreachRow {
         let scope = Scope::default().with_listed(self.breach.by.dot.origin.shard, self.name());
         Cursor { order, context: self.before.clone() }.with_scope(scope)
     }
-    pub(super) fn show(&self, order: ReadOrder) -> Shown {
-        Shown {
+    pub(super) fn show(&self, side: &Side) -> Result<Shown, StateError> {
+        let Breach { append, by } = &self.breach;
+        let stamp = append.stamp.max(by.stamp);
+        let resolved = standing::first_resolution(side, &append.stream, stamp, |one| {
+            self.breach.is_resolved_by(one)
+        })?;
+        Ok(Shown {
             conflict: self.breach.conflict(),
             breach: Some(self.breach.clone()),
             position: self.before.events(),
             policy: Policy::KeepAll,
-            standing: Standing::Kept,
+            standing: if resolved.is_some() { Standing::Kept } else { Standing::Open },
             winner: None,
-            resolved_by: None,
-            cursor: self.cursor(order),
-        }
+            resolved_by: resolved.map(|resolved| resolved.by),
+            cursor: self.cursor(side.order),
+        })
     }
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(256);

@@ -55,7 +55,7 @@ impl Side {
         };
         let (rows, walked) = self.rows(stream, from.position, LOOKED_AT_MAX)?;
         let mut entries = Vec::from_iter(rows.into_iter().map(Entry::Conflict));
-        if query.with_breaches && !query.open_only {
+        if query.with_breaches {
             let mut breaches = self.breaches(stream, from, LOOKED_AT_MAX)?;
             breaches.retain(|row| row.before.events() < walked.events());
             entries.extend(breaches.into_iter().map(Box::new).map(Entry::Breach));
@@ -87,7 +87,7 @@ impl Side {
                     Some(self.show(row, row.cursor(order))?)
                 }
                 Entry::Breach(row) if is_wanted(query, after, &row.breach.conflict()) => {
-                    Some(row.show(order))
+                    Some(row.show(self)?)
                 }
                 Entry::Conflict(_) | Entry::Breach(_) => None,
             };

@@ -140,19 +140,29 @@ pub(super) fn resolution(
     stamp: Stamp,
     against: &[Run],
 ) -> Result<Option<Resolved>, StateError> {
+    first_resolution(side, stream, stamp, |resolved| resolved.covers(event, against))
+}
+
+/// Returns the first resolution of a stream that `applies`, by stamp and dot. `stamp` is that of an event that it must cover.
+pub(super) fn first_resolution(
+    side: &Side,
+    stream: &str,
+    stamp: Stamp,
+    applies: impl Fn(&Resolved) -> bool,
+) -> Result<Option<Resolved>, StateError> {
     // The region that resolved the event had seen it, so the resolution has a later stamp.
     let fresh: Vec<_> = side.board.look(|found| {
         let of = (stream.to_owned(), stamp, 0)..=(stream.to_owned(), Stamp::MAX, u64::MAX);
         found.resolved.range(of).map(|(_, resolved)| Arc::clone(resolved)).collect()
     });
-    let mut best = first_of(fresh.iter().map(Arc::as_ref), event, against).cloned();
+    let mut best = first_of(fresh.iter().map(Arc::as_ref), &applies).cloned();
     let states = &*side.states;
     let keys = &side.keys;
     let mut after = rows::before_resolved(keys, stream, stamp);
     for _ in 0..RESOLUTIONS_MAX / RESOLUTIONS_AT_ONCE {
         let some =
             rows::read_resolved(states, keys, stream, after.as_deref(), RESOLUTIONS_AT_ONCE)?;
-        let found = first_of(some.iter().map(|(_, one)| one.as_ref()).chain(&best), event, against);
+        let found = first_of(some.iter().map(|(_, one)| one.as_ref()).chain(&best), &applies);
         best = found.cloned();
         let Some((key, last)) = some.last() else { break };
         // Resolutions are sorted by stamp, and the first one counts.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anabranch_client::{Client, Dot, FoundConflict, Origin};
+use anabranch_client::{Client, ConflictStanding, Dot, FoundConflict, Origin, Run};
 use anabranch_core::Seq;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use crate::commands::connect::{Connect, explain};
 use crate::commands::{Exit, append};
 
-/// Choose which event of a stream counts
+/// Choose which event of a stream counts, or mark a breach as handled
 ///
 /// Works where the policy of the category is `resolver`. Decides the conflicts that exist now, not those
-/// that are found later.
+/// that are found later. For a breach, under any policy, name the append whose condition was breached.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Stream, for example `cart-42`
@@ -33,6 +33,7 @@ pub async fn run(args: Args) -> Result<Exit> {
     let winner = find(&conflicts, &args.event).with_context(|| {
         format!("nothing was written; event {} in stream {}", args.event, args.stream)
     })?;
+    check_no_other_is_closed(&conflicts, &winner)?;
     let resolving = client.resolve(&args.stream, &winner, Some(seen)).map_err(explain)?;
     append::tell(&args.stream, resolving.await, args.json)
 }
@@ -43,7 +44,7 @@ async fn look(client: &Client, stream: &str) -> Result<(Vec<FoundConflict>, Byte
     let mut all = Vec::new();
     loop {
         let page = asking.page().await.map_err(explain)?;
-        all.extend(page.conflicts.into_iter().filter(|conflict| !conflict.is_breach()));
+        all.extend(page.conflicts);
         if !page.more {
             return Ok((all, page.session_token));
         }
@@ -51,11 +52,29 @@ async fn look(client: &Client, stream: &str) -> Result<(Vec<FoundConflict>, Byte
     }
 }
 
+/// Refuses to resolve a breach while the stream has open conflicts without its append. The resolution would close them too.
+fn check_no_other_is_closed(conflicts: &[FoundConflict], winner: &Dot) -> Result<()> {
+    let within = || conflicts.iter().filter(|conflict| !conflict.is_breach());
+    if within().any(|conflict| conflict.standing == ConflictStanding::Open)
+        && !within().flat_map(runs).any(|run| run.holds(&winner.origin, winner.seq))
+    {
+        bail!(
+            "nothing was written; the stream has open conflicts, so resolve those before the breach"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the events of a conflict that a resolution can name. The breaching event may be of another stream.
+fn runs(conflict: &FoundConflict) -> impl Iterator<Item = &Run> {
+    conflict.against.iter().filter(|_| !conflict.is_breach()).chain([&conflict.events])
+}
+
 /// Finds the event with this name among all events in conflicts.
 fn find(conflicts: &[FoundConflict], name: &str) -> Result<Dot> {
     let (of, seq) = name.rsplit_once(':').context("write it as REGION:NUMBER")?;
     let seq = Seq(seq.parse().context("write it as REGION:NUMBER")?);
-    let runs = conflicts.iter().flat_map(|of| of.against.iter().chain([&of.events]));
+    let runs = conflicts.iter().flat_map(runs);
     let named = |origin: &Origin| origin.to_string() == of || origin.region.as_str() == of;
     let runs = runs.filter(|run| named(&run.origin) && run.holds(&run.origin, seq));
     let origins: BTreeSet<&Origin> = runs.map(|run| &run.origin).collect();

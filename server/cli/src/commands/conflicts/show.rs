@@ -26,7 +26,8 @@ pub fn as_text(conflict: &FoundConflict) -> String {
         (None, standing_of) => standing(standing_of).to_owned(),
     };
     let relation = if conflict.is_breach() {
-        format!("has a condition that {against} breaches")
+        let resolved = if conflict.resolved_by.is_some() { ": resolved" } else { "" };
+        format!("has a condition that {against} breaches{resolved}")
     } else {
         format!("against {against}  {policy}: {outcome}")
     };
