@@ -67,7 +67,10 @@ pub(crate) async fn send(mut call: Call, mut request: v1::AppendRequest) -> Answ
 ///
 /// The log compares the ids of a retry, but not its metadata. So each event without an id gets one that depends on its
 /// metadata. The payload stays out of the id, which outlives deletion and forgetting.
-fn apply_key(call: &Call, events: &mut [v1::NewEvent]) -> Result<Option<v1::Producer>, Failure> {
+pub(crate) fn apply_key(
+    call: &Call,
+    events: &mut [v1::NewEvent],
+) -> Result<Option<v1::Producer>, Failure> {
     let Some(key) = call.header(KEY)? else { return Ok(None) };
     if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
         return Err(Failure::invalid(KEY, format!("must have 1 to {KEY_BYTES_MAX} bytes")));

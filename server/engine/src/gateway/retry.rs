@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
+use anabranch_core::event::ProducerTag;
 use anabranch_core::happened::RECOVERED_KEY;
 use anabranch_core::refusal::Withheld;
 use anabranch_core::region::Receipt;
@@ -26,7 +27,7 @@ pub(super) struct Sent {
     /// True if its payloads come from a stored copy, so that they cannot differ.
     is_commit: bool,
     id: Option<EventId>,
-    sequence: u64,
+    producer: Option<ProducerTag>,
 }
 
 impl Sent {
@@ -40,7 +41,7 @@ impl Sent {
             plain: plain.or_else(|| has_rules.then(|| request.clone())),
             is_commit: has_rules && submission.is_commit(),
             id: events.iter().find_map(|event| event.id),
-            sequence: request.producer.map_or(0, |tag| tag.sequence),
+            producer: request.producer,
         }
     }
 
@@ -64,7 +65,7 @@ impl Sent {
         for (nth, dot) in dots.iter().enumerate() {
             let Some(stored) = stored.get(dot).filter(|one| !one.is_stub()) else { continue };
             if hash(stored.tags()) != self.tags.get(nth).copied().unwrap_or(no_tags) {
-                return Err(self.reused());
+                return Err(self.reused(state));
             }
             if let Some(holders) = stored.withheld() {
                 if !self.is_commit && own.as_ref().is_none_or(|own| !holders.contains(own)) {
@@ -73,7 +74,7 @@ impl Sent {
                 }
             } else if let Some(sent) = self.plain.as_ref().and_then(|plain| plain.events.get(nth)) {
                 if differs(state, stored, sent).map_err(unreadable)? {
-                    return Err(self.reused());
+                    return Err(self.reused(state));
                 }
             } else if stored.is_resident() {
                 let reason = "the first attempt has just arrived; send the append again".to_owned();
@@ -83,10 +84,14 @@ impl Sent {
         Ok(())
     }
 
-    fn reused(&self) -> AppendError {
-        AppendError::Refused(match self.id {
+    /// Names the key by which the sequencer has recognised the request. It tries the producer's sequence first.
+    fn reused(&self, state: &ShardState) -> AppendError {
+        let is_known = |tag| state.region(|region| region.receipt_of(tag).is_some());
+        AppendError::Refused(match self.id.filter(|_| !self.producer.is_some_and(is_known)) {
             Some(id) => Refusal::IdReused { id },
-            None => Refusal::SequenceReused { sequence: self.sequence },
+            None => {
+                Refusal::SequenceReused { sequence: self.producer.map_or(0, |tag| tag.sequence) }
+            }
         })
     }
 }
