@@ -37,6 +37,11 @@ const append = (query, after) => eu.append(events, { condition: { query, after }
 for (const after of [undefined, nothing.cursor]) await assert.rejects(append(query, after), ConditionFailed);
 await assert.rejects(append(query, first.cursor), ({ refusal }) => refusal.conditionFailed.type === "C");
 await assert.rejects(append(tagged("y"), rest.cursor), /Invalid.*condition.after/);
+const last = await eu.readWithCursor({ query, backwards: true, limit: 1 });
+assert.equal(types(last.events), "C");
+const joined = Buffer.concat([last.cursor, (await eu.readWithCursor({ query: tagged("y") })).cursor]);
+const both = { items: [{ tags: ["x"] }, { tags: ["y"] }], category: "lesson" };
+await eu.append([{ stream: "note-1", type: "N" }], { condition: { query: both, after: joined } });
 await assert.rejects(eu.update(query, () => events, { strict: true }), /Invalid.*home/);
 // A regional condition stays in its region.
 await assert.rejects(away.append(events, { condition: { query, after: rest.cursor }, timeoutMs: 300 }), /Unavailable|Unknown/);

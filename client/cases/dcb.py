@@ -45,6 +45,10 @@ for after in [None, start, middle]:
 assert failed.exception.refusal.condition_failed.type == "C"
 with raises(Invalid, "condition.after"):
     eu.append(new, condition=Condition(tagged("y"), end))
+last, newest = eu.read_with_cursor(tagged("x"), backwards=True, limit=1)
+assert types(last) == "C"
+both = EventQuery([QueryItem(tags=["x"]), QueryItem(tags=["y"])], category="lesson")
+eu.append([NewEvent("note-1", "N")], condition=Condition(both, newest + eu.read_with_cursor(tagged("y"))[1]))
 with raises(Invalid, "home"):
     eu.update(tagged("x"), lambda _: new, strict=True)
 # A regional condition stays in its region.

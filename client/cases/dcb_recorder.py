@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from anabranch import Client, Invalid, Withheld
 from anabranch.eventsourcing import Recorder
-from eventsourcing.dcb.api import DCBAppendCondition, DCBEvent
+from eventsourcing.dcb.api import DCBAppendCondition, DCBEvent, DCBQuery, DCBQueryItem
 from eventsourcing.dcb.application import DCBApplication
 from eventsourcing.dcb.tests import DCBRecorderTestCase
 from eventsourcing.persistence import IntegrityError
@@ -48,7 +48,9 @@ class Own(unittest.TestCase):
         eu.truncate("dcb-cut", 2)
         self.assertRaises(IntegrityError, recorder.append, [EVENT], DCBAppendCondition(after=1))
         eu.delete("dcb-cut")
-        last = recorder.append([EVENT], DCBAppendCondition(after=1))
+        for query in (DCBQuery(), DCBQuery([DCBQueryItem(tags=["other"])])):
+            self.assertRaises(IntegrityError, recorder.append, [EVENT], DCBAppendCondition(query, after=3))
+        last = recorder.append([EVENT], DCBAppendCondition(after=recorder.read().head))
         self.assertEqual([each.position for each in recorder.read(limit=1)], [last])
 
     def test_a_subscription_may_begin_ahead_and_another_thread_stops_it(self):

@@ -57,6 +57,7 @@ pub(crate) struct Plan {
     pub(crate) upcast: bool,
     /// With `None`, payloads are required in fallback regions only.
     pub(crate) payloads_required: Option<bool>,
+    pub(crate) with_cursor: bool,
     /// Longest time without progress, or `None` for no limit.
     pub(crate) patience: Option<Duration>,
 }
@@ -76,6 +77,7 @@ impl Plan {
             with_sources: false,
             upcast: false,
             payloads_required: None,
+            with_cursor: false,
             patience,
         }
     }
@@ -337,6 +339,7 @@ impl Feed {
             with_sources: self.plan.with_sources,
             upcast: self.plan.upcast,
             payloads_required: self.plan.payloads_required == Some(true),
+            with_cursor: self.plan.with_cursor && matches!(self.place, Place::Planned),
             runs: true,
         }
     }
@@ -372,7 +375,7 @@ impl Feed {
         self.settled();
         match self.plan.direction {
             Direction::Forwards => self.forwards(events, end, sign),
-            Direction::Backwards => Ok(self.backwards(events, sign)),
+            Direction::Backwards => Ok(self.backwards(events, end, sign)),
         }
     }
 
@@ -424,7 +427,7 @@ impl Feed {
         Frame { events, start, end, sign, region: region.unwrap_or_default() }
     }
 
-    fn backwards(&mut self, events: Vec<Event>, sign: Sign) -> Frame {
+    fn backwards(&mut self, events: Vec<Event>, end: Option<Cursor>, sign: Sign) -> Frame {
         if let Some(last) = events.last() {
             let of_stream = match &self.plan.target {
                 Target::Query(query) => matches!(query.within, Some(v1::query::Within::Stream(_))),
@@ -444,7 +447,7 @@ impl Feed {
             self.place = before.map_or(Place::End, |before| Place::Before(from(before)));
         }
         let events = events.into_iter().map(|event| (event, None)).collect();
-        self.frame(events, None, None, sign)
+        self.frame(events, None, end, sign)
     }
 
     fn settled(&mut self) {

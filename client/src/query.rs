@@ -78,6 +78,7 @@ impl Condition {
         Self(query::Condition { query: query.query, within: query.within, ..Default::default() })
     }
     /// Allows the events that a cursor covers. It must come from a read of this query or a wider one, in any region.
+    /// For several reads, [join](Cursor::join) their cursors.
     pub fn after(self, cursor: Cursor) -> Self {
         Self(query::Condition { after: cursor.context, ..self.0 })
     }

@@ -107,6 +107,12 @@ impl Read {
         self.plan.direction = Direction::Backwards;
         self
     }
+    /// Gives a backward read a [cursor](Events::cursor), which covers all events that exist when it begins. The read
+    /// must begin at the end, in regional order. A forward read has a cursor anyway.
+    pub fn with_cursor(mut self) -> Self {
+        self.plan.with_cursor = true;
+        self
+    }
     /// Sets the place to begin. The default is the start, or the end for a backward read.
     pub fn from(mut self, from: From) -> Self {
         self.plan.from = Some(from);
@@ -170,16 +176,18 @@ impl Read {
     /// Reads all events, and also returns the cursor after them, for [`Condition::after`](crate::Condition::after).
     ///
     /// # Errors
-    /// The first error of the stream. [`ReadError::Invalid`] for a backward read, which has no cursor.
+    /// The first error of the stream. [`ReadError::Invalid`] for a backward read that [`with_cursor`](Self::with_cursor)
+    /// does not allow.
     pub async fn collect_with_cursor(self) -> Result<(Vec<Event>, Cursor), ReadError> {
-        if self.plan.direction == Direction::Backwards {
-            let problem = "a backward read has no cursor".into();
-            return Err(ReadError::Invalid { field: "direction".into(), problem });
-        }
-        let start = self.plan.first_cursor().unwrap_or_else(|| Cursor::start(self.plan.order()));
-        let mut events = self.events();
+        let start = (self.plan.direction == Direction::Forwards)
+            .then(|| self.plan.first_cursor().unwrap_or_else(|| Cursor::start(self.plan.order())));
+        let mut events = self.with_cursor().events();
         let all = events.by_ref().try_collect().await?;
-        Ok((all, events.cursor().unwrap_or(start)))
+        let cursor = events.cursor().or(start).ok_or_else(|| ReadError::Invalid {
+            field: "direction".into(),
+            problem: "a backward read has no cursor at a node before release 0.4.0".into(),
+        })?;
+        Ok((all, cursor))
     }
 }
 
@@ -206,7 +214,7 @@ impl Events {
     /// Returns the cursor after the last delivered event. [`From::Cursor`] continues there, in any
     /// region.
     ///
-    /// Returns `None` before the first answer, and for backward reads.
+    /// Returns `None` before the first answer, and for backward reads without [`Read::with_cursor`].
     pub fn cursor(&self) -> Option<Cursor> {
         self.at.as_ref().and_then(|at| at.cursor().cloned())
     }

@@ -107,7 +107,7 @@ export const readOptions = selecting(
   shape<ReadOptions>({ ...selection, fromRevision: count, backwards: flag, limit: count }),
 );
 export const cursorReadOptions = selecting(
-  shape<CursorReadOptions>({ ...selection, fromRevision: count, cursor: bytes, limit: count }),
+  shape<CursorReadOptions>({ ...selection, fromRevision: count, backwards: flag, cursor: bytes, limit: count }),
 );
 export const followOptions = selecting(shape<FollowOptions>({ ...selection, cursor: bytes, withHealth: flag }));
 export const groupOptions = selecting(

@@ -180,15 +180,19 @@ export class Client {
   /**
    * Returns the existing events, and the cursor after them, even if there are none.
    * The cursor is for a `condition`, for `follow`, or for the next call.
+   * A read with `backwards` begins at the end, and its cursor covers all events that existed then.
    */
   async readWithCursor(options: CursorReadOptions): Promise<Pick<Batch, "events" | "cursor">> {
     check.cursorReadOptions("options", options);
     if (options.cursor && options.fromRevision != null) throw new TypeError("name a cursor or a revision, not both");
     const events: Event[] = [];
     let cursor = options.cursor ?? new Uint8Array();
-    for await (const batch of this.batches(options)) {
+    for await (const batch of this.batches(options, options.backwards)) {
       for (const each of batch.events) events.push(each);
       if (batch.cursor.length > 0) cursor = batch.cursor;
+    }
+    if (options.backwards && cursor.length === 0) {
+      throw new TypeError("a backward read has no cursor at a node before release 0.4.0");
     }
     return { events, cursor };
   }
@@ -395,14 +399,16 @@ export class Client {
     return new Classes(this.calls);
   }
 
-  private async *batches(options: ReadOptions & CursorReadOptions): AsyncGenerator<Pick<Batch, "events" | "cursor">> {
+  private async *batches(
+    options: CursorReadOptions, withCursor = false,
+  ): AsyncGenerator<Pick<Batch, "events" | "cursor">> {
     const selection = toRequest(options);
     if (options.backwards) selection.direction = "DIRECTION_BACKWARDS";
     let place: ReadRequest = options.cursor?.length ? { cursor: options.cursor } : { revision: options.fromRevision };
     let maxEvents = options.limit ?? 0;
     // Revisions and regional positions differ between regions. Cursors and global positions do not.
     const attempts = this.calls.attempts({ only: options.fromRevision == null ? undefined : this.calls.regions.own });
-    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents });
+    const request = () => ({ ...selection, ...payloads(options, attempts), ...place, maxEvents, withCursor });
     for await (const frame of this.calls.stream(Events.Read, request, attempts)) {
       const events = frame.batch?.events.map(toEvent) ?? [];
       yield { events, cursor: frame.cursor };
@@ -411,11 +417,12 @@ export class Client {
         if (maxEvents === 0) return;
       }
       const last = events.at(-1);
-      if (frame.cursor.length > 0) {
+      if (frame.cursor.length > 0 && !options.backwards) {
         place = { cursor: frame.cursor };
         attempts.mayMove = true;
       } else if (last) {
-        // A backward read has no cursor.
+        // A backward read continues by position.
+        withCursor = false;
         if (last.position === 0) return;
         place = { position: last.position - 1 };
         attempts.mayMove = options.order === "global";

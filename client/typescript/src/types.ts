@@ -124,7 +124,7 @@ export interface ReadOptions extends Selection {
   limit?: number;
 }
 
-export interface CursorReadOptions extends Omit<ReadOptions, "backwards"> {
+export interface CursorReadOptions extends ReadOptions {
   /** Cursor of an earlier read. Only newer events are returned. */
   cursor?: Uint8Array;
 }

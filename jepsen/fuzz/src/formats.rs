@@ -3,7 +3,7 @@
 use anabranch_core::aggregate::{Definition, Operations};
 use anabranch_core::conflict::{Declaration, Resolution};
 use anabranch_core::groups::Receipt;
-use anabranch_core::query::Condition;
+use anabranch_core::query::StoredCondition;
 use anabranch_core::{Command, Cursor, Region, SessionToken};
 use anabranch_gossip::block::Block;
 use anabranch_gossip::frame::{Beside, FrameBuffer};
@@ -122,7 +122,7 @@ pub fn declarations(_: &mut SmallRng) -> Result<Target> {
             | Declaration::from_json(&json).is_ok()
             | Operations::from_json(&input).is_ok()
             | Resolution::from_json(&input).is_ok()
-            | Condition::from_text(&text).is_some()
+            | StoredCondition::from_text(&text).is_some()
             | TraceParent::parse(&text).is_some()
             | Config::parse("node.toml".as_ref(), &text)
                 .is_ok_and(|config| Config { node: 1, ..config }.validate().is_ok())

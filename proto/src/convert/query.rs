@@ -1,8 +1,10 @@
 //! Queries, and the conditions of appends.
 
-use anabranch_core::limits::CURSOR_BYTES;
+use anabranch_core::codec::Reader;
+use anabranch_core::limits::{CURSOR_BYTES, QUERY_ITEMS};
 use anabranch_core::query::{Condition, Item, Query, Within};
 use anabranch_core::{Context, Cursor, ReadOrder};
+use bytes::Bytes;
 
 use super::{ConvertError, Problem, required};
 use crate::v1;
@@ -57,9 +59,26 @@ impl TryFrom<v1::AppendCondition> for Condition {
         } else if wire.after.len() > CURSOR_BYTES {
             return Err(Problem::Rule("is longer than any cursor").of("condition.after"));
         } else {
-            let wrong = |_| Problem::Rule("is not a whole cursor of a read").of("condition.after");
-            Cursor::decode(wire.after).map_err(wrong)?.context
+            joined(wire.after).map_err(|rule| Problem::Rule(rule).of("condition.after"))?.context
         };
         Ok(Self { query, after, within, strict: wire.strict })
     }
+}
+
+/// Reads one cursor, or joins several that follow each other.
+fn joined(bytes: Bytes) -> Result<Cursor, &'static str> {
+    let next = |reader: &mut Reader| {
+        Cursor::decode_next(reader).map_err(|_| "is not a whole cursor of a read")
+    };
+    let mut reader = Reader::new(bytes);
+    let mut all = next(&mut reader)?;
+    for _ in 1..QUERY_ITEMS {
+        if !reader.is_empty() {
+            all = all.join(&next(&mut reader)?).ok_or(
+                "has cursors of reads that differ in more than their queries, or whose queries are too large \
+                 together; read the same streams with the same options",
+            )?;
+        }
+    }
+    reader.is_empty().then_some(all).ok_or("has more cursors than a query can have items")
 }

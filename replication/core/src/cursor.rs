@@ -88,6 +88,16 @@ impl Cursor {
         lost.remove_from(&mut given);
         self.moved_to(passed).with_given(given.clone(), given)
     }
+    /// Returns the cursor for a condition with the queries of both reads. It covers only what both cover.
+    ///
+    /// Returns `None` if the reads differ in more than their queries, or if these exceed the limits of one query.
+    pub fn join(&self, other: &Self) -> Option<Self> {
+        let scope = self.scope().join(other.scope()).filter(|_| self.order == other.order)?;
+        let mut given = self.context.given();
+        given.merge(&other.context.given());
+        let both = Self { order: self.order, context: self.context.meet(&other.context) };
+        Some(both.with_scope(scope).with_given(given.clone(), given))
+    }
     /// Returns the bytes that a client keeps.
     pub fn encode(&self) -> Bytes {
         let kind = match self.order {
@@ -102,8 +112,16 @@ impl Cursor {
     /// Any [`DecodeError`] if the bytes are not a cursor.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let (kind, context) = decode("cursor", &mut reader)?;
+        let cursor = Self::decode_next(&mut reader)?;
         reader.finish("cursor")?;
+        Ok(cursor)
+    }
+    /// Reads one of several cursors that follow each other.
+    ///
+    /// # Errors
+    /// As [`decode`](Self::decode).
+    pub fn decode_next(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let (kind, context) = decode("cursor", reader)?;
         let order = match kind {
             REGIONAL => ReadOrder::Regional,
             GLOBAL => ReadOrder::Global,
@@ -275,6 +293,20 @@ mod tests {
 
         within.context.advance(eu, Seq(11));
         assert_eq!(within.context.given(), within.context, "a program has moved it");
+    }
+
+    #[test]
+    fn joined_cursors_cover_what_both_cover_and_depend_on_what_either_was_given() {
+        let read = |passed, given| {
+            let cursor = Cursor { order: ReadOrder::Regional, context: cut(passed) };
+            cursor.with_given(cut(given), cut(given))
+        };
+        let one = read(&[("eu", 9), ("us", 2)], &[("eu", 8)]);
+        let both = one.join(&read(&[("eu", 5), ("us", 4)], &[("us", 3)])).unwrap();
+        let both = Cursor::decode(both.encode()).unwrap().context;
+        assert_eq!(both, cut(&[("eu", 5), ("us", 2)]));
+        assert_eq!(both.given(), cut(&[("eu", 8), ("us", 3)]));
+        assert_eq!(one.join(&Cursor::start(ReadOrder::Global)), None);
     }
 
     #[test]

@@ -65,6 +65,10 @@ impl Feature {
     pub const PURGING: Self = Self::new(3, "a purged log");
     /// Appends with a condition by query.
     pub const CONDITIONS: Self = Self::new(3, "a condition by query");
+    /// Stored conditions that events whose type begins with `$` can breach.
+    pub const BREACHES_BY_ALL_TYPES: Self = Self::new(4, "a breach by an event of any type");
+    /// Retention policies by which whole streams expire.
+    pub const EXPIRY: Self = Self::new(4, "the expiry of whole streams");
     /// Residency rules, and the labels of their events.
     pub const RESIDENCY: Self = Self::new(3, "a residency rule");
     /// End offsets that cover open Kafka transactions, and the holes that take the place of aborted records.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Scope};
 use crate::event::{Event, EventRef, EventView, category};
+use crate::format::{Feature, Format};
 
 /// Beginning of the metadata keys that are tags. With a value that is not empty, such a key is ordinary metadata.
 pub const TAG_PREFIX: &str = "$tag:";
@@ -33,7 +34,7 @@ pub fn split_tags(metadata: &BTreeMap<String, String>) -> (Vec<&str>, BTreeMap<&
 
 /// Returns true if a pair of metadata is a stored condition. Any other value under its key is the client's.
 pub fn is_condition(key: &str, value: &str) -> bool {
-    key == CONDITION_KEY && Condition::from_text(value).is_some()
+    key == CONDITION_KEY && StoredCondition::from_text(value).is_some()
 }
 
 /// Removes the stored condition from metadata, if there is one.
@@ -164,10 +165,10 @@ pub enum Within {
 }
 
 impl Within {
-    /// Returns true if the stream is one of them.
+    /// Returns true if the stream is one of them. System streams have no home that could check them, and are not.
     pub fn contains(&self, stream: &str) -> bool {
         match self {
-            Self::All => true,
+            Self::All => !stream.starts_with('$'),
             Self::Category(name) => name == category(stream),
             Self::Stream(name) => name == stream,
         }
@@ -187,34 +188,41 @@ pub struct Condition {
     pub strict: bool,
 }
 
-/// Value of [`CONDITION_KEY`], as JSON.
-#[derive(Serialize, Deserialize)]
+/// Value of [`CONDITION_KEY`]: the boundary of a regional condition, by which all regions find its breaches.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored<Q, W> {
-    query: Q,
-    within: W,
+pub struct StoredCondition {
+    /// Query of the condition.
+    pub query: Query,
+    /// Streams of the condition.
+    pub within: Within,
+    /// True if types that begin with `$` can breach it. Release 0.3.0 finds no such breaches, and lists must agree.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_types: bool,
 }
 
-impl Condition {
-    /// Returns true if the event lies in the boundary, wherever the cursor is. The store's own events never do.
-    pub fn matches_event(&self, event: &Event) -> bool {
-        !event.is_of_the_store()
-            && self.within.contains(&event.stream)
-            && self.query.matches_event(event)
-    }
-    /// Does the same as [`matches_event`](Self::matches_event). A stub never matches.
-    pub fn matches_ref(&self, event: &EventRef<'_>) -> bool {
-        !event.is_of_the_store()
-            && !event.is_stub()
-            && self.within.contains(event.stream)
-            && self.query.matches_ref(event)
-    }
-    /// Does the same as [`matches_ref`](Self::matches_ref).
-    pub fn matches_view(&self, event: &EventView) -> bool {
-        !event.is_of_the_store()
+impl StoredCondition {
+    /// Returns true if the event breaches the condition, given that the two are concurrent. A stub never does.
+    pub fn matches(&self, event: &EventView) -> bool {
+        (self.all_types || !event.is_of_the_store())
             && !event.is_stub()
             && self.within.contains(&event.stream)
             && self.query.matches_view(event)
+    }
+    /// Returns it as JSON.
+    pub fn text(&self) -> String {
+        serde_json::to_string(self).expect("lists of texts are valid JSON")
+    }
+    /// Reads the result of [`text`](Self::text).
+    pub fn from_text(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+}
+
+impl Condition {
+    /// Returns the events that the writer may have read, or `None` if it has no cursor.
+    pub fn read(&self) -> Option<Context> {
+        Some(self.after.given()).filter(|given| !given.is_empty() || !self.after.is_empty())
     }
 
     /// Returns true if the read that gave the cursor has also matched the types that are upcast to its own.
@@ -246,15 +254,10 @@ impl Condition {
         }
     }
 
-    /// Returns the value of [`CONDITION_KEY`]: the query and the streams.
-    pub fn text(&self) -> String {
-        let stored = Stored { query: &self.query, within: &self.within };
-        serde_json::to_string(&stored).expect("lists of texts are valid JSON")
-    }
-    /// Reads the result of [`text`](Self::text). The condition has no cursor, and is not strict.
-    pub fn from_text(text: &str) -> Option<Self> {
-        let Stored { query, within } = serde_json::from_str(text).ok()?;
-        Some(Self { query, within, ..Self::default() })
+    /// Returns the form in which a log of this format stores it.
+    pub fn stored(&self, format: Format) -> StoredCondition {
+        let all_types = format.allows(Feature::BREACHES_BY_ALL_TYPES);
+        StoredCondition { query: self.query.clone(), within: self.within.clone(), all_types }
     }
 }
 
@@ -319,6 +322,24 @@ mod tests {
     }
 
     #[test]
+    fn a_joined_cursor_fits_the_items_of_both_reads_and_no_others() {
+        let read = |text: &str| Scope::category("course").matching(&query(text));
+        let fits = |scope: Option<Scope>, asked| {
+            let within = Within::Category("course".into());
+            let mut condition = Condition { query: query(asked), within, ..Condition::default() };
+            condition.after.scope = scope.unwrap();
+            condition.fits_cursor()
+        };
+        assert!(fits(read("A #x").join(&read("#y")), "A #x|#y"));
+        assert!(!fits(read("A #x").join(&read("#y")), "#x"));
+        assert!(fits(read("A #x").join(&read("")), "#z"));
+        let many = read(&"A|".repeat(crate::limits::QUERY_ITEMS));
+        for other in [Scope::default().matching(&query("#y")), read("#y").upcast(), many] {
+            assert_eq!(read("#x").join(&other), None);
+        }
+    }
+
+    #[test]
     fn a_cursor_fits_only_streams_that_all_of_its_reads_could_see() {
         let narrow = Scope::default().restricted(&["a-1"], &["b"], &["c", "d-1"]);
         let other = Scope::default().restricted(&[], &["b", "e"], &[]);
@@ -348,8 +369,10 @@ mod tests {
         let within = Within::Category("course".into());
         let condition = Condition { query: query("A #x|B"), within, ..Condition::default() };
         let text = r##"{"query":[{"types":["A"],"tags":["#x"]},{"types":["B"]}],"within":{"category":"course"}}"##;
-        assert_eq!(condition.text(), text);
-        assert_eq!(Condition::from_text(text), Some(condition));
-        assert_eq!(Condition::default().text(), r#"{"query":[],"within":"all"}"#);
+        assert_eq!(condition.stored(Format(3)).text(), text);
+        assert_eq!(StoredCondition::from_text(text), Some(condition.stored(Format(3))));
+        let all = Condition::default().stored(Format(4));
+        assert_eq!(all.text(), r#"{"query":[],"within":"all","all_types":true}"#);
+        assert_eq!(StoredCondition::from_text(&all.text()), Some(all));
     }
 }

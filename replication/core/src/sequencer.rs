@@ -38,12 +38,13 @@ use crate::event::{ContentHash, Labels, Request, SaltSeed};
 use crate::id::{Dot, Origin, RegionName, Seq};
 use crate::planted::{self, Bug};
 use crate::query::Within;
-use crate::refusal::{ConditionFailed, Refusal, WrongRevision};
+use crate::refusal::{Refusal, WrongRevision};
 use crate::region::{Known, Receipt, Region, RequestKey};
 use crate::signing::Secret;
 use crate::stamp::{ClockBehind, Stamp, StampClock};
 pub use crate::submission::{Expectation, Expected, Submission};
 use condition::Unmet;
+pub use condition::{Finding, Guarded};
 use overlay::{OnItsWay, Overlay};
 use recent::Recent;
 use terms::Terms;
@@ -55,8 +56,8 @@ const UNDER_WAY: Duration = Duration::from_secs(4);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// A submission, and an applied event that fails its condition.
-pub type Searched = (Submission, Option<Box<ConditionFailed>>);
+/// A submission, and the result of the search for its condition.
+pub type Searched = (Submission, Option<Box<Finding>>);
 
 /// Outcome of a submission.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +85,8 @@ pub enum Verdict {
     },
     /// It is refused: nothing is written.
     Refused(Refusal),
-    /// The cursor of its condition is too far behind. Search the applied log, move the cursor, and submit it again.
+    /// The cursor of its condition is too far behind, or a deletion lies beyond it. Search the applied log, move the
+    /// cursor, and submit it again with [`Finding::Guards`].
     Unsearched(Box<Submission>),
 }
 
@@ -192,8 +194,8 @@ impl Sequencer {
         self.sequence_searched(unix_ms, region, submissions.into_iter().map(|one| (one, None)))
     }
 
-    /// Does the same as [`sequence`](Self::sequence). Each submission comes with the applied event that fails its
-    /// condition, if the caller has found one.
+    /// Does the same as [`sequence`](Self::sequence). Each submission comes with the result of the caller's search,
+    /// if there is one.
     ///
     /// # Errors
     /// [`ClockBehind`].
@@ -216,9 +218,11 @@ impl Sequencer {
     }
 
     fn decide(&mut self, region: &Region, searched: Searched, draft: &mut Draft) -> Verdict {
-        let (mut submission, mut matched) = searched;
-        if let Some(matched) = matched.take_if(|_| planted::is(Bug::ConditionBeforeRetry)) {
-            return Verdict::Refused((*matched).into());
+        let (mut submission, found) = searched;
+        if let Some(Finding::Failure(failed)) = found.as_deref()
+            && planted::is(Bug::ConditionBeforeRetry)
+        {
+            return Verdict::Refused(failed.clone().into());
         }
         let content = submission.request.content_hash();
         let first_sent = self.first_sent(&submission, draft.stamp);
@@ -240,7 +244,7 @@ impl Sequencer {
         if let Some(refusal) = self.forbids(region, &submission).or_else(strays) {
             return Verdict::Refused(refusal);
         }
-        match self.check_condition(region, &mut submission, matched, draft) {
+        match self.check_condition(region, &mut submission, found, draft) {
             Ok(()) => {}
             Err(Unmet::Refused(refusal)) => return Verdict::Refused(refusal),
             Err(Unmet::Unsearched) => return Verdict::Unsearched(Box::new(submission)),

@@ -10,7 +10,7 @@ use anabranch_core::limits::{
     FILTER_ENTRIES, HEARTBEAT_DEFAULT, HEARTBEAT_MIN, SESSION_WAIT_DEFAULT,
 };
 use anabranch_core::query::{Item, Query, Within};
-use anabranch_core::{Context, Cursor, SessionToken};
+use anabranch_core::{Context, Cursor, ReadOrder, SessionToken};
 use anabranch_engine::gateway::read::{NotRead, Plain, Reading, covering, reveal};
 use anabranch_engine::gateway::validate::{HOLDERS_KEY, check_name, check_query};
 use anabranch_engine::gateway::{Failed, Pass, Shards, wire};
@@ -59,7 +59,7 @@ impl Api {
         request: v1::ReadRequest,
         filter: Option<Filter>,
     ) -> Result<Frames, Status> {
-        let v1::ReadRequest { with_conflicts, with_sources, upcast, .. } = request;
+        let v1::ReadRequest { with_conflicts, with_sources, upcast, with_cursor, .. } = request;
         let mut spec = self.spec(request)?;
         // KurrentDB's `$ce-a-b` comes with a filter, and is not found.
         if let (Target::Category(name), None) = (&spec.target, &filter) {
@@ -74,13 +74,20 @@ impl Api {
         let scope = super::scope::of_spec(&spec, upcast);
         let scope = super::scope::with_permissions(scope, &spec, &pass);
         self.check_scope(&pass, &spec, &scope).await?;
+        let is_backwards = spec.direction == Direction::Backwards;
+        let first =
+            (with_cursor && is_backwards).then(|| self.end_of(&spec, &scope)).transpose()?;
         let with_producers = pass.may(&Rule::OPERATE);
         let extras = Extras { scope, annotating, with_sources, with_producers };
         let follows = spec.follow;
         if follows {
             self.gateway.check_not_sealed().map_err(refusal_status)?;
         }
-        let guarded = |pass, frames| {
+        let guarded = |pass, frames: Frames| {
+            let frames = match first {
+                Some(first) => stream::iter([Ok(first)]).chain(frames).boxed(),
+                None => frames,
+            };
             let frames = if follows { until_sealed(&self.gateway, frames) } else { frames };
             self.while_allowed(pass, Vec::new(), frames)
         };
@@ -95,6 +102,28 @@ impl Api {
         }
         let api = self.clone();
         Ok(frames.and_then(move |frame| api.clone().upcast_frame(frame)).boxed())
+    }
+
+    /// Returns the frame with the cursor of a backward read. Call it before the reader opens, so that the read begins at
+    /// or after every event that the cursor covers.
+    fn end_of(&self, spec: &Spec, scope: &Scope) -> Result<v1::ReadResponse, Status> {
+        if spec.from != From::End || spec.order != ReadOrder::Regional {
+            let problem =
+                "a backward read has a cursor only if it begins at the end, in regional order";
+            return Err(invalid("with_cursor", problem, 0, 0));
+        }
+        let mut end = Context::new();
+        for shard in self.gateway.shards().of_target(&spec.target) {
+            end.merge(&shard.state().frontier());
+            // The reader waits for these.
+            end.merge(&spec.session.of_shard(shard.id()));
+        }
+        // The caller may have to begin again at another node, which must then hold as much.
+        let mut token = SessionToken { context: spec.session.clone() };
+        token.context.merge(&end);
+        let cursor = Cursor { order: spec.order, context: end }.with_scope(scope.clone());
+        let content = Content::Batch(Vec::new());
+        Ok(response(Frame { content, cursor: Some(cursor), token }, Vec::new()))
     }
 
     async fn upcast_frame(

@@ -68,6 +68,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
     let mut request = request(&mut call)?;
     let directions = [("forwards", Direction::Forwards), ("backwards", Direction::Backwards)];
     request.set_direction(call.query.choice("direction", &directions)?.unwrap_or_default());
+    request.with_cursor = call.query.flag("with_cursor")?;
     request.max_events = call.query.limit()?.into();
     let mut frames = call.open(READ, request.encode_to_vec()).await?;
 
@@ -89,7 +90,10 @@ pub(crate) async fn page(mut call: Call) -> Answer {
             frame => frame?,
         };
         let response: v1::ReadResponse = decoded(frame)?;
-        (cursor, token) = (response.cursor, response.session_token);
+        token = response.session_token;
+        if !response.cursor.is_empty() {
+            cursor = response.cursor;
+        }
         if let Some(Frame::Batch(batch)) = response.frame {
             events.extend(batch.events.iter().map(show::event));
             held.set(events.iter().map(String::len).sum());
@@ -101,7 +105,7 @@ pub(crate) async fn page(mut call: Call) -> Answer {
             || events.len() as u64 >= request.max_events;
     }
     let mut rest = json!({ "more": is_full, "session_token": to_hex(&token) });
-    if request.direction() != Direction::Backwards {
+    if request.direction() != Direction::Backwards || request.with_cursor {
         rest["cursor"] = to_hex(&cursor).into();
     }
     Ok(show::with_list(&rest, "events", &events))

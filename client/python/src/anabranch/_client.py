@@ -271,11 +271,12 @@ class Client:
 
     def read_with_cursor(
         self, stream: str | EventQuery, *, cursor: bytes | None = None, from_revision: int | None = None,
-        limit: int = 0, upcast: bool = False, payloads_required: bool | None = None,
+        limit: int = 0, upcast: bool = False, payloads_required: bool | None = None, backwards: bool = False,
     ) -> tuple[list[Event], bytes]:
         """Returns the events of a stream or a query, and the cursor after them, even if there are none.
 
         The cursor is for a `Condition`, for `follow`, or for the next call, which then returns only newer events.
+        A read with `backwards` begins at the end, and its cursor covers all events that existed then.
         """
         if cursor and from_revision is not None:
             raise ValueError("name a cursor or a revision, not both")
@@ -283,8 +284,14 @@ class Client:
         request.MergeFrom(
             events_pb2.ReadRequest(cursor=cursor or None, revision=from_revision, max_events=limit, upcast=upcast)
         )
-        events = list(self._read(request, payloads_required))
-        return events, request.cursor
+        if backwards:
+            request.direction = events_pb2.DIRECTION_BACKWARDS
+            request.with_cursor = True
+        ends: list[bytes] = []
+        events = list(self._read(request, payloads_required, ends))
+        if backwards and not ends:
+            raise ValueError("a backward read has no cursor at a node before release 0.4.0")
+        return events, ends[-1] if backwards else request.cursor
 
     def follow(
         self,
@@ -529,18 +536,23 @@ class Client:
         """Returns the calls that manage the homes of categories."""
         return Classes(self._calls)
 
-    def _read(self, request: events_pb2.ReadRequest, payloads_required: bool | None) -> Generator[Event, None, None]:
-        """Yields the events of a request, and keeps the place after them in it."""
+    def _read(
+        self, request: events_pb2.ReadRequest, payloads_required: bool | None, ends: list[bytes] | None = None
+    ) -> Generator[Event, None, None]:
+        """Yields the events of a request, and keeps the place after them in it. A backward cursor goes to `ends`."""
         # Revisions and regional positions differ between regions. Cursors and global positions do not.
         attempts = self._calls.attempts(only=self._calls.regions.own if request.HasField("revision") else None)
         for frame in self._calls.stream(_reading(request, attempts, payloads_required), request, attempts):
             events = [_event(each) for each in frame.batch.events]
             yield from events
-            if frame.cursor:
+            if frame.cursor and request.with_cursor and ends is not None:
+                ends.append(frame.cursor)
+            elif frame.cursor:
                 request.cursor = frame.cursor
                 attempts.may_move = True
             elif events:
-                # A backward read has no cursor.
+                # A backward read continues by position.
+                request.with_cursor = False
                 if events[-1].position == 0:
                     return
                 request.position = events[-1].position - 1

@@ -57,7 +57,8 @@ class Recorder(api.DCBRecorder):
             raise ProgrammingError("an append needs at least one event")
         ours = None
         if condition is not None:
-            ours = Condition(self._query(condition.fail_if_events_match), self._cursor(condition.after), strict=True)
+            after = self._cursor(condition.after, for_condition=True)
+            ours = Condition(self._query(condition.fail_if_events_match), after, strict=True)
         try:
             appended = self.client.append([_new_event(self.stream, each) for each in events], condition=ours)
         except ConditionFailed as failed:
@@ -71,13 +72,18 @@ class Recorder(api.DCBRecorder):
         items = query.items if query else []
         return EventQuery([QueryItem(types=each.types, tags=each.tags) for each in items], stream=self.stream)
 
-    def _cursor(self, position: int | None) -> bytes | None:
+    def _cursor(self, position: int | None, *, for_condition: bool = False) -> bytes | None:
         """Returns a cursor that covers the events up to a position, as far as the region holds them."""
         if not position:
             return None
         events, cursor = self.client.read_with_cursor(self.stream, from_revision=position - 1, limit=1)
         # A later event comes only if all up to the position are deleted.
-        return None if events and events[0].revision >= position else cursor
+        if not events or events[0].revision < position:
+            return cursor
+        # Without a cursor, the store would not count the deletion.
+        if for_condition and events[0].type in _MARKERS:
+            raise IntegrityError(f"{self.stream} was deleted after position {position}")
+        return None
 
 
 class _Subscription(api.DCBSubscription[Recorder]):

@@ -1,5 +1,6 @@
 //! Law 12: a conditional append is written only if its cursor covers every matching event that its region held and had
 //! not deleted. With a home, no matching event is concurrent with it. Without one, every node lists the breach.
+//! It is not written after a marker beyond its cursor that deletes an event that it has read.
 //! A refusal names an event that fails the condition. A read by query gives exactly the matching events.
 //!
 //! Source: docs/dcb.md; ADR 0045.
@@ -153,9 +154,10 @@ fn check_outcome(verdict: &mut Verdict, truth: &Truth<'_>, number: usize, attemp
         && !truth.may_be_lost(dot)
     {
         let has_cause = attempt.condition.as_ref().is_some_and(|condition| {
-            truth.may_match(dot, &condition.query, &condition.within)
+            let is_match = truth.may_match(dot, &condition.query, &condition.within)
+                && !truth.is_deleted_in(dot, &attempt.known);
+            (is_match || truth.may_delete_what_was_read(dot, condition))
                 && !condition.after.covers_dot(dot)
-                && !truth.is_deleted_in(dot, &attempt.known)
         });
         verdict.check(has_cause, || format!("{dot} is no cause to refuse {attempt:?}"));
         verdict.reach("a failed condition", 1);
@@ -184,6 +186,15 @@ fn check_region(verdict: &mut Verdict, truth: &Truth<'_>, fact: &Fact<'_>, condi
         });
     verdict.check(missed.is_empty(), || {
         format!("{fact} was written after {}, which fails {condition:?}", missed[0])
+    });
+    let read = after.given();
+    let unseen_deletion = truth
+        .matching(query, within)
+        .filter(|other| read.covers_dot(other.dot()))
+        .flat_map(|other| truth.markers_that_delete(other.dot()))
+        .find(|marker| held.covers_dot(marker) && !after.covers_dot(marker));
+    verdict.check(unseen_deletion.is_none(), || {
+        format!("{fact} was written after {unseen_deletion:?}, which deletes what {condition:?} has read")
     });
     verdict.reach("a condition that holds because of a deletion", (!deleted.is_empty()).into());
 }

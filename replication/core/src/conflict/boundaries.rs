@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::event::{EventRef, RequestRef, category};
 use crate::id::{Dot, Origin, Seq};
 use crate::planted::{self, Bug};
-use crate::query::{CONDITION_KEY, Condition, Item, Query, Within};
+use crate::query::{CONDITION_KEY, Item, Query, StoredCondition, Within};
 
 /// Value that a walk keeps under a key. The last step of the key says what it means.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub trait Walk {
     /// Returns the first event among `seqs` of an origin that matches, deleted or not. `seqs` is not empty.
     fn search(
         &mut self,
-        condition: &Condition,
+        condition: &StoredCondition,
         origin: &Origin,
         seqs: Range<Seq>,
     ) -> Result<Option<Party>, Self::Error>;
@@ -68,6 +68,8 @@ enum Step {
     Searched,
     /// Sign that an origin has breached an append.
     Breached,
+    /// Root of the conditions with [`StoredCondition::all_types`], or of those without.
+    Types,
 }
 
 #[derive(Clone, Copy)]
@@ -76,6 +78,9 @@ struct Key(u128);
 impl Key {
     fn of(origin: &Origin) -> Self {
         Self(origin.incarnation.0).named(Step::Origin, origin.region.as_str())
+    }
+    fn root(origin: &Origin, all_types: bool) -> Self {
+        Self::of(origin).then(Step::Types, all_types.into())
     }
     fn then(self, step: Step, value: u128) -> Self {
         Self(xxh3_128([self.0, step as u128, value].map(u128::to_le_bytes).as_flattened()))
@@ -111,8 +116,8 @@ impl Key {
 /// The conditions that a walk through one shard has passed.
 #[derive(Debug, Default)]
 pub struct Boundaries {
-    /// Newest append with a condition, for each origin.
-    newest: Context,
+    /// Newest append with a condition, for each origin: without [`StoredCondition::all_types`], and with it.
+    newest: [Context; 2],
 }
 
 impl Boundaries {
@@ -127,10 +132,17 @@ impl Boundaries {
         before: &Context,
         walk: &mut W,
     ) -> Result<(), W::Error> {
-        for origin in unseen(&self.newest, bundle) {
-            let events = requests.iter().flat_map(|request| &request.events);
-            for event in events.filter(|event| !event.is_of_the_store() && !event.is_stub()) {
-                breach_earlier(bundle, event, origin, walk)?;
+        for (all_types, newest) in [false, true].into_iter().zip(&self.newest) {
+            let may_breach = |event: &&EventRef<'_>| {
+                (all_types || !event.is_of_the_store())
+                    && !event.is_stub()
+                    && Within::All.contains(event.stream)
+            };
+            for origin in unseen(newest, bundle) {
+                for event in requests.iter().flat_map(|request| &request.events).filter(may_breach)
+                {
+                    breach_earlier(bundle, event, origin, all_types, walk)?;
+                }
             }
         }
         for first in requests.iter().filter_map(|request| request.events.first()) {
@@ -144,7 +156,7 @@ impl Boundaries {
             }
             if !planted::is(Bug::LaterBreachMissed) {
                 remember(&append, &condition, walk)?;
-                self.newest.advance(bundle.origin(), first.seq);
+                self.newest[usize::from(condition.all_types)].advance(bundle.origin(), first.seq);
             }
         }
         Ok(())
@@ -164,11 +176,11 @@ fn party(bundle: &Bundle, event: &EventRef<'_>) -> Party {
 }
 
 /// Returns the condition in an event, with at least one item, and with tags in the order that events have them in.
-fn stored_condition(event: &EventRef<'_>) -> Option<Condition> {
+fn stored_condition(event: &EventRef<'_>) -> Option<StoredCondition> {
     // Most events have none, and this test decodes no text.
     event.keys_after(CONDITION_KEY).next()?;
     let (_, text) = event.metadata().find(|(key, _)| *key == CONDITION_KEY)?;
-    let mut condition = Condition::from_text(text)?;
+    let mut condition = StoredCondition::from_text(text)?;
     if condition.query.is_all() {
         condition.query.items = vec![Item::default()];
     }
@@ -193,14 +205,14 @@ fn report<W: Walk>(breach: Breach, walk: &mut W) -> Result<(), W::Error> {
 /// Returns the first match among `seqs` of `origin`. Both ends of `seqs` only grow from one append of `writer` to its next.
 fn first_match<W: Walk>(
     writer: &Origin,
-    Condition { query, within, .. }: &Condition,
+    StoredCondition { query, within, all_types }: &StoredCondition,
     origin: &Origin,
     seqs: Range<Seq>,
     walk: &mut W,
 ) -> Result<Option<Party>, W::Error> {
     let mut matches = Vec::new();
     for item in &query.items {
-        let key = Key::of(writer).within(within);
+        let key = Key::root(writer, *all_types).within(within);
         let key = item.types.iter().fold(key, |key, kind| key.named(Step::Type, kind));
         let key = item.tags.iter().fold(key, |key, tag| key.named(Step::Tag, tag));
         let key = key.then(Step::Searched, Key::of(origin).0);
@@ -208,7 +220,7 @@ fn first_match<W: Walk>(
         let mut note = known.unwrap_or(Note { seq: seqs.start, event: None });
         if note.event.is_none() && note.seq < seqs.end {
             let query = Query { items: vec![item.clone()] };
-            let one = Condition { query, within: within.clone(), ..Condition::default() };
+            let one = StoredCondition { query, within: within.clone(), all_types: *all_types };
             note.event = walk.search(&one, origin, note.seq..seqs.end)?.map(Box::new);
             note.seq = note.event.as_ref().map_or(seqs.end, |event| event.dot.seq);
             walk.keep(key.0, note.clone())?;
@@ -219,8 +231,12 @@ fn first_match<W: Walk>(
 }
 
 /// Puts an append into the trie of its origin.
-fn remember<W: Walk>(append: &Party, condition: &Condition, walk: &mut W) -> Result<(), W::Error> {
-    let streams = Key::of(&append.dot.origin).within(&condition.within);
+fn remember<W: Walk>(
+    append: &Party,
+    condition: &StoredCondition,
+    walk: &mut W,
+) -> Result<(), W::Error> {
+    let streams = Key::root(&append.dot.origin, condition.all_types).within(&condition.within);
     streams.set(Seq(0), walk)?;
     for item in &condition.query.items {
         let types = item.types.iter().map(|kind| streams.named(Step::Type, kind));
@@ -246,10 +262,11 @@ fn breach_earlier<W: Walk>(
     bundle: &Bundle,
     event: &EventRef<'_>,
     origin: &Origin,
+    all_types: bool,
     walk: &mut W,
 ) -> Result<(), W::Error> {
     let held = bundle.header().context.seq(origin);
-    let root = Key::of(origin);
+    let root = Key::root(origin, all_types);
     let of_category = root.named(Step::Category, category(event.stream));
     // Nodes to visit, each with the index of the first tag that may follow it.
     let mut nodes = Vec::new();

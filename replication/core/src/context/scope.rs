@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::carrier;
 use crate::codec::{Put, Reader};
 use crate::id::{Origin, ShardId};
+use crate::limits::{QUERY_ENTRIES, QUERY_ITEMS};
 
 /// Region name of the entries, and so the version of their format.
 const CARRIER: &str = "1";
@@ -54,6 +55,10 @@ fn starts_with(name: &str, prefix: u64) -> bool {
 
 fn is_permission((tag, _): &(u8, u64)) -> bool {
     (RESTRICTED..=PERMITTED_PREFIX).contains(tag)
+}
+
+fn is_of_query((tag, _): &(u8, u64)) -> bool {
+    (ITEM..=ITEM_TAG).contains(tag)
 }
 
 impl Scope {
@@ -103,6 +108,27 @@ impl Scope {
         let all =
             own.iter().filter(|one| !is_permission(one)).chain(common.take(1 + PERMITTED_MAX));
         Self(Some(Arc::new(all.copied().collect())))
+    }
+    /// Returns the scope with the events of both, if they differ only in their queries, and these fit into one.
+    pub(crate) fn join(&self, other: &Self) -> Option<Self> {
+        let parts = |scope: &Self| -> (Vec<_>, Vec<_>) {
+            scope.conditions().iter().copied().partition(is_of_query)
+        };
+        let (mut query, mut all) = parts(self);
+        let (more, rest) = parts(other);
+        if all != rest {
+            return None;
+        }
+        // A scope without a query has every event.
+        if query.is_empty() || more.is_empty() {
+            query.clear();
+        } else if query != more {
+            query.extend(more);
+        }
+        let items = query.iter().filter(|one| one.0 == ITEM).count();
+        let fits = items <= QUERY_ITEMS && query.len() - items <= QUERY_ENTRIES;
+        all.extend(query);
+        fits.then(|| Self((!all.is_empty()).then(|| Arc::new(all))))
     }
     /// Notes the last breach that was listed at the next event of a shard: its rank, and a part of its id.
     pub fn with_listed(self, shard: ShardId, (rank, id): (u64, u64)) -> Self {

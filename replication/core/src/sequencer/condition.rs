@@ -5,8 +5,10 @@
 //!
 //! Source: docs/adr/0045-conditions.md.
 
+use std::collections::BTreeSet;
+
 use super::admit::{Predicted, not_held_by_all};
-use super::recent::OutOfReach;
+use super::terms::Unsearched;
 use super::{Draft, Sequencer, Submission};
 use crate::class::{Declared, Home, Lookup};
 use crate::format::Feature;
@@ -19,6 +21,24 @@ use crate::region::Region;
 /// Remedies for a condition that cannot be checked.
 const DECLARE: &str = "give it one with `anabranch classes declare`";
 const NARROW: &str = "limit the condition to a homed category or stream";
+
+/// Result of the caller's search of the applied log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Finding {
+    /// This event fails the condition.
+    Failure(ConditionFailed),
+    /// No event does, but a later deletion of one of these streams would.
+    Guards(Guarded),
+}
+
+/// Streams whose deletion fails a condition, because the writer has read them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Guarded {
+    /// These streams.
+    Streams(BTreeSet<String>),
+    /// All streams of the condition. The writer has read too many events to list their streams.
+    All,
+}
 
 /// Reason why a submission with a condition is not written.
 pub(super) enum Unmet {
@@ -33,24 +53,27 @@ impl Sequencer {
         &mut self,
         region: &Region,
         submission: &mut Submission,
-        found: Option<Box<ConditionFailed>>,
+        found: Option<Box<Finding>>,
         draft: &mut Draft,
     ) -> Result<(), Unmet> {
         let Some(condition) = submission.condition.as_deref() else { return Ok(()) };
         let is_strict =
             self.is_strict(region, submission, condition, draft).map_err(Unmet::Refused)?;
-        let found = match found {
-            Some(found) => Some(*found),
-            None => self.find(region, condition, draft).map_err(|OutOfReach| Unmet::Unsearched)?,
+        let found = match found.as_deref() {
+            Some(Finding::Failure(failed)) => Ok(Some(failed.clone())),
+            Some(Finding::Guards(guarded)) => self.find(region, condition, Some(guarded), draft),
+            None => self.find(region, condition, None, draft),
         };
-        if let Some(found) = found {
+        if let Some(found) = found.map_err(|Unsearched| Unmet::Unsearched)? {
             return Err(Unmet::Refused(found.into()));
         }
         if let Some(first) = submission.request.events.first_mut()
             && !is_strict
             && !planted::is(Bug::ConditionNotStored)
         {
-            first.metadata.insert(CONDITION_KEY.to_owned(), condition.text());
+            first
+                .metadata
+                .insert(CONDITION_KEY.to_owned(), condition.stored(region.format()).text());
         }
         Ok(())
     }
@@ -59,15 +82,16 @@ impl Sequencer {
         &mut self,
         region: &Region,
         condition: &Condition,
+        guarded: Option<&Guarded>,
         draft: &mut Draft,
-    ) -> Result<Option<ConditionFailed>, OutOfReach> {
+    ) -> Result<Option<ConditionFailed>, Unsearched> {
         let deleted = region.retention().deleted();
         let terms = draft.terms.get_or_insert_default();
         if !planted::is(Bug::ConditionMissesOwnBundle) {
             terms.catch_up(draft.first, &draft.requests);
         }
-        match terms.find(&self.own, condition, deleted) {
-            None => self.recent.find(&self.frontier, condition, deleted),
+        match terms.find(&self.own, condition, guarded, deleted)? {
+            None => self.recent.find(&self.frontier, condition, guarded, deleted),
             found => Ok(found),
         }
     }

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use super::Ticket;
-use super::terms::Terms;
+use super::terms::{Terms, Unsearched};
+use super::{Guarded, Ticket};
 use crate::bundle::Bundle;
 use crate::context::Context;
 use crate::id::{Origin, Seq};
@@ -22,9 +22,6 @@ const WANTED_MAX: u64 = 1024 * 1024;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of memory that a part takes besides its rows, about.
 const PART_BYTES: usize = 512;
-
-/// Error: some events beyond the cursor are no longer in memory.
-pub(super) struct OutOfReach;
 
 #[derive(Default)]
 pub(super) struct Recent {
@@ -96,8 +93,9 @@ impl Recent {
         &mut self,
         frontier: &Context,
         condition: &Condition,
+        guarded: Option<&Guarded>,
         deleted: &Deleted,
-    ) -> Result<Option<ConditionFailed>, OutOfReach> {
+    ) -> Result<Option<ConditionFailed>, Unsearched> {
         if planted::is(Bug::ConditionOnAppliedOnly) {
             return Ok(None);
         }
@@ -109,11 +107,11 @@ impl Recent {
         let on_their_way = self.on_their_way.iter_mut().map(|(_, part)| part);
         let mut parts = self.applied.iter_mut().chain(on_their_way);
         while unseen > 0 {
-            let part = parts.next_back().ok_or(OutOfReach)?;
+            let part = parts.next_back().ok_or(Unsearched)?;
             let events = beyond(&part.origin, part.last).min(part.events);
             if events > 0 {
                 part.index();
-                if let Some(found) = part.terms.find(&part.origin, condition, deleted) {
+                if let Some(found) = part.terms.find(&part.origin, condition, guarded, deleted)? {
                     return Ok(Some(found));
                 }
                 unseen -= events;

@@ -1,6 +1,7 @@
 //! Queries and conditions on the wire: limits, cursors, upcasters and the format.
 
-use anabranch_core::query::{CONDITION_KEY, Condition, Item, Query, Within, tag_key};
+use anabranch_core::query::{CONDITION_KEY, Item, Query, StoredCondition, Within, tag_key};
+use anabranch_core::retention::{DELETED, TOMBSTONED};
 use anabranch_core::{Format, Limits, Region};
 use anabranch_proto::v1;
 use anabranch_proto::v1::events_client::EventsClient;
@@ -56,6 +57,7 @@ fn bad_tags_and_conditions_are_refused_with_their_field_and_limit() {
         change(&mut request.expectations);
         request
     };
+    let system = (Query::default(), Within::Stream("$access".into())).into();
     let dashed = (Query::default(), Within::Category("a-1".into())).into();
     for (request, field, limit, actual) in [
         (with_tags(33, 3), "events[0].metadata", 32, 33),
@@ -72,7 +74,7 @@ fn bad_tags_and_conditions_are_refused_with_their_field_and_limit() {
         (asking(&tags(33, 3), 1), "condition.query.items[0].tags", 32, 33),
         (asking(&tags(27, 3), 19), "condition.query", 512, 513),
         (asking(&tags(29, 113), 5), "condition.query", 16_384, 16_385),
-        (asking("$stream-deleted", 1), "condition.query", 0, 0),
+        (unless(system, &Bytes::new()), "condition.query", 0, 0),
         (unless(dashed, &Bytes::new()), "condition.query.category", 0, 0),
         (unless(query("A"), &"cut".into()), "condition.after", 0, 0),
         (changed(|all| all[0] = v1::AppendCondition::default().into()), "condition.query", 0, 0),
@@ -93,11 +95,18 @@ struct Caller {
     events: EventsClient<Channel>,
     token: Bytes,
     upcast: bool,
+    /// True to read only the newest match.
+    last_only: bool,
 }
 
 impl Caller {
     async fn of(cluster: &Cluster, node: usize) -> Self {
-        Self { events: cluster.events(node).await, token: Bytes::new(), upcast: false }
+        Self {
+            events: cluster.events(node).await,
+            token: Bytes::new(),
+            upcast: false,
+            last_only: false,
+        }
     }
 
     async fn append(&mut self, request: v1::AppendRequest) -> Result<(), Status> {
@@ -109,12 +118,30 @@ impl Caller {
         self.append(append_of(events.split('|').map(tagged).collect())).await.unwrap();
     }
 
+    async fn write_to(&mut self, stream: &str, text: &str) {
+        let event = v1::NewEvent { stream: stream.into(), ..tagged(text) };
+        self.append(append_of(vec![event])).await.unwrap();
+    }
+
+    /// Appends on a condition. Returns the type and stream of the event that fails it, or "written".
+    async fn decide(&mut self, query: v1::Query, after: &Bytes) -> String {
+        let request =
+            v1::AppendRequest { events: vec![event("decision-1")], ..unless(query, after) };
+        match self.append(request).await.map_err(|status| reason(&status)) {
+            Ok(()) => "written".to_owned(),
+            Err(Reason::ConditionFailed(failed)) => {
+                format!("{} in {}", failed.r#type, failed.stream)
+            }
+            Err(other) => panic!("{other:?}"),
+        }
+    }
+
     async fn read(
         &mut self,
         text: &str,
         after: Option<&Bytes>,
     ) -> Result<(Vec<v1::RecordedEvent>, Bytes), Status> {
-        let request = v1::ReadRequest {
+        let mut request = v1::ReadRequest {
             target: Some(Target::Query(query(text))),
             from: after.cloned().map(From::Cursor),
             session_token: self.token.clone(),
@@ -122,10 +149,17 @@ impl Caller {
             upcast: self.upcast,
             ..Default::default()
         };
+        if self.last_only {
+            request.set_direction(v1::Direction::Backwards);
+            request.max_events = 1;
+            request.with_cursor = true;
+        }
         let mut frames = self.events.read(request).await?.into_inner();
         let (mut events, mut cursor) = (Vec::new(), Bytes::new());
         while let Some(response) = frames.message().await? {
-            cursor = response.cursor;
+            if !response.cursor.is_empty() {
+                cursor = response.cursor;
+            }
             if let Some(Frame::Batch(batch)) = response.frame {
                 events.extend(batch.events);
             }
@@ -155,7 +189,7 @@ async fn a_follower_passes_a_condition_on_and_only_the_node_stores_one() {
     caller.read("", None).await.unwrap();
     let (_, stale) = caller.read("#x", None).await.unwrap();
     let mut copy = tagged("A #x");
-    copy.metadata.insert(CONDITION_KEY.into(), Condition::default().text());
+    copy.metadata.insert(CONDITION_KEY.into(), StoredCondition::default().text());
     let mut own = tagged("B #y");
     own.metadata.extend([CONDITION_KEY, "$tag:#x"].map(|key| (key.into(), "own".into())));
     caller.append(append_of(vec![copy, own.clone()])).await.unwrap();
@@ -233,4 +267,82 @@ async fn an_upcasting_read_and_its_condition_match_the_same_old_types() {
         assert!(matches!(reason(&status), Reason::ConditionFailed(_)), "{status:?}");
     }
     caller.append(unless(query("New #x"), &plain)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_type_that_begins_with_a_dollar_fails_a_condition() {
+    let cluster = Cluster::start(1).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    for kind in ["$operations", "$Custom"] {
+        let tag = format!("#{kind}");
+        caller.write_to("wallet-1", &format!("{kind} {tag}")).await;
+        for asked in [kind, &tag] {
+            assert_eq!(
+                caller.decide(query(asked), &Bytes::new()).await,
+                format!("{kind} in wallet-1")
+            );
+            let (_, cursor) = caller.read(asked, None).await.unwrap();
+            assert_eq!(caller.decide(query(asked), &cursor).await, "written");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_fails_the_conditions_that_have_read_its_stream_or_name_it() {
+    let cluster = Cluster::start(2).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 1 - cluster.leader()).await;
+    for (marker, read, other) in [(DELETED, "a-1", "b-1"), (TOMBSTONED, "a-2", "b-2")] {
+        let within = |text| v1::Query {
+            within: Some(v1::query::Within::Stream(read.into())),
+            ..query(text)
+        };
+        caller.write_to(other, "A #y").await;
+        caller.write_to(read, "A #x").await;
+        let (_, of_x) = caller.read("#x", None).await.unwrap();
+        let (_, of_z) = caller.read("#z", None).await.unwrap();
+        let (_, of_all) = caller.read("", None).await.unwrap();
+        caller.write_to(other, marker).await;
+        assert_eq!(caller.decide(query("#x"), &of_x).await, "written");
+        caller.write_to(read, marker).await;
+        for (asked, cursor) in [(query("#x"), &of_x), (within("#z"), &of_z), (within(""), &of_all)]
+        {
+            assert_eq!(caller.decide(asked, cursor).await, format!("{marker} in {read}"));
+        }
+        let (_, fresh) = caller.read("#x", None).await.unwrap();
+        for (asked, cursor) in
+            [(query("#x"), fresh), (query("#z"), of_z), (within("#x"), Bytes::new())]
+        {
+            assert_eq!(caller.decide(asked, &cursor).await, "written");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backward_read_and_joined_cursors_guard_a_decision() {
+    let cluster = Cluster::start(1).await;
+    finalize(&cluster).await;
+    let mut caller = Caller::of(&cluster, 0).await;
+    caller.write("A #x|B #x|C #y").await;
+    let (_, of_y) = caller.read("#y", None).await.unwrap();
+    caller.last_only = true;
+    assert_eq!(caller.read("#none", None).await.unwrap().0, []);
+    let (last, of_x) = caller.read("#x", None).await.unwrap();
+    assert_eq!(Vec::from_iter(last.iter().map(|one| &*one.r#type)), ["B"]);
+    let both = Bytes::from([&of_x[..], &of_y].concat());
+    assert_eq!(caller.decide(query("#x"), &of_x).await, "written");
+    assert_eq!(caller.decide(query("#x|#y"), &both).await, "written");
+    for (asked, cursor) in [("#y", &of_x), ("#x|#z", &both)] {
+        let status = caller.append(unless(query(asked), cursor)).await.unwrap_err();
+        assert!(status.message().contains("narrower"), "{status:?}");
+    }
+
+    // The later cursor has passed this event, but its read has not returned it.
+    caller.write("D #y").await;
+    let (_, of_x) = caller.read("#x", None).await.unwrap();
+    let both = Bytes::from([&of_x[..], &of_y].concat());
+    assert_eq!(caller.decide(query("#x|#y"), &both).await, "D in course-1");
+    caller.write("E #x").await;
+    assert_eq!(caller.decide(query("#x"), &of_x).await, "E in course-1");
 }

@@ -1,6 +1,6 @@
 //! Queries and conditions, as written on the command line.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anabranch_client::{Condition, Cursor, EventQuery};
 use anabranch_core::query::{Item, Query, Within};
@@ -21,9 +21,9 @@ pub struct Unless {
     /// Look for such events only in this stream
     #[arg(long, value_name = "NAME", requires = "unless", conflicts_with = "unless_category")]
     unless_stream: Option<String>,
-    /// Allow the matching events that you have read with `read --save-cursor FILE`
+    /// Allow the matching events that you have read with `read --save-cursor FILE`; repeat it for several reads
     #[arg(long, value_name = "FILE", requires = "unless")]
-    after: Option<PathBuf>,
+    after: Vec<PathBuf>,
     /// Append only if a home checks --unless for all regions
     #[arg(long, requires = "unless")]
     strict: bool,
@@ -37,14 +37,26 @@ impl Unless {
         }
         let within = within(self.unless_stream.clone(), self.unless_category.clone());
         let condition = Condition::new(join(&self.unless, &[], within)).strict(self.strict);
-        let Some(file) = &self.after else { return Ok(Some(condition)) };
-        let cursor =
-            load(file, "cursor", |bytes| Ok(Cursor::decode(Bytes::copy_from_slice(bytes))?))?;
-        let cursor = cursor.with_context(|| {
-            format!("{} is missing or empty; `read --save-cursor` writes it", file.display())
-        })?;
-        Ok(Some(condition.after(cursor)))
+        let Some((first, others)) = self.after.split_first() else { return Ok(Some(condition)) };
+        let mut all = saved(first)?;
+        for file in others {
+            all = all.join(&saved(file)?).with_context(|| {
+                format!(
+                    "{} cannot be joined with the cursors before it: the reads may differ only in their queries, \
+                     which must fit into one",
+                    file.display()
+                )
+            })?;
+        }
+        Ok(Some(condition.after(all)))
     }
+}
+
+fn saved(file: &Path) -> Result<Cursor> {
+    let cursor = load(file, "cursor", |bytes| Ok(Cursor::decode(Bytes::copy_from_slice(bytes))?))?;
+    cursor.with_context(|| {
+        format!("{} is missing or empty; `read --save-cursor` writes it", file.display())
+    })
 }
 
 pub fn within(stream: Option<String>, category: Option<String>) -> Within {

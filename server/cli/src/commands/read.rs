@@ -34,8 +34,8 @@ pub struct Args {
     /// Stop after this many events; 0 means no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     limit: u64,
-    /// Write the cursor after the last event to this file, for `append --after` or `subscribe --cursor-file`
-    #[arg(long, value_name = "FILE", conflicts_with = "backwards")]
+    /// Write the cursor after the newest event that was read to this file, for `append --after` or `subscribe --cursor-file`
+    #[arg(long, value_name = "FILE")]
     save_cursor: Option<PathBuf>,
     #[command(flatten)]
     format: Format,
@@ -161,6 +161,9 @@ pub async fn run(args: Args) -> Result<Exit> {
     if args.backwards {
         read = read.backwards();
     }
+    if args.save_cursor.is_some() {
+        read = read.with_cursor();
+    }
     if args.conflicts {
         read = read.with_conflicts();
     }
@@ -187,7 +190,10 @@ pub async fn run(args: Args) -> Result<Exit> {
     if written(out.flush())?
         && let Some(file) = &args.save_cursor
     {
-        let cursor = events.cursor().unwrap_or_else(|| Cursor::start(args.choice.order));
+        let start = (!args.backwards).then(|| Cursor::start(args.choice.order));
+        let Some(cursor) = events.cursor().or(start) else {
+            bail!("no cursor was saved: a backward read has none at a node before release 0.4.0");
+        };
         replace(file, &cursor.encode())?;
     }
     let whole = !args.backwards && (args.limit == 0 || count < args.limit);

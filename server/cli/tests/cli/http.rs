@@ -159,6 +159,34 @@ fn a_wrong_request_names_its_cause_and_writes_nothing() {
 }
 
 #[test]
+fn a_key_that_is_reused_for_another_payload_of_a_subject_is_named() {
+    let dir = tempdir().unwrap();
+    certificates(dir.path(), "eu");
+    let mut nodes = [Region::new(dir.path(), "eu", &[])];
+    nodes[0].configure(&format!("master-key-command = [\"echo\", \"{}\"]", "ab".repeat(32)));
+    let [http] = start(&mut nodes, 1);
+    let body = r#"{"events":[{"type":"T","data":1,"metadata":{"$subject":"p1"}}]}"#;
+    assert_eq!(insist(&http, "k", "a-1", body)["repeated"], false);
+    assert_eq!(insist(&http, "k", "a-1", body)["repeated"], true);
+    let other = body.replace(":1", ":2");
+    http.with("Idempotency-Key: k").post("streams/a-1", &other).refuses(422, "key_reused");
+}
+
+#[test]
+fn a_backward_page_has_a_cursor_for_a_condition_on_request() {
+    let (_node, http) = alone();
+    (0..2).for_each(|_| drop(http.post("streams/a-1", ONE).json(200)));
+    let last = "streams/a-1?direction=backwards&limit=1";
+    assert_eq!(http.get(last).json(200).get("cursor"), None);
+    let page = http.get(&format!("{last}&with_cursor=true")).json(200);
+    assert_eq!(page["events"][0]["revision"], 1);
+    let condition = json!({ "query": [], "stream": "a-1", "after": page["cursor"] });
+    let body = json!({ "condition": condition, "events": [{ "type": "T" }] }).to_string();
+    http.post("streams/a-1", &body).json(200);
+    http.post("streams/a-1", &body).refuses(409, "condition_failed");
+}
+
+#[test]
 fn an_idempotency_key_outlives_every_leader() {
     let dir = tempdir().unwrap();
     let mut nodes = Region::nodes::<3>(dir.path());

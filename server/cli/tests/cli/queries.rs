@@ -15,7 +15,7 @@ use crate::region::one_region;
 #[test]
 fn the_page_about_boundaries_shows_what_happens() {
     let (_dir, region) = one_region();
-    assert_eq!(shows_what_happens("docs/dcb.md", &region.endpoint), 10);
+    assert_eq!(shows_what_happens("docs/dcb.md", &region.endpoint), 13);
 }
 
 #[tokio::test]
@@ -48,8 +48,15 @@ fn tags_are_imported_and_exported_and_no_condition_is_dropped() {
     }
     let found: Value = at(&region, "read --stream a-1 --tag x --json").parse().unwrap();
     assert_eq!(found["tags"], json!(["x", "y"]));
+    at(&region, &format!("read --category a --tag x --save-cursor {file}.a"));
+    at(&region, &format!("read --tag x --save-cursor {file}.all"));
+    for start in ["--from 0", "--order global"] {
+        let read = format!("read --tag x --backwards {start} --save-cursor {file}.none");
+        refused(&region, &read, "only if it begins at the end");
+    }
     for (flags, words) in [
         ("--unless tag=x", "a-1"),
+        (&format!("--unless tag=x --after {file}.a --after {file}.all"), "cannot be joined"),
         ("--unless tag=z --strict", "home"),
         ("--unless tag=z --prepare p", "cannot be used with"),
         ("--strict", "--unless"),

@@ -5,17 +5,17 @@
 use std::sync::Arc;
 
 use anabranch_base::admission::Account;
-use anabranch_core::Refusal;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::query::Condition;
 use anabranch_core::refusal::ConditionFailed;
-use anabranch_core::sequencer::Submission;
-use anabranch_log::store::PlacedEvent;
-use anabranch_views::read::{Snapshot, Target, first_match, is_surely_unmatched};
+use anabranch_core::sequencer::{Finding, Submission};
+use anabranch_core::{Context, Refusal};
+use anabranch_log::store::StoreError;
+use anabranch_views::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Call, Gateway};
-use crate::shard::{AppendError, Appended, Shard};
+use crate::shard::{AppendError, Appended, Shard, ShardState};
 
 const TOO_SLOW: &str = "the condition was not checked before the deadline; nothing was written";
 
@@ -33,11 +33,20 @@ impl Gateway {
         // Another home searches for itself.
         let mut searches =
             !submission.condition.as_deref().is_some_and(|of| self.is_abroad(shard, of));
+        let read = submission.condition.as_deref().and_then(Condition::read);
+        let search = Search { shard, account: &call.pass.account, deadline, read };
+        let mut came_back = false;
+        let mut guarded = None;
         loop {
             let mut found = None;
             if let Some(condition) = submission.condition.as_deref_mut().filter(|_| searches) {
                 let began = Instant::now();
-                found = search(shard, &call.pass.account, deadline, condition).await?;
+                // Few appends meet a deletion on its way, so the first round does without this list.
+                if came_back && guarded.is_none() {
+                    guarded = Some(search.run(condition, guarded_streams).await?);
+                }
+                let failure = search.failure(condition).await?.map(Finding::Failure);
+                found = failure.or_else(|| guarded.clone().map(Finding::Guards)).map(Box::new);
                 submission.grow_older(began.elapsed());
                 self.check_current(shard, call)?;
             }
@@ -48,6 +57,7 @@ impl Gateway {
                 result => return result,
             }
             searches = true;
+            came_back = true;
         }
     }
 
@@ -59,45 +69,58 @@ impl Gateway {
     }
 }
 
-/// Returns an applied event that fails the condition. If there is none, moves the cursor past all applied events.
-async fn search(
-    shard: &Shard,
-    account: &Account,
+/// Searches of the applied log for one append.
+struct Search<'a> {
+    shard: &'a Shard,
+    account: &'a Account,
     deadline: Instant,
-    condition: &mut Condition,
-) -> Result<Option<Box<ConditionFailed>>, Refusal> {
-    let state = shard.state();
-    let target = Target::from(condition.within.clone());
-    // It is taken before the search, so that the cursor passes only events that were searched.
-    let applied = state.frontier();
-    if condition.after.covers(&applied)
-        || is_surely_unmatched(&**state, &target, &condition.query, &condition.after)
-        || planted::is(Bug::ConditionLogNotSearched)
-    {
-        condition.after.merge(&applied);
-        return Ok(None);
+    /// Events that the writer may have read. The cursor forgets them when it moves.
+    read: Option<Context>,
+}
+
+impl Search<'_> {
+    /// Returns an applied event that fails the condition. If there is none, moves the cursor past all applied events.
+    async fn failure(&self, condition: &mut Condition) -> Result<Option<ConditionFailed>, Refusal> {
+        let state = self.shard.state();
+        // It is taken before the search, so that the cursor passes only events that were searched.
+        let applied = state.frontier();
+        if condition.after.covers(&applied)
+            || is_surely_met(&**state, condition, self.read.as_ref())
+            || planted::is(Bug::ConditionLogNotSearched)
+        {
+            condition.after.merge(&applied);
+            return Ok(None);
+        }
+        let searching = self.run(condition, |state, condition, read| {
+            let upto = Snapshot::of(state);
+            Ok((first_failure(state, condition, read, &upto)?, upto.frontier))
+        });
+        let (found, searched) = searching.await?;
+        let Some(one) = found else {
+            condition.after.merge(&searched);
+            return Ok(None);
+        };
+        let stream = one.event.stream.to_string();
+        let kind = one.event.kind.to_string();
+        Ok(Some(ConditionFailed { event: one.dot(), stream, kind }))
     }
-    let state = Arc::clone(state);
-    let asked = condition.clone();
-    let searching = account.append_work(move |_| {
-        let upto = Snapshot::of(&*state);
-        let mut counts = |one: &PlacedEvent| asked.matches_view(&one.event);
-        let found = first_match(&*state, target, &asked.query, &asked.after, &upto, &mut counts);
-        found.map(|found| (found, upto.frontier))
-    });
-    let (found, searched) = timeout_at(deadline, searching)
-        .await
-        .map_err(|_| Refusal::no_leader(TOO_SLOW))?
-        .map_err(|error| {
+
+    /// Runs a search that may wait for the disk.
+    async fn run<T: Send + 'static>(
+        &self,
+        condition: &Condition,
+        search: fn(&ShardState, &Condition, Option<&Context>) -> Result<T, StoreError>,
+    ) -> Result<T, Refusal> {
+        let state = Arc::clone(self.shard.state());
+        let condition = condition.clone();
+        let read = self.read.clone();
+        let searching =
+            self.account.append_work(move |_| search(&state, &condition, read.as_ref()));
+        let found = timeout_at(self.deadline, searching).await;
+        found.map_err(|_| Refusal::no_leader(TOO_SLOW))?.map_err(|error| {
             Refusal::no_leader(format!(
                 "the leader cannot read the events for the condition: {error}"
             ))
-        })?;
-    let Some(one) = found else {
-        condition.after.merge(&searched);
-        return Ok(None);
-    };
-    let stream = one.event.stream.to_string();
-    let kind = one.event.kind.to_string();
-    Ok(Some(Box::new(ConditionFailed { event: one.dot(), stream, kind })))
+        })
+    }
 }

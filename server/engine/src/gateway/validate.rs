@@ -104,9 +104,8 @@ pub fn check_condition(condition: &Condition, limits: &Limits) -> Result<(), Inv
         Within::All => None,
         Within::Category(name) | Within::Stream(name) => Some(name),
     };
-    let types = condition.query.items.iter().flat_map(|item| &item.types);
-    if let Some(name) = types.chain(within).find(|name| name.starts_with('$')) {
-        let problem = format!("names {name}, but the store's own events never match a condition");
+    if let Some(name) = within.filter(|name| name.starts_with('$')) {
+        let problem = format!("names {name}, but a condition cannot look into system streams");
         return Err(Invalid::new("condition.query", problem, 0, 0));
     }
     if !condition.fits_cursor() {

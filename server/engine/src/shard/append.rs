@@ -6,8 +6,8 @@ use std::time::Duration;
 use anabranch_core::event::Event;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::query::Condition;
-use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::region::Receipt;
+use anabranch_core::sequencer::Finding;
 use anabranch_core::sequencer::Submission;
 use anabranch_core::stamp::ClockBehind;
 use anabranch_core::{Context, Refusal, SessionToken, Stamp};
@@ -176,12 +176,12 @@ impl Shard {
         self.append_searched(deadline, submission, None).await
     }
 
-    /// Does the same as [`append_here`](Self::append_here). `found` is an applied event that fails the condition.
+    /// Does the same as [`append_here`](Self::append_here). `found` is the result of the search for its condition.
     pub(crate) async fn append_searched(
         &self,
         deadline: Option<Instant>,
         submission: Submission,
-        found: Option<Box<ConditionFailed>>,
+        found: Option<Box<Finding>>,
     ) -> Result<Appended, AppendError> {
         if let Some(lack) = self.inner.log.lack() {
             return Err(lack.into());

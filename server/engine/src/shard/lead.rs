@@ -27,10 +27,9 @@ use std::time::Duration;
 use anabranch_base::env::{Clock, Seeds};
 use anabranch_core::import::Importer;
 use anabranch_core::limits::{BUNDLE_BYTES, IMPORT_BYTES};
-use anabranch_core::refusal::ConditionFailed;
 use anabranch_core::region::{Receipt, Region};
 use anabranch_core::residency::{Holders, SaltSeed};
-use anabranch_core::sequencer::{Searched, Sequencer, Submission, Ticket, Ticketed};
+use anabranch_core::sequencer::{Finding, Searched, Sequencer, Submission, Ticket, Ticketed};
 use anabranch_core::signing::Scheme;
 use anabranch_core::{Origin, RegionName};
 use anabranch_gossip::{Gossip, Sink};
@@ -75,8 +74,8 @@ const QUIET_AFTER_MS: u64 = 2_000;
 /// Append that waits for its verdict.
 pub(super) struct Job {
     pub(super) submission: Submission,
-    /// Applied event that fails its condition.
-    pub(super) found: Option<Box<ConditionFailed>>,
+    /// Result of the search for its condition.
+    pub(super) found: Option<Box<Finding>>,
     /// Time at which it began to wait.
     pub(super) since: Instant,
     pub(super) reply: Reply,

@@ -52,7 +52,7 @@ mod walk;
 
 pub use deleted::{first_kept, first_kept_in, revisions_in};
 pub use global::Order;
-pub use place::{Snapshot, cut_at, cut_before, first_uncovered};
+pub use place::{Snapshot, cut_at, cut_before, first_revision_from, first_uncovered};
 pub use reader::oldest;
 pub use stream::revisions;
 
@@ -65,7 +65,7 @@ pub use filter::{Filter, NameTest};
 pub use given::covering;
 pub use listen::Listeners;
 pub(crate) use matching::first_stored;
-pub use matching::{first_match, is_surely_unmatched};
+pub use matching::{first_failure, guarded_streams, is_surely_met};
 pub use reader::{Content, Frame, Reader};
 pub use span::Span;
 pub use spec::{Direction, From, Spec, Target, Tuning};

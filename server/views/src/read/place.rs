@@ -293,7 +293,7 @@ pub(super) fn order_prefix(
 /// Returns the first revision of `stream` at or after `position`. The stream has `revisions` events.
 ///
 /// Purged revisions count with the next event.
-pub(super) fn first_revision_from(
+pub fn first_revision_from(
     store: &Store,
     stream: &str,
     revisions: u64,

@@ -48,7 +48,7 @@ impl Race {
 
     fn store(&mut self, dot: Dot, kind: &str, payload: String) {
         let mut event = Event::bare("seat-1".into(), kind, payload.into());
-        event.metadata.insert(tag_key("a"), String::new());
+        event.metadata.extend((kind != TOMBSTONED).then(|| (tag_key("a"), String::new())));
         let mut bytes = Vec::new();
         Request { producer: None, events: vec![event] }.encode(&mut bytes);
         let bytes = Bytes::from(bytes);
@@ -118,6 +118,20 @@ fn a_listed_breach_and_a_claim_after_a_deletion_are_allowed() {
         violations(|race| race.claim_after_deletion(Outcome::Acknowledged(dot("eu", 3)))),
         ""
     );
+}
+
+#[test]
+fn a_deletion_must_fail_a_writer_who_has_read_its_stream_and_no_writer_without_a_cursor() {
+    let after_reading = |outcome| {
+        violations(|race| {
+            let read = race.held();
+            race.claim_after_deletion(outcome);
+            race.condition(3).after = read;
+        })
+    };
+    assert_eq!(after_reading(Outcome::Failed(dot("eu", 2))), "");
+    assert!(after_reading(Outcome::Acknowledged(dot("eu", 3))).contains("has read"));
+    finds("no cause", |race| race.claim_after_deletion(Outcome::Failed(dot("eu", 2))));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::fmt;
 use anabranch_core::class::Change;
 use anabranch_core::event::category;
 use anabranch_core::query::{Condition, Item, Query, Within};
+use anabranch_core::retention::is_marker;
 use anabranch_core::{Context, Dot, Seq};
 
 use super::{Attempt, Outcome, Tagged};
@@ -125,7 +126,31 @@ impl<'a> Truth<'a> {
 
     /// Returns true if the event matches, or if it exists and its tags are not known.
     pub fn may_match(&self, dot: &Dot, query: &Query, within: &Within) -> bool {
-        self.facts.get(dot).map_or(self.is_stub(dot), |fact| fact.sent().matches(query, within))
+        let sent = self.facts.get(dot).map(|fact| fact.sent().clone()).or_else(|| self.marker(dot));
+        sent.map_or(self.is_stub(dot), |sent| sent.matches(query, within))
+    }
+
+    /// Returns true if the event is a marker that may fail the condition. After a purge, a node cannot tell which
+    /// streams a writer has read.
+    pub fn may_delete_what_was_read(&self, dot: &Dot, condition: &Condition) -> bool {
+        let has_read = match condition.within {
+            Within::Stream(_) => !condition.after.is_empty(),
+            Within::All | Within::Category(_) => !condition.after.given().is_empty(),
+        };
+        has_read
+            && self.marker(dot).is_some_and(|one| one.matches(&Query::default(), &condition.within))
+    }
+
+    /// Returns the markers that delete an event. Those that are deleted themselves may be purged, and are left out.
+    pub fn markers_that_delete(&self, dot: &Dot) -> impl Iterator<Item = &'a Dot> + use<'a, '_> {
+        let all = self.deletions.get(dot).into_iter().flatten().copied();
+        all.filter(|by| self.marker(by).is_some() && self.survives(by))
+    }
+
+    fn marker(&self, dot: &Dot) -> Option<Tagged> {
+        let event = &self.log.get(dot).filter(|one| is_marker(&one.event.kind))?.event;
+        let tags = event.tags().map(str::to_owned).collect();
+        Some(Tagged { stream: event.stream.to_string(), kind: event.kind.to_string(), tags })
     }
 
     pub fn is_stub(&self, dot: &Dot) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use anabranch_core::conflict::{Breach, Note, Party, Walk};
-use anabranch_core::query::Condition;
+use anabranch_core::query::StoredCondition;
 use anabranch_core::{Bundle, Context, Dot, Origin, RequestRef, Seq};
 use anabranch_log::derived::states::{Change, StateError, States};
 use anabranch_log::store::{PlacedEvent, StoreError};
@@ -94,7 +94,7 @@ impl<V: View> Walk for AtBundle<'_, V> {
 
     fn search(
         &mut self,
-        condition: &Condition,
+        condition: &StoredCondition,
         origin: &Origin,
         seqs: Range<Seq>,
     ) -> Result<Option<Party>, PassError> {
@@ -103,7 +103,7 @@ impl<V: View> Walk for AtBundle<'_, V> {
         let Some((first, last)) = first.zip(last) else { return Ok(None) };
         let target = Target::from(condition.within.clone());
         let mut counts =
-            |one: &PlacedEvent| one.origin() == origin && condition.matches_view(&one.event);
+            |one: &PlacedEvent| one.origin() == origin && condition.matches(&one.event);
         let store = self.follower.view.store();
         let found = first_stored(store, &target, &condition.query, first..last + 1, &mut counts)?;
         Ok(found.map(|one| Party {

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use anabranch_core::query::{self as dcb, CONDITION_KEY, Condition, Item, Within, tag_key};
+use anabranch_core::conflict::{RESOLVED, Resolution, Standing};
+use anabranch_core::query::{self as dcb, CONDITION_KEY, Item, StoredCondition, Within, tag_key};
 use anabranch_core::retention::{Record, Scope};
 
 use super::*;
@@ -22,7 +23,9 @@ fn some(rng: &mut Rng, of: &[&str], most: u64) -> Vec<String> {
 }
 
 fn with_condition(mut event: Event, items: Vec<Item>, within: Within) -> Event {
-    let condition = Condition { query: dcb::Query { items }, within, ..Condition::default() };
+    // Conditions of both formats lie in one log.
+    let all_types = items.len() != 1;
+    let condition = StoredCondition { query: dcb::Query { items }, within, all_types };
     event.metadata.insert(CONDITION_KEY.into(), condition.text());
     event
 }
@@ -84,9 +87,12 @@ fn by_definition(site: &Site) -> Vec<(Dot, Dot)> {
         let Some((_, text)) = metadata.iter().find(|(key, _)| &**key == CONDITION_KEY) else {
             continue;
         };
-        let condition = Condition::from_text(text).unwrap();
+        let condition = StoredCondition::from_text(text).unwrap();
         let breaching = all.iter().filter(|(dot, (theirs, other))| {
-            !held.covers_dot(dot) && !theirs.covers_dot(append) && condition.matches_view(other)
+            let is_match = (condition.all_types || &*other.kind != "$own")
+                && condition.within.contains(&other.stream)
+                && condition.query.matches_view(other);
+            !held.covers_dot(dot) && !theirs.covers_dot(append) && is_match
         });
         pairs.extend(breaching.map(|(dot, _)| (append.clone(), dot.clone())));
     }
@@ -180,6 +186,34 @@ async fn a_long_partition_takes_no_more_searches_and_leaves_no_notes() {
         assert_eq!(kept.states.scan(&notes, None, 1).unwrap(), []);
     }
     assert_eq!(uses[0], uses[1]);
+}
+
+#[tokio::test]
+async fn a_breach_is_open_until_a_resolution_covers_it_and_names_its_event() {
+    let sites = partitioned(2);
+    let mut kept = Kept::new(&sites[0]);
+    kept.follow();
+    let open = |order| Query { open_only: true, ..query(order) };
+    let all = breaches(&kept.pages(&open(ReadOrder::Regional)).await.0);
+    assert_eq!(all.len(), 4);
+    let of_cart = Vec::from_iter(
+        all.iter().filter(|(append, _)| append.origin.region.as_str() == REGIONS[0]),
+    );
+    // The second author had not seen the breaching event.
+    let only_own = Context::from_iter([(of_cart[1].0.origin.clone(), of_cart[1].0.seq)]);
+    for ((winner, _), observed) in of_cart.iter().zip([None, Some(only_own)]) {
+        let payload = Resolution { winner: winner.clone(), observed }.to_json().into();
+        sites[1].append(30, vec![vec![Event::bare("cart-1".into(), RESOLVED, payload)]]);
+    }
+    settle(&sites, 40);
+    kept.follow();
+    for order in BOTH {
+        let mut list = kept.all(order).await;
+        list.retain(|one| one.standing == Standing::Kept && one.resolved_by.is_some());
+        assert_eq!(breaches(&list), [of_cart[0].clone()]);
+        assert_eq!(kept.pages(&open(order)).await.0.len(), 3);
+        kept.flush();
+    }
 }
 
 #[tokio::test]

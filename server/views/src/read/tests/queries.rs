@@ -1,8 +1,12 @@
 //! Searches for conditions, and the parts of reads that only queries have.
 
+use anabranch_core::query::{Condition, Within};
+use anabranch_core::retention::DELETED;
+use anabranch_core::sequencer::Guarded;
+
 use super::*;
 use crate::read::testing::deleting_world;
-use crate::read::{Snapshot, first_match, is_surely_unmatched};
+use crate::read::{Snapshot, first_failure, guarded_streams, is_surely_met};
 
 #[tokio::test]
 async fn a_search_finds_the_first_event_beyond_any_cursor_that_a_read_has() {
@@ -20,30 +24,57 @@ async fn a_search_finds_the_first_event_beyond_any_cursor_that_a_read_has() {
         }
         let all = read(site, &Spec::of(Target::All), &Tuning::DEFAULT).await;
         let upto = Snapshot::of(&**site);
-        for (target, text) in [
-            (Target::All, "a b | Removed c"),
-            (Target::All, "absent"),
-            (Target::Category("cart".into()), "b"),
-            (Target::Stream("plain".into()), ""),
+        for (within, text) in [
+            (Within::All, "a b | Removed c"),
+            (Within::All, "absent"),
+            (Within::Category("cart".into()), "b"),
+            (Within::Stream("plain".into()), ""),
         ] {
-            let spec = Spec { filter: by_query(text), ..Spec::of(target.clone()) };
-            let query = &spec.filter.query;
-            let mut after = Context::new();
+            let spec = Spec { filter: by_query(text), ..Spec::of(within.clone().into()) };
+            let query = spec.filter.query.clone();
+            let mut condition = Condition { query, within, ..Condition::default() };
             for Known { dot, .. } in sites[1].known() {
                 let mut known = all.iter().map(|one| &one.known);
-                let first = known.find(|one| matches(&spec, one) && !after.covers_dot(&one.dot));
-                let found =
-                    first_match(&**site, target.clone(), query, &after, &upto, &mut |_| true);
+                let first =
+                    known.find(|one| matches(&spec, one) && !condition.after.covers_dot(&one.dot));
+                let found = first_failure(&**site, &condition, None, &upto);
                 assert_eq!(found.unwrap().map(|one| one.position), first.map(|one| one.position));
-                if is_surely_unmatched(&**site, &target, query, &after) {
+                if is_surely_met(&**site, &condition, None) {
                     assert_eq!(first, None, "seed {seed}: {text}");
                     sure += 1;
                 }
-                after.advance(&dot.origin, dot.seq);
+                condition.after.advance(&dot.origin, dot.seq);
             }
         }
     }
     assert!(sure > 0);
+}
+
+#[test]
+fn the_deletion_of_a_stream_that_was_read_is_found_even_after_a_purge() {
+    let site = Site::new("eu", &["eu"], 4);
+    site.finalize();
+    let write = |ms, stream, kind, tags: &[&str]| {
+        site.append(ms, vec![vec![tagged(event(stream, kind, 1), tags)]]);
+    };
+    write(10, "cart-1", "Added", &["a"]);
+    write(11, "cart-2", "Added", &["b"]);
+    let query = by_query("a").query;
+    let condition = Condition { query, after: site.frontier(), ..Condition::default() };
+    let read = condition.read();
+    let failure = || {
+        let found = first_failure(&*site, &condition, read.as_ref(), &Snapshot::of(&*site));
+        found.unwrap().map(|one| one.event.stream.to_string())
+    };
+    let guarded = guarded_streams(&*site, &condition, read.as_ref()).unwrap();
+    assert_eq!(guarded, Guarded::Streams(["cart-1".to_owned()].into()));
+    write(12, "cart-2", DELETED, &[]);
+    assert_eq!(failure(), None);
+    write(13, "cart-1", DELETED, &[]);
+    assert!(!is_surely_met(&*site, &condition, read.as_ref()));
+    assert_eq!(failure().as_deref(), Some("cart-1"));
+    site.purge_keeping(&site.frontier(), |_, event| event.kind == DELETED);
+    assert_eq!(failure().as_deref(), Some("cart-2"), "the tags of both streams are gone");
 }
 
 #[tokio::test]

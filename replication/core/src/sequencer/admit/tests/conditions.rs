@@ -6,6 +6,8 @@ use crate::format::Format;
 use crate::id::Seq;
 use crate::query::{CONDITION_KEY, Condition, Item, Query, Within, tag_key};
 use crate::refusal::ConditionFailed;
+use crate::retention::DELETED;
+use crate::sequencer::{Finding, Guarded};
 
 fn upgraded() -> Lone {
     let mut eu = Lone::new();
@@ -48,7 +50,7 @@ impl Lone {
     fn checks(&mut self, stream: &str, within: Within, strict: bool) -> String {
         let after = self.region.frontier().clone();
         let condition = Condition { after, within, strict, ..unless("#none", &[]) };
-        let text = condition.text();
+        let text = condition.stored(Format::NEWEST).text();
         match self.ask(guarded(event(stream, "x"), condition)) {
             Verdict::Sequenced { .. } => {
                 let requests = self.on_their_way.last().unwrap().command.bundles()[0].bundle.look();
@@ -109,6 +111,31 @@ fn a_condition_sees_its_own_bundle_and_appends_and_imports_on_their_way() {
 }
 
 #[test]
+fn a_type_that_begins_with_a_dollar_fails_a_condition() {
+    let claim = || guarded(marked("a-1", "$Custom #x"), unless("#x", &[]));
+    let mut eu = upgraded();
+    let (_, verdicts) = eu.sequencer.sequence(NOW, &eu.region, vec![claim(), claim()]).unwrap();
+    assert_eq!(Vec::from_iter(verdicts.iter().map(failed_at)), [None, Some(1)]);
+    assert_eq!(failed_at(&eu.ask(claim())), Some(1), "behind an append");
+}
+
+#[test]
+fn a_deletion_on_its_way_fails_the_conditions_that_have_read_its_stream() {
+    let asked = || guarded(event("c-1", "x"), unless("#x", &[]));
+    let behind_deletion = |guarded: Option<Guarded>| {
+        let mut eu = upgraded();
+        eu.ask(marked("a-1", DELETED).into());
+        let searched = [(asked(), guarded.map(Finding::Guards).map(Box::new))];
+        eu.sequencer.sequence_searched(NOW, &eu.region, searched).unwrap().1.remove(0)
+    };
+    let only = |stream: &str| Some(Guarded::Streams([stream.to_owned()].into()));
+    assert_eq!(behind_deletion(None), Verdict::Unsearched(Box::new(asked())));
+    assert_eq!(failed_at(&behind_deletion(only("a-1"))), Some(1));
+    assert_eq!(failed_at(&behind_deletion(only("a-2"))), None);
+    assert_eq!(failed_at(&behind_deletion(Some(Guarded::All))), Some(1));
+}
+
+#[test]
 fn a_condition_never_passes_over_events_that_have_left_the_memory() {
     let mut eu = upgraded();
     let seat = |after| guarded(marked("seat-1", "Taken #x"), unless("#x", &[("eu", after)]));
@@ -140,7 +167,7 @@ fn a_retry_is_recognised_although_its_own_event_fails_its_condition() {
     eu.settle();
     let event = Dot { origin: origin("eu"), seq: Seq(1) };
     let found = ConditionFailed { event, stream: "seat-1".into(), kind: "Taken".into() };
-    let searched = [first, rival].map(|one| (one, Some(Box::new(found.clone()))));
+    let searched = [first, rival].map(|one| (one, Some(Box::new(Finding::Failure(found.clone())))));
     let mut next = Sequencer::new(&eu.region, DRIFT_MAX).unwrap();
     let (_, verdicts) = next.sequence_searched(NOW, &eu.region, searched).unwrap();
     assert!(matches!(verdicts[0], Verdict::Repeated(_)), "{verdicts:?}");
