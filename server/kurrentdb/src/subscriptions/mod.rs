@@ -19,7 +19,7 @@ use anabranch_engine::gateway::validate::{at_most, check_name};
 use anabranch_engine::gateway::{AppendError, Call, Pass};
 use anabranch_proto::kurrentdb::persistent_subscriptions_server::PersistentSubscriptions;
 use anabranch_proto::kurrentdb::{self as wire, Empty};
-use anabranch_views::read::{Snapshot, first_uncovered, newest, revisions, revisions_in};
+use anabranch_views::read::{Snapshot, first_revision_from, first_uncovered, newest, revisions};
 use anabranch_views::retention::before_revision;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -350,12 +350,13 @@ impl KurrentDb {
         let passed = group.skip(&Context::new());
         let described = blocking(move || {
             let snapshot = Snapshot::of(&*state);
+            let next = first_uncovered(state.store(), &snapshot, &passed)?;
             let counts = match Source::of(&info.source) {
                 Source::Stream(stream) => {
                     let end = state.region(|region| revisions(region, stream));
-                    [revisions_in(&*state, stream, &passed, end), end]
+                    [first_revision_from(state.store(), stream, end, next)?, end]
                 }
-                _ => [first_uncovered(state.store(), &snapshot, &passed)?, snapshot.position],
+                _ => [next, snapshot.position],
             };
             let text = |last: u64| match Source::of(&info.source) {
                 Source::All => position_text(mark.position(last).cast_signed()),

@@ -101,6 +101,31 @@ async fn an_event_that_ends_its_consumers_is_parked_and_its_neighbours_are_not()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_checkpoint_of_a_stream_is_its_last_settled_event_even_within_an_append() {
+    let (_dir, region) = one_region();
+    let events = Vec::from_iter((0..5).map(|id| new_event(id, "Happened", "{}")));
+    Kurrent::of(&region).send(any("order-1"), events).await.unwrap();
+    let mut subscription = Subscription::create(&region, "order-1", 2).await;
+    let mut consumer = subscription.join(1).await;
+    for _ in 0..3 {
+        let (event, _) = consumer.take().await;
+        consumer.ack(&event).await;
+    }
+    let options =
+        Some(wire::info_request::Options { stream: named("order-1"), group: "g".to_owned() });
+    let request = wire::InfoRequest { options };
+    let stored = async {
+        while subscription.0.get_info(request.clone()).await.unwrap().into_inner().infos[0]
+            .checkpoint
+            != "2"
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), stored).await.expect("the checkpoint is 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_subject_in_the_metadata_is_encrypted_and_forgotten_or_refused() {
     let (_dir, mut region) = one_region();
     let about = |id, metadata: &'static str| {
