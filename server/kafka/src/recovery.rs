@@ -49,9 +49,15 @@ pub enum Fate {
 pub struct LostCommits {
     /// States of transactional ids, each with a flag that is true while it commits.
     ledgers: BTreeMap<String, (Value, bool)>,
-    /// Commits that have not ended, by id.
-    begun: BTreeMap<String, LostCommit>,
-    ended: Vec<LostCommit>,
+    commits: Vec<LostCommit>,
+    /// Indexes of the commits that have not ended, by id.
+    begun: BTreeMap<String, usize>,
+    /// Beginning and index of each commit.
+    starts: BTreeSet<(Seq, usize)>,
+    /// Event after the last one that was asked about.
+    reached: Seq,
+    /// Indexes of the commits that were under way at that last one.
+    under_way: Vec<usize>,
     /// Retry key of the last record that was found, its place in that append, and the fate of its commit.
     last: Option<(ProducerTag, u64, Fate)>,
 }
@@ -76,7 +82,8 @@ impl LostCommits {
     /// The events of a transactional id must begin with a whole state.
     pub fn note(&mut self, stream: &str, kind: &str, payload: &[u8], lost: Option<Seq>) {
         if let Some(group) = name_in(stream, GROUP_PREFIX).filter(|_| lost.is_some()) {
-            for commit in self.begun.values_mut() {
+            for &nth in self.begun.values() {
+                let commit = &mut self.commits[nth];
                 commit.has_lost_group |= commit.groups.contains(group);
             }
         }
@@ -97,13 +104,16 @@ impl LostCommits {
                     has_lost_group: false,
                     fate: Fate::Interrupted,
                 };
-                self.begun.insert(id.to_owned(), lost);
+                self.begun.insert(id.to_owned(), self.commits.len());
+                self.starts.insert((seq, self.commits.len()));
+                self.commits.push(lost);
             }
             Some(_) => {}
             None => {
-                let Some(lost) = self.begun.remove(id) else { return };
-                let fate = if lost.has_lost_group { Fate::Redone } else { Fate::Complete };
-                self.ended.push(LostCommit { during: lost.during.start..seq, fate, ..lost });
+                let Some(nth) = self.begun.remove(id) else { return };
+                let lost = &mut self.commits[nth];
+                lost.fate = if lost.has_lost_group { Fate::Redone } else { Fate::Complete };
+                lost.during.end = seq;
             }
         }
     }
@@ -111,8 +121,8 @@ impl LostCommits {
     /// Returns the fate of the commit that has written an event, if it is one of these. It must be asked about all lost
     /// events, in their order.
     pub fn fate_of(&mut self, stream: &str, dot: &Dot, of_event: EventId) -> Option<Fate> {
-        let commits = self.ended.iter().chain(self.begun.values());
-        let firsts = commits.filter(|commit| commit.during.contains(&dot.seq)).flat_map(|commit| {
+        self.move_to(dot.seq);
+        let firsts = self.under_way.iter().map(|&nth| &self.commits[nth]).flat_map(|commit| {
             let first = |page| (copy_tag(&commit.staging, stream, page), 0, commit.fate);
             commit.staged.clone().map(first)
         });
@@ -122,6 +132,18 @@ impl LostCommits {
         };
         self.last = next.into_iter().chain(firsts).find(is_it);
         self.last.map(|(.., fate)| fate)
+    }
+
+    /// Finds the commits that are under way at an event. While the numbers rise, each commit is added only once.
+    fn move_to(&mut self, seq: Seq) {
+        if seq < self.reached {
+            // The event is of another origin.
+            (self.reached, self.under_way) = (Seq::default(), Vec::new());
+        }
+        let begun = self.starts.range((self.reached, 0)..(seq.next(), 0));
+        self.under_way.extend(begun.map(|(_, nth)| nth));
+        self.under_way.retain(|&nth| self.commits[nth].during.contains(&seq));
+        self.reached = seq.next();
     }
 }
 
@@ -153,6 +175,25 @@ mod tests {
         assert_eq!(wrote(13, "$kafka.staged-a/us", 1), first);
         assert_eq!(wrote(14, "$kafka.staged-b/us", 0), None, "a record of another producer");
         first
+    }
+
+    #[test]
+    fn an_event_is_compared_only_with_the_commits_that_are_under_way() {
+        let mut commits = LostCommits::default();
+        let open = br#"{"born_in":"us","status":"Open","staged":{"start":4,"end":6},"groups":[]}"#;
+        for start in (10..1_000).step_by(10) {
+            commits.note(LEDGER, "State", open, Some(Seq(start - 1)));
+            commits.note(LEDGER, "Change", br#"{"status":"Committing"}"#, Some(Seq(start)));
+            commits.note(LEDGER, "Change", br#"{"status":"Committed"}"#, Some(Seq(start + 5)));
+        }
+        for seq in (10..1_000).chain([12, 17, 992]) {
+            let dot = Dot { origin: origin("eu"), seq: Seq(seq) };
+            let id = identity(None, Some(&copy_tag("$kafka.staged-a/us", "t-0", 5)), 0, &dot);
+            let is_during = seq % 10 < 5;
+            let fate = commits.fate_of("t-0", &dot, EventId(id.to_be_bytes()));
+            assert_eq!(fate, is_during.then_some(Fate::Complete), "{seq}");
+            assert_eq!(commits.under_way.len(), usize::from(is_during));
+        }
     }
 
     #[test]
