@@ -89,6 +89,10 @@ pub async fn run(args: Args) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let after = Cursor { order: Order::Regional, context };
+    let read_lost = || LostAppends::read((&args.connect, &args.from), &after, origins.clone());
+    if read_lost().await?.lack_retry_keys().await? {
+        warnings::of_retry_keys(&there, args.dry_run)?;
+    }
     let mut recovery = Recovery {
         member: &member,
         region: &here.region,
@@ -100,7 +104,7 @@ pub async fn run(args: Args) -> Result<Exit> {
         overtaken: BTreeSet::new(),
         is_dry: args.dry_run,
     };
-    let mut appends = LostAppends::read((&args.connect, &args.from), &after, origins).await?;
+    let mut appends = read_lost().await?;
     let mut appended = 0;
     while let Some(lost) = appends.next().await? {
         appended += recovery.recover(lost).await?;

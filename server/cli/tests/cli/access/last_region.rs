@@ -1,4 +1,4 @@
-//! The drill of docs/runbooks/last-region.md.
+//! The loss of regions: the drill of docs/runbooks/last-region.md, and the recovery of lost events.
 
 use anabranch_client::wire::FetchRequest;
 use anabranch_client::wire::groups_client::GroupsClient;
@@ -65,4 +65,33 @@ async fn the_last_of_three_regions_says_why_it_refuses_users_and_goes_on_alone()
     });
     assert!(eu.done("groups list").contains("home eu"));
     eu.await_done("health");
+}
+
+#[tokio::test]
+async fn a_recovery_that_would_lose_retry_keys_is_refused() {
+    let (_dir, regions) = two_regions_down();
+    let [mut eu, mut us] = Node::start(regions, |_| {});
+    eu.user("clerk", &["read *", "append *"]).await;
+    eu.user("operator", &["read *", "append *", "operate"]).await;
+    eu.await_done("append probe Probed --regions 2");
+    us.process.stop();
+    let pay = async |node: &Node| {
+        let producer = node.root().producer_with(anabranch_client::ProducerId([7; 16]), 0, 1);
+        producer.append("payment-1", event("Paid")).await.unwrap().repeated
+    };
+    assert!(!pay(&eu).await);
+    eu.process.kill();
+    us.process.spawn(anabranch::<&str>([]));
+    us.await_done("append probe Probed");
+    us.done(&format!("regions seal eu --accept-loss test --config {}", us.process.config()));
+    eu.process.spawn(anabranch::<&str>([]));
+
+    let recover = format!("regions recover --from {}", eu.url);
+    us.await_refusal(
+        &format!("{recover} --user clerk"),
+        "nothing was appended: eu tells retry keys only",
+    );
+    assert!(us.done(&format!("{recover} --user clerk --dry-run")).contains("would be appended"));
+    assert!(us.done(&format!("{recover} --user operator")).ends_with("appended: 1\n"));
+    assert!(pay(&us).await);
 }

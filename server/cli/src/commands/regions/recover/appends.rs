@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anabranch_client::{Cursor, Dot, Event, Origin, ProducerTag};
+use anabranch_client::{Cursor, Dot, Event, EventId, Origin, ProducerTag};
 use anabranch_core::{Seq, ShardId};
 use anabranch_proto::v1::events_client::EventsClient;
 use anabranch_proto::v1::read_response::Frame;
@@ -21,6 +21,19 @@ pub(super) struct LostAppend {
     first: Dot,
     pub(super) producer: Option<ProducerTag>,
     pub(super) events: Vec<Event>,
+}
+
+impl LostAppend {
+    /// Returns true if an application's append had a retry key, which the sealed region has not told.
+    /// A retry finds events with ids without it.
+    fn lacks_retry_key(&self) -> bool {
+        let follows_from_key = |event: &Event| {
+            let identity = event.source.as_ref().map(|source| source.identity);
+            event.own_id.is_none() && identity.is_some_and(|id| id != EventId::of_dot(&event.dot))
+        };
+        let mut events = self.events.iter().filter(|event| !event.stream.starts_with('$'));
+        self.producer.is_none() && events.any(follows_from_key)
+    }
 }
 
 pub(super) struct LostAppends {
@@ -47,6 +60,17 @@ impl LostAppends {
         let events = EventsClient::new(connect.channel(sealed, ANSWER_WITHIN).await?);
         let frames = events.max_decoding_message_size(usize::MAX).read(request).await?.into_inner();
         Ok(Self { origins, frames, batch: Vec::new().into_iter(), open: BTreeMap::new() })
+    }
+
+    /// Returns true if the sealed region keeps the retry keys of these appends to itself.
+    pub(super) async fn lack_retry_keys(mut self) -> Result<bool> {
+        while let Some(lost) = self.next().await? {
+            // It tells all of them, or none.
+            if lost.producer.is_some() || lost.lacks_retry_key() {
+                return Ok(lost.producer.is_none());
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the next append. Those of one shard come in their order.

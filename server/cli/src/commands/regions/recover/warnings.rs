@@ -4,14 +4,41 @@ use std::collections::BTreeSet;
 
 use anabranch_client::Client;
 use anabranch_client::wire::StatusResponse;
+use anabranch_core::format::Format;
 use anabranch_proto::Message;
 use anabranch_proto::v1::access_setting::Holder;
+use anyhow::{Result, ensure};
 
 use super::super::say;
 use crate::commands::print::clean;
 
 /// Largest number of names in a warning.
 const NAMED_MAX: usize = 20;
+
+/// Newest format of the first release that tells retry keys.
+const TELLS_RETRY_KEYS: Format = Format(4);
+
+/// Warns that the node whose status this is has told no retry keys. Fails if a permission is all that is missing.
+pub(super) fn of_retry_keys(there: &StatusResponse, is_dry: bool) -> Result<()> {
+    let StatusResponse { region, version, .. } = there;
+    let own = there.nodes.iter().find(|node| node.node == there.node);
+    let risk = "so a client that retries a recovered append would write it twice";
+    if own.is_none_or(|node| node.reads < TELLS_RETRY_KEYS.0.into()) {
+        eprintln!(
+            "warning: {region} runs release {}, which tells no retry keys, {risk}. \
+             To keep them, start {region} with this release before you recover its events",
+            clean(version)
+        );
+        return Ok(());
+    }
+    let problem = format!(
+        "{region} tells retry keys only to a user with the permission `operate`, {risk}. \
+         Run this as a user who had that permission before {region} was sealed, such as an administrator"
+    );
+    ensure!(is_dry, "nothing was appended: {problem}");
+    eprintln!("warning: {problem}");
+    Ok(())
+}
 
 /// Warns if the region whose status this is still accepts appends.
 pub(super) fn of_open_source(there: &StatusResponse) {
