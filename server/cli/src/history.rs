@@ -74,6 +74,11 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Returns true if the subject of the event is forgotten.
+    pub fn is_forgotten(&self) -> bool {
+        self.metadata.contains_key(anabranch_core::subject::FORGOTTEN)
+    }
+
     /// Returns the origin of the event, if it was exported.
     pub fn origin(&self) -> Option<&Origin> {
         self.source.as_ref().map(|source| &source.dot.origin)

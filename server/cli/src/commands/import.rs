@@ -7,6 +7,7 @@ mod foresee;
 mod gone;
 mod identity;
 mod links;
+mod order;
 mod originals;
 mod own;
 mod purged;
@@ -107,6 +108,9 @@ pub struct Args {
     /// Accept lines without an id under a residency rule. All regions then get a hash of their data
     #[arg(long, conflicts_with = "from")]
     hashed_ids: bool,
+    /// Accept exported lines that are older than imported events of their streams. They are appended after those
+    #[arg(long, conflicts_with = "from")]
+    accept_older: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -256,6 +260,10 @@ pub async fn run(args: Args) -> Result<Exit> {
         fingerprint =
             blake3::hash([(); 2].map(|()| OsSeeds.next_u64().to_le_bytes()).as_flattened());
     }
+    // With --region, each region brings its own events of a stream.
+    if !args.accept_older && args.region.is_none() {
+        order::check(&args, &client, events, &file, &own, &earlier).await?;
+    }
     plan.set(&client, &remarks).await?;
     let producer = producer_id(&fingerprint, &args, &earlier.purged_lines);
     let mut sender = Sender::new(client.clone(), shards, producer);
@@ -341,7 +349,8 @@ async fn append_events(
         earlier.recall(&mut step);
         let is_excluded = own.is_excluded(&step.entry);
         let is_left_out = is_excluded || earlier.is_left_out(&step.entry);
-        let may_differ = !is_left_out && (own::carry(&mut step.entry) || step.is_concurrent);
+        let may_differ = !is_left_out
+            && (own::carry(&mut step.entry) || step.is_concurrent || step.entry.is_forgotten());
         let entry = &step.entry;
         let has_aggregate = own.definition(category(&entry.stream)).is_some();
         if may_differ && has_aggregate && entry.source.is_some() && args.region.is_none() {
@@ -403,7 +412,7 @@ fn fingerprint(input: &Input) -> Result<blake3::Hash> {
 
 fn producer_id(file: &blake3::Hash, args: &Args, left_out: &BTreeSet<u64>) -> ProducerId {
     // The number rises when a release makes other batches of the same file.
-    let mut hasher = blake3::Hasher::new_derive_key("anabranch import producer 2");
+    let mut hasher = blake3::Hasher::new_derive_key("anabranch import producer 3");
     hasher.update(file.as_bytes()).update(&args.batch.to_le_bytes());
     hasher.update(&args.from_line.to_le_bytes());
     if let Some(region) = &args.region {

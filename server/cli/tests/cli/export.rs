@@ -360,3 +360,41 @@ fn a_log_topic_keeps_its_partitions_when_its_events_are_deleted() {
         assert!(text(&said.stderr).contains("counts the partitions"), "{said:?}");
     }
 }
+
+#[test]
+fn an_earlier_part_of_an_export_is_refused_after_a_later_one() {
+    let (dir, [eu, us]) = two_regions();
+    for (region, event) in [
+        (&eu, "order-1 Placed"),
+        (&eu, "order-2 Placed"),
+        (&eu, "order-1 Paid"),
+        (&us, "order-2 Paid"),
+    ] {
+        at(region, &format!("append {event}"));
+        agree(region);
+    }
+    let file = |name: &str| dir.path().join(name).display().to_string();
+    at(&eu, &format!("export {}", file("all")));
+    let all = std::fs::read_to_string(file("all")).unwrap();
+    for (name, words) in
+        [("paid", ["order", "Paid"]), ("1", ["order-1", "Placed"]), ("2", ["order-2", "Placed"])]
+    {
+        let lines = all.lines().filter(|line| words.iter().all(|word| line.contains(word)));
+        std::fs::write(file(name), Vec::from_iter(lines).join("\n")).unwrap();
+    }
+    let import = |name| format!("import {}", file(name));
+
+    let (_dir, new) = one_region();
+    at(&new, &import("paid"));
+    for name in ["1", "2", "all"] {
+        refused(&new, &import(name), "is older than an event that was imported into order-");
+    }
+    assert!(!at(&new, "read --all").contains("Placed"));
+    assert!(at(&new, &(import("1") + " --accept-older")).starts_with("1 events added"));
+
+    let (_dir, new) = one_region();
+    for name in ["1", "2", "paid", "1", "all"] {
+        at(&new, &import(name));
+    }
+    assert_eq!(at(&new, "read --category order").matches("order-").count(), 4);
+}

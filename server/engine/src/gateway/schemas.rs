@@ -8,6 +8,7 @@ use anabranch_core::Refusal;
 use anabranch_core::event::{Event, category};
 use anabranch_core::refusal::Invalid;
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
+use anabranch_core::subject::FORGOTTEN;
 use anabranch_schema::{EVENT_TYPE, STREAM_PREFIX, Schema};
 use anabranch_views::schemas::Current;
 
@@ -80,8 +81,10 @@ impl Gateway {
             .append_work(move |awaited| {
                 for (nth, event) in events.iter().enumerate().take_while(|_| awaited.still()) {
                     let category = category(&event.stream);
-                    let Some(schema) = schemas.get(category).filter(|_| !event.is_of_the_store())
-                    else {
+                    // A forgotten event, as an import brings it, has no payload.
+                    let is_exempt =
+                        event.is_of_the_store() || event.metadata.contains_key(FORGOTTEN);
+                    let Some(schema) = schemas.get(category).filter(|_| !is_exempt) else {
                         continue;
                     };
                     schema.check(&event.kind, &event.payload).map_err(|broken| {

@@ -21,7 +21,7 @@ use super::{Remarks, half, own};
 use crate::history::Entry;
 
 /// Number of events that can be read in the time of one call.
-const EVENTS_OF_A_CALL: u64 = 100;
+pub const EVENTS_OF_A_CALL: u64 = 100;
 
 /// Event that a line may stand for.
 struct Stored {
@@ -39,6 +39,8 @@ pub struct Earlier {
     lines: HashMap<u64, EventId>,
     /// Exported lines that were found. They keep the ids of the replay.
     exported: HashSet<u64>,
+    /// Streams of applications that have exported lines.
+    pub exported_streams: BTreeSet<String>,
     /// Lines whose ids release 0.2 has given to events at another millisecond.
     displaced: HashSet<u64>,
     /// Lines that repeat an earlier one, with its id.
@@ -62,6 +64,12 @@ impl Earlier {
     /// Those with holders are looked up anyway: the present rule does not matter to one that is stored.
     pub fn note(&mut self, entry: &Entry) {
         self.gone.note(&entry.stream);
+        if entry.source.is_some()
+            && !entry.stream.starts_with('$')
+            && !self.exported_streams.contains(&entry.stream)
+        {
+            self.exported_streams.insert(entry.stream.clone());
+        }
         if entry.source.is_none() || entry.holders.is_some() {
             self.streams.entry(entry.stream.clone()).or_default();
         }

@@ -66,7 +66,11 @@ fn problem(entry: &Entry, schemas: &BTreeMap<String, Schema>, earlier: &Earlier)
     if earlier.closed.contains(stream) {
         return Some(format!("stream: {stream} is closed by a tombstone"));
     }
-    let broken = schemas.get(category(stream))?.check(kind, payload).err()?;
+    let broken = schemas
+        .get(category(stream))
+        .filter(|_| !entry.is_forgotten())?
+        .check(kind, payload)
+        .err()?;
     Some(format!("data: {kind} of category {} {broken}", category(stream)))
 }
 

@@ -14,7 +14,8 @@ use crate::history::Entry;
 #[derive(Default)]
 pub struct Originals {
     /// Stream, stamp and content of the lines whose dots the region holds. An edited line is another event.
-    wanted: HashMap<Dot, (String, Stamp, blake3::Hash)>,
+    /// A forgotten one has no content.
+    wanted: HashMap<Dot, (String, Stamp, Option<blake3::Hash>)>,
     found: HashSet<Dot>,
     /// Dots that name another event of the same stream here, because their region has forked.
     reused: HashSet<Dot>,
@@ -27,7 +28,8 @@ impl Originals {
         else {
             return false;
         };
-        let line = (entry.stream.clone(), source.stamp, meaning(&entry.kind, &entry.payload));
+        let content = (!entry.is_forgotten()).then(|| meaning(&entry.kind, &entry.payload));
+        let line = (entry.stream.clone(), source.stamp, content);
         self.wanted.insert(source.dot.clone(), line);
         true
     }
@@ -40,7 +42,7 @@ impl Originals {
             self.reused.insert(event.dot.clone());
         } else if event.is_forgotten()
             || event.is_withheld()
-            || hash == meaning(&event.kind, &event.payload)
+            || hash.is_none_or(|hash| hash == meaning(&event.kind, &event.payload))
         {
             self.found.insert(event.dot.clone());
         }

@@ -42,8 +42,10 @@ impl Batch {
 
 /// Gives an event the metadata that it is stored with. Returns false if there is no room for its time and region.
 pub fn label(entry: &mut Entry) -> bool {
-    // The check of the file has refused metadata that cannot be read.
-    let _ = subject::lift(&entry.kind, &mut entry.metadata);
+    if !entry.is_forgotten() {
+        // The check of the file has refused metadata that cannot be read.
+        let _ = subject::lift(&entry.kind, &mut entry.metadata);
+    }
     try_label(entry)
 }
 
@@ -161,6 +163,7 @@ impl Sender {
             match there.get(&(stream.as_str(), step.id)) {
                 _ if step.is_gone => self.tally.known += 1,
                 None => missing.push(step),
+                Some(_) if step.entry.is_forgotten() => self.tally.known += 1,
                 Some(found) if found.is_none_or(|it| it == meaning(kind, payload)) => {
                     self.tally.known += 1
                 }
@@ -187,7 +190,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns the content hash for each of the ids that exists in its stream. A placeholder has none.
+    /// Returns the content hash for each of the ids that exists in its stream. A placeholder or a forgotten event has none.
     async fn there<'a>(
         &self,
         events: &[&'a Step],
@@ -203,7 +206,8 @@ impl Sender {
                 && let Some(event) = events.next().await.transpose()?
             {
                 if let Some(id) = ids.take(&event.id()) {
-                    let hash = (!event.is_withheld()).then(|| meaning(&event.kind, &event.payload));
+                    let has_payload = !event.is_withheld() && !event.is_forgotten();
+                    let hash = has_payload.then(|| meaning(&event.kind, &event.payload));
                     there.insert((stream, id), hash);
                 }
             }
