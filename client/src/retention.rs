@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anabranch_core::refusal::Invalid;
-use anabranch_core::retention::{DELETED, Rule, Scope, TOMBSTONED};
+use anabranch_core::retention::{DELETED, RetentionPolicy, Rule, Scope, TOMBSTONED};
 use anabranch_core::{EventId, subject};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_client::RetentionClient;
@@ -73,12 +73,34 @@ impl Client {
     /// # Errors
     /// [`ReadError::Invalid`] if the category has aggregates. After any other error, repeat it.
     pub async fn set_retention(&self, scope: Scope, rule: Rule) -> Result<(), ReadError> {
+        self.set_retention_policy(scope, rule.into()).await
+    }
+
+    /// Does as [`set_retention`](Self::set_retention), with a policy that can also let whole streams expire.
+    ///
+    /// # Errors
+    /// [`ReadError::Invalid`] if the category has bounded counters, or has aggregates and the policy limits single events.
+    /// After any other error, repeat it.
+    pub async fn set_retention_policy(
+        &self,
+        scope: Scope,
+        policy: RetentionPolicy,
+    ) -> Result<(), ReadError> {
         let request = &v1::SetRuleRequest {
-            rule: Some((scope, rule).into()),
+            rule: Some((scope, policy).into()),
             session_token: self.session().to_send(),
         };
         let ask = |channel| async { RetentionClient::new(channel).set_rule(request.clone()).await };
-        Ok(self.session().merge_answer(&self.ask(self.asking(true), ask).await?.session_token)?)
+        let changed = self.ask(self.asking(true), ask).await?;
+        self.session().merge_answer(&changed.session_token)?;
+        if policy.max_idle_ms.is_some() && !changed.has_max_idle {
+            let problem = "is unknown to the node's release, which has set the rule without it; upgrade first";
+            return Err(ReadError::Invalid {
+                field: "max_idle_ms".into(),
+                problem: problem.into(),
+            });
+        }
+        Ok(())
     }
 
     /// Makes every node destroy the keys of a subject, for good: docs/forgetting.md. It may be repeated.
@@ -162,8 +184,15 @@ impl Client {
         self.ask(self.asking(portable), ask).await
     }
 
-    /// Returns the rules of retention that apply.
+    /// Returns the rules of retention that apply to single events.
     pub async fn retention(&self) -> Result<Vec<(Scope, Rule)>, ReadError> {
+        let policies = self.retention_policies().await?.into_iter();
+        let rules = policies.map(|(scope, policy)| (scope, policy.rule));
+        Ok(rules.filter(|(_, rule)| rule.has_limit()).collect())
+    }
+
+    /// Returns the retention policies that apply, with the expiry of whole streams.
+    pub async fn retention_policies(&self) -> Result<Vec<(Scope, RetentionPolicy)>, ReadError> {
         let request = &v1::ListRulesRequest { session_token: self.session().to_send() };
         let ask = |channel| async {
             RetentionClient::new(channel)

@@ -5,14 +5,15 @@ mod deleted;
 use std::sync::Arc;
 
 use anabranch_core::atlas::access::{Streams, Verb};
-use anabranch_core::retention::{Record, Rule, Scope};
+use anabranch_core::format::Feature;
+use anabranch_core::retention::{Record, RetentionPolicy, Scope};
 use anabranch_core::sequencer::Submission;
 use anabranch_core::{Context, Stamp};
 use anabranch_engine::gateway::{Append, Call, Failed};
 use anabranch_proto::convert::{invalid_as, refusal_status, required};
 use anabranch_proto::v1;
 use anabranch_proto::v1::retention_server::Retention;
-use anabranch_views::retention::{before_revision, rules_in_force};
+use anabranch_views::retention::{before_revision, has_bounded_counter, rules_in_force};
 use tonic::{Code, Request, Response, Status};
 
 use super::Api;
@@ -25,12 +26,17 @@ impl Retention for Api {
     async fn set_rule(&self, request: Request<v1::SetRuleRequest>) -> Changed {
         let call = self.call_of(&request);
         let v1::SetRuleRequest { rule, session_token } = request.into_inner();
-        let (scope, rule): (Scope, Rule) =
+        let (scope, policy): (Scope, RetentionPolicy) =
             required("rule", rule)?.try_into().map_err(Failed::from)?;
         let (Scope::Category(name) | Scope::Stream(name)) = &scope;
         self.name("rule.scope", name.clone())?;
         let seen = self.await_session(self.gateway.shards().first(), session_token, 0).await?;
-        self.change_retention(call, seen, &Record::Rule(scope, rule)).await
+        let has_max_idle = policy.max_idle_ms.is_some();
+        if has_max_idle {
+            self.check_expiry(&call, &scope).await?;
+        }
+        let changed = self.change_retention(call, seen, &Record::Rule(scope, policy)).await?;
+        Ok(changed.map(|changed| v1::RetentionChanged { has_max_idle, ..changed }))
     }
 
     async fn list_rules(
@@ -99,11 +105,30 @@ impl Retention for Api {
 }
 
 impl Api {
+    /// Refuses an expiry that old nodes would ignore, or that would leave bounded counters behind.
+    async fn check_expiry(&self, call: &Call, scope: &Scope) -> Result<(), Status> {
+        const FIELD: &str = "rule.max_idle_ms";
+        call.pass.check(&Verb::Delete.on(scope.clone().into())).map_err(refusal_status)?;
+        self.require(Feature::EXPIRY, FIELD).await?;
+        let state = Arc::clone(self.gateway.shards().first().state());
+        let category = scope.category().to_owned();
+        let found = call.pass.account.long_work(move |_| has_bounded_counter(&*state, &category));
+        if found.await.map_err(|error| of_read(error.into()))? {
+            let problem = format!(
+                "category {} has a bounded counter, which cannot expire; delete its streams one by one",
+                scope.category()
+            );
+            return Err(invalid_as(Code::FailedPrecondition, FIELD, &problem, 0, 0));
+        }
+        Ok(())
+    }
+
     async fn change_retention(&self, call: Call, seen: Context, record: &Record) -> Changed {
         let appended = self
             .gateway
             .append(call, Append { seen, ..Submission::from(record.event()).into() })
             .await?;
-        Ok(Response::new(v1::RetentionChanged { session_token: appended.token.encode() }))
+        let session_token = appended.token.encode();
+        Ok(Response::new(v1::RetentionChanged { session_token, has_max_idle: false }))
     }
 }

@@ -242,7 +242,7 @@ impl KurrentDb {
             let has_rule =
                 self.state().region(|region| region.retention().rule(&scope).has_limit());
             if rule.has_limit() || has_rule || !known.meets(check.expected) {
-                all.push(Record::Rule(scope.clone(), rule).event());
+                all.push(Record::Rule(scope.clone(), rule.into()).event());
             } else {
                 on_settings.expected = known.exactly();
             }

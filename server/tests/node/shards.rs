@@ -133,7 +133,7 @@ async fn no_shard_deletes_by_a_rule_that_the_first_one_lacks() {
     append_to(
         nodes[0].as_ref().unwrap(),
         1,
-        Record::Rule(Scope::Category("cart".into()), newest_only).event(),
+        Record::Rule(Scope::Category("cart".into()), newest_only.into()).event(),
     )
     .await;
     client.set_retention(Scope::Category("log".into()), newest_only).await.unwrap();

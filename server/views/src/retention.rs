@@ -5,6 +5,7 @@
 
 mod by_key;
 mod cleaner;
+mod expiry;
 mod parked;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,8 @@ use anabranch_core::declared::Declare;
 use anabranch_core::event::category;
 use anabranch_core::planted::{self, Bug};
 use anabranch_core::region::{Head, Region};
-use anabranch_core::retention::{Record, Rule, Scope};
+use anabranch_core::retention::{Record, RetentionPolicy, Rule, Scope};
+use anabranch_core::sequencer::{Expectation, Expected};
 use anabranch_core::{Context, Dot, Seq, Stamp};
 use anabranch_log::index::Direction;
 use anabranch_log::store::StoreError;
@@ -27,6 +29,8 @@ use super::read::{
     Snapshot, Target, View, cut_at, cut_before, first_kept, first_kept_in, oldest, visit,
 };
 pub use cleaner::{Cleaner, truncation};
+use expiry::Expiry;
+pub use expiry::has_bounded_counter;
 pub use parked::ParkedEvents;
 use winners::Winners;
 
@@ -45,13 +49,17 @@ const GRACE_MAX_MS: u64 = 3_600_000;
 /// Memory of a leader from one sweep to the next. If a record was not appended, it must be replaced by a new one.
 #[derive(Default)]
 pub struct Sweeper {
-    rules: BTreeMap<Scope, Rule>,
+    rules: BTreeMap<Scope, RetentionPolicy>,
     /// Position before which all events were counted.
     counted: u64,
     /// Streams with too many events, of which some have not reached all regions.
     waiting: BTreeSet<String>,
     /// Time at which the oldest event of each scope is due.
     due_ms: BTreeMap<Scope, u64>,
+    /// Progress of each category whose streams expire.
+    expiries: BTreeMap<String, Expiry>,
+    /// Ends of the streams that the last step has let expire.
+    ends: Vec<Expectation>,
     /// Limits that this sweep still has to check, sorted by category.
     open: Vec<Limit>,
     now_ms: u64,
@@ -63,20 +71,37 @@ enum Limit {
     Events(String, u64),
     /// Age limit of a category, for one of its streams.
     AgeApart(String, u64),
+    /// Longest idle time for the streams of a category.
+    Idle(String, u64),
+    /// Stream that has expired, unless it has grown beyond this number of events.
+    Expired(String, u64),
 }
 
 impl Limit {
     fn category(&self) -> &str {
         match self {
             Self::Age(scope, _) => scope.category(),
-            Self::Events(stream, _) | Self::AgeApart(stream, _) => category(stream),
+            Self::Idle(name, _) => name,
+            Self::Events(stream, _) | Self::AgeApart(stream, _) | Self::Expired(stream, _) => {
+                category(stream)
+            }
         }
     }
 }
 
-/// Returns the rules that apply. One does not if another region has defined aggregates at the same time.
-pub fn rules_in_force(region: &Region) -> impl Iterator<Item = (&Scope, Rule)> {
-    region.retention().rules().filter(|(scope, _)| !region.has_aggregates(scope.category()))
+/// Returns the policies that apply. Limits on single events do not if another region has defined aggregates at the same time.
+pub fn rules_in_force(region: &Region) -> impl Iterator<Item = (&Scope, RetentionPolicy)> {
+    region.retention().rules().filter_map(|(scope, mut policy)| {
+        if region.has_aggregates(scope.category()) {
+            policy.rule = Rule::default();
+        }
+        policy.has_limit().then_some((scope, policy))
+    })
+}
+
+/// Returns the time by which an event may outlive its age.
+fn grace_ms(age_ms: u64) -> u64 {
+    (age_ms / GRACE_PART).min(GRACE_MAX_MS)
 }
 
 impl Sweeper {
@@ -98,7 +123,9 @@ impl Sweeper {
         });
         let mut of_streams = BTreeMap::new();
         let mut of_categories = BTreeMap::new();
-        for (scope, rule) in &self.rules {
+        for (scope, RetentionPolicy { rule, max_idle_ms, .. }) in &self.rules {
+            self.open
+                .extend(max_idle_ms.map(|ms| Limit::Idle(scope.category().to_owned(), ms.get())));
             if let Some(age) =
                 rule.max_age_ms.filter(|_| self.due_ms.get(scope).is_none_or(|due| *due <= now_ms))
             {
@@ -165,6 +192,7 @@ impl Sweeper {
             .take_while(|limit| Some(limit.category()) == of)
             .count();
         let mut cuts = Vec::new();
+        self.ends.clear();
         for limit in self.open.split_off(self.open.len() - taken) {
             let found = match &limit {
                 Limit::Age(scope, age_ms) => (scope.clone(), self.too_old(view, scope, *age_ms)),
@@ -173,6 +201,13 @@ impl Sweeper {
                 }
                 Limit::AgeApart(stream, age_ms) => {
                     (Scope::Stream(stream.clone()), self.too_old_apart(view, stream, *age_ms))
+                }
+                Limit::Idle(name, idle_ms) => match self.find_idle(view, name, *idle_ms) {
+                    Ok(Some(waiting)) => (Scope::Stream(waiting), Ok(Some(Context::new()))),
+                    other => (Scope::Category(name.clone()), other.map(|_| None)),
+                },
+                Limit::Expired(stream, events) => {
+                    (Scope::Stream(stream.clone()), Ok(self.expire(view, stream, *events)))
                 }
             };
             match found {
@@ -196,9 +231,35 @@ impl Sweeper {
             .then(|| Record::Deleted { not_before: Stamp::from_unix_ms(self.now_ms), cuts })
     }
 
+    /// Returns the expectations for the record of the last step: a stream that grows meanwhile must not expire.
+    pub fn expectations(&self) -> &[Expectation] {
+        &self.ends
+    }
+
     /// Returns the last scope whose events could not be read, once.
     pub fn take_unread(&mut self) -> Option<(Scope, StoreError)> {
         self.unread.take()
+    }
+
+    /// Leaves the expired streams of a category to the next steps. Returns a stream that needs an empty cut: see [`expiry`].
+    fn find_idle(
+        &mut self,
+        view: &impl View,
+        category: &str,
+        idle_ms: u64,
+    ) -> Result<Option<String>, StoreError> {
+        let expiry = self.expiries.entry(category.to_owned()).or_default();
+        let found = expiry.look(view, category, idle_ms, self.now_ms)?;
+        let expired = found.expired.into_iter();
+        self.open.extend(expired.map(|(stream, events)| Limit::Expired(stream, events)));
+        Ok(found.needs_answer)
+    }
+
+    fn expire(&mut self, view: &impl View, stream: &str, events: u64) -> Option<Context> {
+        view.region(|region| region.stream(stream)).filter(|head| head.next_revision == events)?;
+        let expected = Expected::Revision(events - 1);
+        self.ends.push(Expectation { stream: stream.to_owned(), expected });
+        Some(self.expiries.get(category(stream))?.cut.clone())
     }
 
     fn too_old(
@@ -212,7 +273,7 @@ impl Sweeper {
             Scope::Stream(name) => Target::Stream(name),
         };
         let written_ms = oldest(view, target)?.map_or(self.now_ms, Stamp::unix_ms);
-        let grace_ms = (age_ms / GRACE_PART).min(GRACE_MAX_MS);
+        let grace_ms = grace_ms(age_ms);
         let due_ms = written_ms.saturating_add(age_ms).saturating_add(grace_ms);
         if self.now_ms < due_ms {
             // An older event may still come from another region.

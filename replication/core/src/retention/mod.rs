@@ -9,7 +9,7 @@
 //! Cuts only grow, and the order of these events does not matter. So nothing comes back, and regions agree once they
 //! hold the same events. No cut reaches beyond what its region held, so a concurrent append stays.
 //!
-//! A [`Rule`] deletes nothing by itself. Leaders look at the rules from time to time, and write such records.
+//! A [`RetentionPolicy`] deletes nothing by itself. Leaders look at the rules from time to time, and write such records.
 //!
 //! A partition of a log topic can also lose records outside its cut: see [`Compacted`].
 //!
@@ -26,7 +26,7 @@ mod tests;
 pub use compacted::Compacted;
 pub use copies::Copies;
 pub use deleted::{Deleted, Growth};
-pub use record::{COMPACTED, CUTS_RECORDED, RULE_SET, Record, Rule, Scope};
+pub use record::{COMPACTED, CUTS_RECORDED, RULE_SET, Record, RetentionPolicy, Rule, Scope};
 
 use std::sync::{Arc, LazyLock};
 
@@ -90,7 +90,7 @@ impl Bundle {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The last rule of each scope by stamp and dot. A rule without limits stays, because an earlier one may still come.
-    rules: Arc<LwwMap<Scope, (Stamp, Dot, Rule)>>,
+    rules: Arc<LwwMap<Scope, (Stamp, Dot, RetentionPolicy)>>,
     topics: Arc<LwwMap<String, Arc<Stated>>>,
     deleted: Deleted,
 }
@@ -102,7 +102,7 @@ impl Retention {
     }
 
     /// Returns the rules that have a limit.
-    pub fn rules(&self) -> impl Iterator<Item = (&Scope, Rule)> {
+    pub fn rules(&self) -> impl Iterator<Item = (&Scope, RetentionPolicy)> {
         self.rules
             .iter()
             .map(|(scope, (.., rule))| (scope, *rule))
@@ -111,7 +111,13 @@ impl Retention {
 
     /// Returns the rule that was set for exactly this scope.
     pub fn rule(&self, scope: &Scope) -> Rule {
-        self.rules.get(scope).map(|(.., rule)| *rule).unwrap_or_default()
+        self.rules.get(scope).map(|(.., policy)| policy.rule).unwrap_or_default()
+    }
+
+    /// Returns true if whole streams of a category expire.
+    pub fn expires(&self, category: &str) -> bool {
+        let set = self.rules.get(&Scope::Category(category.to_owned()));
+        set.is_some_and(|(.., policy)| policy.max_idle_ms.is_some())
     }
 
     /// Returns the state of the topic of a category. One that was never set is the default.
@@ -197,13 +203,20 @@ impl Retention {
             out.put_varint(dot.seq.0);
             out.put_slice_with_len(&topic.payload());
         }
-        for (scope, (stamp, dot, rule)) in self.rules.iter() {
-            scope.encode(out);
+        for (scope, (stamp, dot, RetentionPolicy { rule, max_idle_ms })) in self.rules.iter() {
+            // A policy with an expiry has a third limit. The name of a system stream tells it apart, too.
+            match max_idle_ms {
+                Some(_) => Scope::Stream(scope.records()).encode(out),
+                None => scope.encode(out),
+            }
             out.put_u64(stamp.0);
             dot.origin.encode(out);
             out.put_varint(dot.seq.0);
             for limit in [rule.max_events, rule.max_age_ms] {
                 out.put_varint(limit.map_or(0, u64::from));
+            }
+            if let Some(ms) = max_idle_ms {
+                out.put_varint(ms.get());
             }
         }
         self.deleted.encode(out);
@@ -213,7 +226,7 @@ impl Retention {
         let mut retention = Self::default();
         let mut rules = LwwMap::default();
         for _ in 0..reader.count("rules of retention", Origin::ENCODED_MIN)? {
-            let scope = Scope::decode(reader)?;
+            let mut scope = Scope::decode(reader)?;
             let stamp = Stamp(reader.u64("stamp of a rule")?);
             let dot =
                 Dot { origin: Origin::decode(reader)?, seq: Seq(reader.varint("seq of a rule")?) };
@@ -225,7 +238,14 @@ impl Retention {
             }
             let max_events = reader.varint("most events")?.try_into().ok();
             let max_age_ms = reader.varint("highest age")?.try_into().ok();
-            rules.merge(scope, (stamp, dot, Rule { max_events, max_age_ms }));
+            let mut policy = RetentionPolicy::from(Rule { max_events, max_age_ms });
+            if let Scope::Stream(stream) = &scope
+                && let Some(category) = stream.strip_prefix(PREFIX)
+            {
+                policy.max_idle_ms = reader.varint("longest idle time")?.try_into().ok();
+                scope = Scope::Category(category.to_owned());
+            }
+            rules.merge(scope, (stamp, dot, policy));
         }
         let deleted = Deleted::decode(reader)?;
         let deleted =

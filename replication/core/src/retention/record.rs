@@ -82,11 +82,6 @@ impl Rule {
     /// # Errors
     /// A limit is 0.
     pub fn new(max_events: Option<u64>, max_age_ms: Option<u64>) -> Result<Self, Invalid> {
-        let limit = |field, value: Option<u64>| {
-            let zero =
-                || Invalid::new(field, "is 0, which would keep nothing; the least is 1", 1, 0);
-            value.map(|value| NonZeroU64::new(value).ok_or_else(zero)).transpose()
-        };
         Ok(Self {
             max_events: limit("max_events", max_events)?,
             max_age_ms: limit("max_age_ms", max_age_ms)?,
@@ -99,11 +94,47 @@ impl Rule {
     }
 }
 
+/// Retention policy: a [`Rule`] for single events, and the expiry of whole streams. The default keeps all events.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct RetentionPolicy {
+    /// Limits on the events that each stream keeps.
+    pub rule: Rule,
+    /// Age of its newest event at which a stream is deleted whole. Only a category can have it.
+    pub max_idle_ms: Option<NonZeroU64>,
+}
+
+impl RetentionPolicy {
+    /// Returns a policy with these limits.
+    ///
+    /// # Errors
+    /// `max_idle_ms` is 0.
+    pub fn new(rule: Rule, max_idle_ms: Option<u64>) -> Result<Self, Invalid> {
+        Ok(Self { rule, max_idle_ms: limit("max_idle_ms", max_idle_ms)? })
+    }
+
+    /// Returns false if the policy keeps all events.
+    pub fn has_limit(self) -> bool {
+        self != Self::default()
+    }
+}
+
+impl From<Rule> for RetentionPolicy {
+    fn from(rule: Rule) -> Self {
+        Self { rule, max_idle_ms: None }
+    }
+}
+
+fn limit(field: &str, value: Option<u64>) -> Result<Option<NonZeroU64>, Invalid> {
+    let zero = || Invalid::new(field, "is 0, which would keep nothing; the least is 1", 1, 0);
+    value.map(|value| NonZeroU64::new(value).ok_or_else(zero)).transpose()
+}
+
 /// Content of such an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// The rule replaces the earlier one of its scope.
-    Rule(Scope, Rule),
+    /// The policy replaces the earlier one of its scope.
+    Rule(Scope, RetentionPolicy),
     /// The events of each scope that are in its cut are deleted.
     Deleted {
         /// Time from which ages were counted. A record with a lower stamp has no effect: a wrong clock made it.
@@ -134,9 +165,12 @@ impl Record {
     /// Returns the event with this content.
     pub fn event(&self) -> Event {
         let (kind, payload) = match self {
-            Self::Rule(scope, rule) => {
+            Self::Rule(scope, RetentionPolicy { rule, max_idle_ms }) => {
                 let mut json =
                     json!({ "max_events": rule.max_events, "max_age_ms": rule.max_age_ms });
+                if let Some(ms) = max_idle_ms {
+                    json["max_idle_ms"] = ms.get().into();
+                }
                 if let Scope::Stream(stream) = scope {
                     json["stream"] = stream.as_str().into();
                 }
@@ -202,11 +236,15 @@ fn read_rule(of: &str, payload: &[u8]) -> Result<Record, Invalid> {
     let mut scope = Scope::Category(of.to_owned());
     let mut max_events = None;
     let mut max_age_ms = None;
+    let mut max_idle_ms = None;
     for (name, value) in serde_json::from_slice::<Map<String, Json>>(payload).map_err(invalid)? {
         match (name.as_str(), value) {
             ("stream", Json::String(stream)) => scope = Scope::Stream(stream),
             ("max_events", value) => max_events = serde_json::from_value(value).map_err(invalid)?,
             ("max_age_ms", value) => max_age_ms = serde_json::from_value(value).map_err(invalid)?,
+            ("max_idle_ms", value) => {
+                max_idle_ms = Some(serde_json::from_value(value).map_err(invalid)?);
+            }
             _ => {
                 return Err(invalid(format!(
                     "the field {name:.80} is unknown, or has a wrong type"
@@ -214,7 +252,10 @@ fn read_rule(of: &str, payload: &[u8]) -> Result<Record, Invalid> {
             }
         }
     }
-    Ok(Record::Rule(scope, Rule::new(max_events, max_age_ms)?))
+    if max_idle_ms.is_some() && matches!(scope, Scope::Stream(_)) {
+        return Err(Invalid::new("max_idle_ms", "can be set only for a category", 0, 0));
+    }
+    Ok(Record::Rule(scope, RetentionPolicy::new(Rule::new(max_events, max_age_ms)?, max_idle_ms)?))
 }
 
 /// Names each origin once, because these records stay in the log for ever.

@@ -11,7 +11,7 @@ fn of_type(stream: &str, kind: &str) -> Event {
 }
 
 fn rule(category: &str, most: Option<u64>) -> Event {
-    Record::Rule(Scope::Category(category.into()), Rule::new(most, None).unwrap()).event()
+    Record::Rule(Scope::Category(category.into()), Rule::new(most, None).unwrap().into()).event()
 }
 
 fn truncation(not_before: Stamp, seqs: &[(&str, u64)]) -> Event {
@@ -61,7 +61,7 @@ fn rules_that_two_regions_set_at_once_end_equal() {
         let later = ("eu", 2, rule("cart", most));
         for order in [[earlier.clone(), later.clone()], [later, earlier.clone()]] {
             assert_eq!(
-                after(&order).rules().find_map(|(_, rule)| rule.max_events).map(u64::from),
+                after(&order).rules().find_map(|(_, policy)| policy.rule.max_events).map(u64::from),
                 most
             );
         }
@@ -228,4 +228,25 @@ fn topics_and_their_compaction_are_recorded_and_merge_in_any_order() {
     retention.encode(&mut bytes);
     let bytes = recorded("retention-topics", &bytes);
     assert_eq!(Retention::decode(&mut Reader::new(bytes)).unwrap(), retention);
+}
+
+#[test]
+fn an_expiry_is_only_for_categories_and_comes_back_from_a_checkpoint() {
+    let policy = RetentionPolicy::new(Rule::new(Some(3), None).unwrap(), Some(500)).unwrap();
+    let read = |scope| {
+        let event = Record::Rule(scope, policy).event();
+        Record::read(&event.stream, &event.kind, &event.payload)
+    };
+    let carts = Scope::Category("cart".into());
+    assert_eq!(read(carts.clone()), Ok(Record::Rule(carts.clone(), policy)));
+    assert_eq!(read(Scope::Stream("cart-1".into())).unwrap_err().field, "max_idle_ms");
+
+    let region = "eu".parse().unwrap();
+    let origin = Origin { region, incarnation: crate::Incarnation(1), shard: crate::ShardId(0) };
+    let mut retention = Retention::default();
+    Arc::make_mut(&mut retention.rules)
+        .merge(carts, (Stamp(7), Dot { origin, seq: Seq(1) }, policy));
+    let mut bytes = Vec::new();
+    retention.encode(&mut bytes);
+    assert_eq!(Retention::decode(&mut Reader::new(bytes.into())).unwrap(), retention);
 }

@@ -1,4 +1,4 @@
-//! Rules for deleting: a tombstone closes its stream, and retention never takes events away from an aggregate.
+//! Rules for deleting: a tombstone closes its stream, and retention never takes single events away from an aggregate.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use crate::planted::{self, Bug};
 use crate::refusal::{Invalid, Refusal};
 use crate::region::Region;
 use crate::retention::{RULES_MAX, Record, TOMBSTONED, is_marker};
+use crate::stamp::Stamp;
 use crate::system::SystemStream;
 use crate::{aggregate, conflict, prepared, rights, topic};
 
@@ -69,7 +70,7 @@ fn check_own(region: &Region, system: SystemStream<'_>, event: &Event) -> Result
     use SystemStream::*;
     match system {
         Definition(of) if event.kind == aggregate::Definition::EVENT_TYPE => {
-            check_definition(region, of)
+            check_definition(region, of, event)
         }
         Topic(of) if event.stream.starts_with(topic::PREFIX) => check_topic(region, of, event),
         Retention => check_record(region, event),
@@ -108,7 +109,7 @@ fn check_topic(region: &Region, category: &str, event: &Event) -> Result<(), Ref
     Ok(())
 }
 
-fn check_definition(region: &Region, category: &str) -> Result<(), Refusal> {
+fn check_definition(region: &Region, category: &str, event: &Event) -> Result<(), Refusal> {
     let retention = region.retention();
     if !retention.deleted().compacted_in(category).is_empty()
         || (retention.topic(category).settings.removes_records()
@@ -118,9 +119,16 @@ fn check_definition(region: &Region, category: &str) -> Result<(), Refusal> {
             "category {category} is a log topic that removes records, and aggregates need all events"
         ));
     }
-    let Some((scope, _)) =
-        region.retention().rules().find(|(scope, _)| scope.category() == category)
-    else {
+    if retention.expires(category)
+        && aggregate::Definition::read(&event.stream, &event.kind, &event.payload)
+            .is_ok_and(|definition| definition.has_bounded_counter())
+    {
+        return refuse(format!(
+            "the streams of category {category} expire, and a bounded counter cannot; clear the retention policy first"
+        ));
+    }
+    let mut rules = retention.rules().filter(|(_, policy)| policy.rule.has_limit());
+    let Some((scope, _)) = rules.find(|(scope, _)| scope.category() == category) else {
         return Ok(());
     };
     refuse(format!(
@@ -135,11 +143,21 @@ fn check_record(
 ) -> Result<(), Refusal> {
     let rules = region.retention().rules();
     match Record::read(stream, kind, payload)? {
-        Record::Rule(_, rule) if !rule.has_limit() => Ok(()),
-        record if region.has_aggregates(record.scope().category()) => refuse(format!(
-            "category {} has aggregates, which need all events; only whole streams can be deleted",
-            record.scope().category()
-        )),
+        Record::Rule(_, policy) if !policy.has_limit() => Ok(()),
+        Record::Rule(_, policy)
+            if policy.max_idle_ms.is_some() && !region.format().allows(Feature::EXPIRY) =>
+        {
+            Err(Feature::EXPIRY.refusal("events", &[]))
+        }
+        record
+            if region.has_aggregates(record.scope().category())
+                && !is_of_expiry(region, &record) =>
+        {
+            refuse(format!(
+                "category {} has aggregates, which need all events; only whole streams can be deleted",
+                record.scope().category()
+            ))
+        }
         Record::Rule(scope, _)
             if rules.filter(|(other, _)| **other != scope).count() >= RULES_MAX =>
         {
@@ -154,5 +172,16 @@ fn check_record(
             refuse(format!("{scope} is not a partition of a log topic"))
         }
         Record::Rule(..) | Record::Deleted { .. } | Record::Compacted { .. } => Ok(()),
+    }
+}
+
+/// Returns true if a record only lets whole streams expire. A truncation counts no ages, so it names no time.
+fn is_of_expiry(region: &Region, record: &Record) -> bool {
+    match record {
+        Record::Rule(_, policy) => !policy.rule.has_limit(),
+        Record::Deleted { not_before, .. } => {
+            *not_before > Stamp::ZERO && region.retention().expires(record.scope().category())
+        }
+        Record::Compacted { .. } => false,
     }
 }

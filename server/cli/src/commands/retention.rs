@@ -3,6 +3,7 @@
 mod confirm;
 
 use anabranch_client::{Client, Rule, Scope};
+use anabranch_core::retention::RetentionPolicy;
 use anabranch_server::config::Span;
 use anabranch_server::env::{Clock, SystemClock};
 use anyhow::Result;
@@ -21,11 +22,14 @@ pub enum Command {
         #[command(flatten)]
         streams: Streams,
         /// Number of the newest events that each stream keeps
-        #[arg(long, value_name = "N", required_unless_present = "max_age")]
+        #[arg(long, value_name = "N", required_unless_present_any = ["max_age", "max_idle"])]
         max_events: Option<u64>,
         /// Age at which an event is deleted, for example 12hours, 30days or 6months; `m` means minutes
         #[arg(long, value_name = "AGE")]
         max_age: Option<Span>,
+        /// Delete a whole stream once its newest event has this age. This limit is allowed with aggregates
+        #[arg(long, value_name = "AGE", conflicts_with = "stream")]
+        max_idle: Option<Span>,
         /// Do not ask before existing events are deleted. Without a terminal, the command never asks
         #[arg(long, short)]
         yes: bool,
@@ -55,39 +59,43 @@ impl Streams {
         stream.or(self.category.clone().map(Scope::Category)).expect("one is required")
     }
 
-    async fn set(&self, client: &Client, rule: Rule) -> Result<()> {
+    async fn set(&self, client: &Client, policy: RetentionPolicy) -> Result<()> {
         let scope = self.scope();
-        client.set_retention(scope.clone(), rule).await.map_err(explain)?;
-        show(&scope, rule);
+        client.set_retention_policy(scope.clone(), policy).await.map_err(explain)?;
+        show(&scope, policy);
         Ok(())
     }
 }
 
-fn show(scope: &Scope, rule: Rule) {
+fn show(scope: &Scope, RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy) {
     let events = rule.max_events.map(|most| format!("max-events {most}"));
     let age = rule.max_age_ms.map(|ms| format!("max-age {}", Span::millis(ms.get())));
-    let limits = events.into_iter().chain(age).reduce(|events, age| format!("{events}, {age}"));
+    let idle = max_idle_ms.map(|ms| format!("max-idle {}", Span::millis(ms.get())));
+    let limits =
+        [events, age, idle].into_iter().flatten().reduce(|all, one| format!("{all}, {one}"));
     println!("{}: {}", clean(&scope.to_string()), limits.as_deref().unwrap_or("no rule"));
 }
 
 /// Runs the subcommand.
 pub async fn run(command: Command) -> Result<Exit> {
     match command {
-        Command::Set { streams, max_events, max_age, yes } => {
-            let rule = Rule::new(max_events, max_age.map(|age| age.0.as_millis() as u64));
-            let rule = rule.map_err(|zero| WrongUsage(format!("a limit {}", zero.problem)))?;
+        Command::Set { streams, max_events, max_age, max_idle, yes } => {
+            let ms = |age: Span| age.0.as_millis() as u64;
+            let policy = Rule::new(max_events, max_age.map(ms))
+                .and_then(|rule| RetentionPolicy::new(rule, max_idle.map(ms)))
+                .map_err(|zero| WrongUsage(format!("a limit {}", zero.problem)))?;
             let client = streams.connect.client().await?;
             if !yes {
-                confirm::confirm(&client, &streams.scope(), rule, SystemClock::new().unix_ms())
+                confirm::confirm(&client, &streams.scope(), policy, SystemClock::new().unix_ms())
                     .await?;
             }
-            streams.set(&client, rule).await?;
+            streams.set(&client, policy).await?;
         }
         Command::Clear(streams) => {
-            streams.set(&streams.connect.client().await?, Rule::default()).await?
+            streams.set(&streams.connect.client().await?, RetentionPolicy::default()).await?
         }
         Command::List(connect) => {
-            let rules = connect.client().await?.retention().await.map_err(explain)?;
+            let rules = connect.client().await?.retention_policies().await.map_err(explain)?;
             println!("rules: {}", rules.len());
             rules.iter().for_each(|(scope, rule)| show(scope, *rule));
         }

@@ -4,7 +4,7 @@ use anabranch_client::{Expect, Outcome, Refusal, event};
 use anabranch_log::compressed::expand;
 
 use crate::groups::client;
-use crate::lifecycle::{agree, at, try_at};
+use crate::lifecycle::{agree, at, refused, try_at};
 use crate::page::shows_what_happens;
 use crate::region::{Region, eventually, one_region, three_regions, two_regions, two_regions_down};
 
@@ -213,4 +213,41 @@ fn a_rule_keeps_the_winner_of_a_conflict_as_long_as_the_loser() {
     }
     at(&eu, "append seat-1 Freed");
     eventually("both go", || !has(&us, "Ada") && !has(&us, "Eve"));
+}
+
+/// Defines aggregates with one field.
+fn define(region: &Region, category: &str, version: u32, kind: &str) -> Result<String, String> {
+    let file = region.data().with_extension("definition.toml");
+    let text = format!("category = \"{category}\"\nversion = {version}\nfields.n = \"{kind}\"");
+    std::fs::write(&file, text).unwrap();
+    try_at(region, &format!("aggregate define {}", file.display()))
+}
+
+#[test]
+fn idle_streams_expire_with_their_aggregates_but_never_beside_a_bounded_counter() {
+    let (_dir, [eu, us]) = two_regions();
+    define(&eu, "seats", 1, "bounded-counter").unwrap();
+    refused(&eu, "retention set --category seats --max-idle 1s", "has a bounded counter");
+    at(&eu, "retention set --category shelf --max-idle 1s");
+    assert!(define(&eu, "shelf", 1, "bounded-counter").unwrap_err().contains("expire"));
+    define(&eu, "shelf", 1, "pn-counter").unwrap();
+    at(&eu, "retention clear --category shelf");
+
+    define(&eu, "cart", 1, "pn-counter").unwrap();
+    at(&eu, "aggregate do cart-1 n+=2");
+    at(&eu, "aggregate do cart-1 n+=3");
+    refused(&eu, "retention set --category cart --max-idle 1s --max-events 5", "has aggregates");
+    at(&eu, "retention set --category cart --max-idle 1s");
+    assert_eq!(at(&eu, "retention list"), "rules: 1\ncategory cart: max-idle 1s\n");
+    refused(&eu, "delete cart-1 --before 1", "has aggregates");
+    for region in [&eu, &us] {
+        eventually("the cart expires", || {
+            !at(region, "read --category cart").contains("cart-1")
+                && try_at(region, "aggregate get cart-1 --json")
+                    .is_ok_and(|said| said.contains(r#""n":0"#))
+        });
+    }
+    at(&eu, "retention clear --category cart");
+    at(&eu, "aggregate do cart-1 n+=4");
+    assert!(at(&eu, "aggregate get cart-1 --json").contains(r#""n":4"#));
 }

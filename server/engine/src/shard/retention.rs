@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anabranch_core::Refusal;
-use anabranch_core::retention::{Rule, Scope};
+use anabranch_core::retention::{RetentionPolicy, Scope};
 use anabranch_core::sequencer::{Expectation, Expected, Submission};
 use anabranch_views::retention::{ParkedEvents, Sweeper};
 use tokio::time::{Instant, sleep};
@@ -87,7 +87,7 @@ impl Shard {
         }
     }
 
-    fn rules_of(&self, category: &str) -> Vec<(Scope, Rule)> {
+    fn rules_of(&self, category: &str) -> Vec<(Scope, RetentionPolicy)> {
         self.state().region(|region| {
             let rules =
                 region.retention().rules().filter(|(scope, _)| scope.category() == category);
@@ -120,13 +120,17 @@ impl Shard {
                     .state()
                     .region(|region| region.stream(&stream).filter(|_| sweeper.is_current(region)));
                 let Some(head) = head else { return Ok(Sweeper::default()) };
-                let expectations = vec![Expectation {
-                    stream,
-                    expected: Expected::Revision(head.next_revision - 1),
-                }];
+                let expected = Expected::Revision(head.next_revision - 1);
+                let mut expectations = vec![Expectation { stream: stream.clone(), expected }];
+                expectations.extend_from_slice(sweeper.expectations());
                 let submission = Submission { expectations, ..record.event().into() };
                 match self.append_here(Some(Instant::now() + APPEND_WITHIN), submission).await {
-                    Err(AppendError::Refused(Refusal::WrongRevision { .. })) => {}
+                    Err(AppendError::Refused(Refusal::WrongRevision { found, .. })) => {
+                        // A stream has got an event just before it would have expired.
+                        if found.iter().any(|wrong| wrong.expectation.stream != stream) {
+                            return Ok(Sweeper::default());
+                        }
+                    }
                     Err(error) => return Err(error.into()),
                     Ok(appended) => {
                         let is_in_time = appended.receipt.stamp.unix_ms() >= now_ms;

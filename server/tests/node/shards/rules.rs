@@ -25,7 +25,7 @@ fn schema(of: &str) -> Event {
 }
 
 fn retention(category: &str, events: Option<u64>) -> Event {
-    Record::Rule(Scope::Category(category.into()), Rule::new(events, None).unwrap()).event()
+    Record::Rule(Scope::Category(category.into()), Rule::new(events, None).unwrap().into()).event()
 }
 
 /// Starts a node, and appends each event to one of its shards.

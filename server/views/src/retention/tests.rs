@@ -1,5 +1,6 @@
 //! Deleting, rules and compaction over real logs and stores, compared with a plain list of the events.
 
+mod expiry;
 mod topics;
 mod winners;
 
@@ -7,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anabranch_core::ReadOrder;
-use anabranch_core::retention::DELETED;
+use anabranch_core::retention::{DELETED, Rule};
 use anabranch_core::stamp::EPOCH_UNIX_MS;
 use anabranch_log::store::Compactor;
 
@@ -88,7 +89,7 @@ async fn readers_see_exactly_what_stays_before_and_after_compaction() {
         let sites = world(seed, 120);
         let most = 2 + 5 * seed;
         let rule = |name: &str, rule: Result<_, _>| {
-            Record::Rule(Scope::Category(name.into()), rule.unwrap()).event()
+            Record::Rule(Scope::Category(name.into()), Rule::into(rule.unwrap())).event()
         };
         let rules = vec![
             rule("cart", Rule::new(Some(most), None)),

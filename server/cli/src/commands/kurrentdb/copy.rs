@@ -195,7 +195,7 @@ impl Copy {
         // Without a limit, a rule is needed only to replace an earlier one.
         let has_rule = rule.has_limit() || self.revisions.contains_key(&event.stream);
         let mut records = Vec::from_iter(
-            has_rule.then(|| Record::Rule(Scope::Stream(of.to_owned()), rule).event()),
+            has_rule.then(|| Record::Rule(Scope::Stream(of.to_owned()), rule.into()).event()),
         );
         match settings.truncate_before().map_err(words).with_context(about)? {
             0 => {}

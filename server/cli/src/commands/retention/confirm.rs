@@ -3,17 +3,23 @@
 use std::collections::HashMap;
 use std::io::{IsTerminal, stderr, stdin};
 
-use anabranch_client::{Client, ReadError, Rule, Scope};
+use anabranch_client::{Client, ReadError, Scope};
+use anabranch_core::retention::RetentionPolicy;
 use anyhow::{Result, ensure};
 
 use crate::commands::print::clean;
 
 /// Fails unless the user agrees. Asks only at a terminal, and only if events may be deleted.
-pub async fn confirm(client: &Client, scope: &Scope, rule: Rule, now_ms: u64) -> Result<()> {
+pub async fn confirm(
+    client: &Client,
+    scope: &Scope,
+    policy: RetentionPolicy,
+    now_ms: u64,
+) -> Result<()> {
     if !stdin().is_terminal() || !stderr().is_terminal() {
         return Ok(());
     }
-    let effect = match beyond(client, scope, rule, now_ms).await {
+    let effect = match beyond(client, scope, policy, now_ms).await {
         Ok((0, _)) => return Ok(()),
         Ok((beyond, all)) => {
             format!("This rule deletes {beyond} of the {all} events of {scope}, for good.")
@@ -22,10 +28,19 @@ pub async fn confirm(client: &Client, scope: &Scope, rule: Rule, now_ms: u64) ->
             "This rule may delete events of {scope}, for good. They cannot be counted: {error}."
         ),
     };
-    let age = rule
+    let idle = policy
+        .max_idle_ms
+        .map(|ms| format!(" It keeps no stream that is idle for {}.", in_words(ms.get())));
+    let age = policy
+        .rule
         .max_age_ms
         .map(|ms| format!(" It keeps none that is older than {}.", in_words(ms.get())));
-    eprint!("{}{}\nSet it? [y/N] ", clean(&effect), age.unwrap_or_default());
+    eprint!(
+        "{}{}{}\nSet it? [y/N] ",
+        clean(&effect),
+        age.unwrap_or_default(),
+        idle.unwrap_or_default()
+    );
     let mut answer = String::new();
     stdin().read_line(&mut answer)?;
     ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "the rule was not set");
@@ -36,7 +51,7 @@ pub async fn confirm(client: &Client, scope: &Scope, rule: Rule, now_ms: u64) ->
 async fn beyond(
     client: &Client,
     scope: &Scope,
-    rule: Rule,
+    RetentionPolicy { rule, max_idle_ms, .. }: RetentionPolicy,
     now_ms: u64,
 ) -> Result<(u64, u64), ReadError> {
     let mut events = match scope {
@@ -44,19 +59,25 @@ async fn beyond(
         Scope::Stream(name) => client.read_stream(name).events(),
     };
     let oldest_ms = rule.max_age_ms.map_or(0, |age| now_ms.saturating_sub(age.get()));
-    let mut young = HashMap::<String, u64>::new();
-    let (mut beyond, mut all) = (0, 0);
+    // Number of the events of each stream that are young enough, and the time of its newest one.
+    let mut streams = HashMap::<String, (u64, u64)>::new();
+    let (mut old, mut all) = (0, 0);
     while let Some(event) = events.next().await.transpose()? {
         all += 1;
-        if event.unix_ms() < oldest_ms {
-            beyond += 1;
-        } else if let Some(most) = rule.max_events {
-            let count = young.entry(event.stream).or_default();
-            *count += 1;
-            beyond += u64::from(*count > most.get());
+        let written_ms = event.unix_ms();
+        if written_ms < oldest_ms {
+            old += 1;
+        } else if rule.max_events.is_some() || max_idle_ms.is_some() {
+            let (young, newest_ms) = streams.entry(event.stream).or_default();
+            (*young, *newest_ms) = (*young + 1, written_ms.max(*newest_ms));
         }
     }
-    Ok((beyond, all))
+    let active_ms = max_idle_ms.map_or(0, |idle| now_ms.saturating_sub(idle.get()));
+    let most = rule.max_events.map_or(u64::MAX, u64::from);
+    let beyond = |(young, newest_ms): (u64, u64)| {
+        if newest_ms < active_ms { young } else { young.saturating_sub(most) }
+    };
+    Ok((old + streams.into_values().map(beyond).sum::<u64>(), all))
 }
 
 /// Names the unit in full, because `6m` may have been meant as months.

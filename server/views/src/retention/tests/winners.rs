@@ -33,7 +33,7 @@ fn conflict(policy: Policy, scope: Scope, rule: Rule) -> [Arc<Site>; 2] {
     take(&sites[0], 100, "ada");
     declare(&sites[0], 101, policy);
     take(&sites[1], 500, "eve");
-    sites[1].append(501, vec![vec![Record::Rule(scope, rule).event()]]);
+    sites[1].append(501, vec![vec![Record::Rule(scope, rule.into()).event()]]);
     sites
 }
 
