@@ -108,6 +108,7 @@ class Slips(unittest.TestCase):
             lambda: list(client.read(category=None)),
             lambda: list(client.read("slip-1", types="Made")),
             lambda: next(client.follow(None)),
+            lambda: client.aggregate("slip-1", select="total"),
             lambda: list(client.in_doubt(None)),
             lambda: client.create_group("slip", category=None),
             lambda: client.append([{"stream": "slip-1", "type": "Made", "data": {}}]),

@@ -84,14 +84,15 @@ const steps: Record<string, (step: any) => Promise<object | void>> = {
     }, stop.signal, { upcast });
     return { types };
   },
-  define: ({ definition }) => client.define(definition),
+  define: ({ definition, force }) => client.define(definition, { force }),
   operate: async ({ stream, operation }) => client.append([await client.prepare(stream, [operation])]),
-  aggregate: ({ stream }) => client.aggregate(stream),
-  async query({ category, field, above }) {
-    return { streams: (await all(client.query(category, [[field, "GREATER", above]]))).map((each) => each.stream) };
+  aggregate: ({ stream, ...parts }) => client.aggregate(stream, parts),
+  async query({ category, field, above, ...parts }) {
+    const found = await all(client.query(category, [[field, "GREATER", above]], parts));
+    return { streams: found.map((each) => each.stream), values: found.map((each) => each.value) };
   },
-  async watch({ stream }) {
-    aggregates = client.watch(stream);
+  async watch({ stream, ...parts }) {
+    aggregates = client.watch(stream, parts);
   },
   next: async () => (await aggregates.next()).value,
 };

@@ -95,20 +95,21 @@ class Steps:
         self.client.consume(category, handle, stop, **options)
         return {"types": types}
 
-    def define(self, definition):
-        self.client.define(definition)
+    def define(self, definition, **options):
+        self.client.define(definition, **options)
 
     def operate(self, stream, operation):
         self.client.append([self.client.prepare(stream, [operation])])
 
-    def aggregate(self, stream):
-        return {"value": self.client.aggregate(stream).value}
+    def aggregate(self, stream, **parts):
+        return {"value": self.client.aggregate(stream, **parts).value}
 
-    def query(self, category, field, above):
-        return {"streams": [each.stream for each in self.client.query(category, [(field, "GREATER", above)])]}
+    def query(self, category, field, above, **parts):
+        found = list(self.client.query(category, [(field, "GREATER", above)], **parts))
+        return {"streams": [each.stream for each in found], "values": [each.value for each in found]}
 
-    def watch(self, stream):
-        self.aggregates = self.client.watch(stream)
+    def watch(self, stream, **parts):
+        self.aggregates = self.client.watch(stream, **parts)
 
     def next(self):
         return {"value": next(self.aggregates).value}

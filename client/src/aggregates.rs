@@ -7,6 +7,7 @@
 mod define;
 mod exact;
 pub mod field;
+mod list;
 mod operate;
 mod operation;
 mod ordered;
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value as Json};
 use tonic::Code;
 
-pub use define::{DefineError, Defined, DefinitionStatus, Settled};
+pub use define::{DefineError, Defined, DefinitionReport, DefinitionStatus, Settled};
 pub use operate::Operate;
 pub use operation::Operation;
 pub use ordered::{OrderedField, OrderedValue};
@@ -129,7 +130,7 @@ fn service(channel: Channel) -> AggregatesClient<Channel> {
 impl Client {
     /// Returns a handle to the aggregate of a stream.
     pub fn aggregate(&self, stream: impl Into<String>) -> AggregateRef {
-        AggregateRef { client: self.clone(), stream: stream.into() }
+        AggregateRef { client: self.clone(), stream: stream.into(), select: Vec::new(), top: 0 }
     }
     /// Returns a query over the aggregates of a category.
     pub fn query(&self, category: impl Into<String>) -> Query {
@@ -176,9 +177,24 @@ impl Client {
 pub struct AggregateRef {
     client: Client,
     stream: String,
+    select: Vec<String>,
+    top: u32,
 }
 
 impl AggregateRef {
+    /// Limits reads and watches to this part, and to those of further calls. A part is a field, such as
+    /// `title`, or one key of a map, such as `points[ada]`.
+    pub fn select(mut self, part: impl Into<String>) -> Self {
+        self.select.push(part.into());
+        self
+    }
+    /// Shows each whole map of counters, `max`, `min` or `lww-register` as an array of its `count` best
+    /// entries: `[{"key": …, "value": …}]`. At most 1000 are allowed, and 0 shows the maps as they are.
+    pub fn top(mut self, count: u32) -> Self {
+        self.top = count;
+        self
+    }
+
     /// Returns the present aggregate. It includes everything that this client has written and seen. A
     /// stream without events has an aggregate, too.
     ///
@@ -213,7 +229,7 @@ impl AggregateRef {
     /// Returns a stream with the present aggregate, followed by a new one after each change. Several
     /// changes in quick succession are delivered as one.
     pub fn watch(&self) -> Aggregates {
-        watch::watch(self.client.clone(), self.stream.clone())
+        watch::watch(self.clone())
     }
     /// Applies all of `operations`, or none of them. They are appended to the stream as one event.
     pub fn operate(&self, operations: impl IntoIterator<Item = Operation>) -> Operate {
@@ -241,6 +257,8 @@ impl AggregateRef {
             session_token: self.client.session().to_send(),
             deadline_ms: self.client.session_wait_ms(),
             r#final: false,
+            select: self.select.clone(),
+            top: self.top,
         }
     }
 }

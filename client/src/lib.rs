@@ -82,8 +82,9 @@ mod watchdog;
 
 pub use aggregates::field::{self, Element, Field};
 pub use aggregates::{
-    Aggregate, AggregateRef, Aggregates, Comparison, DefineError, Defined, DefinitionStatus,
-    Operate, Operation, OrderedCounts, OrderedField, OrderedValue, Page, Query, Settled,
+    Aggregate, AggregateRef, Aggregates, Comparison, DefineError, Defined, DefinitionReport,
+    DefinitionStatus, Operate, Operation, OrderedCounts, OrderedField, OrderedValue, Page, Query,
+    Settled,
 };
 pub use anabranch_core::conflict::{ConflictId, Policy, Run, Standing as ConflictStanding};
 pub use anabranch_core::cursor::Cursor;

@@ -2,6 +2,7 @@
 
 mod support;
 
+use anabranch_client::field::Destination;
 use anabranch_client::{
     AppendError, Client, Comparison, DefineError, Doubt, Invalid, Operation, ReadError, Refusal,
     event,
@@ -187,6 +188,50 @@ async fn fields_are_read_by_their_type() {
 }
 
 #[tokio::test]
+async fn one_key_and_the_best_keys_are_read_without_the_whole_map() {
+    let node = Node::start().await;
+    let client = client(&[&node]);
+    let answers = [json!({ "ada": 5 }), json!([{ "key": "ada", "value": 5 }])];
+    let answers = answers.map(|points| Ok(aggregate(json!({ "points": points }), 1)));
+    node.script.lock().aggregates.gets.extend(answers);
+    assert_eq!(client.counter("stock-1", "points").key("ada").value().await.unwrap(), 5);
+    let best = client.map("stock-1", "points").top(3).await.unwrap();
+    assert_eq!(best, [("ada".to_owned(), json!(5))]);
+    node.script.lock().aggregates.watches.push_back((vec![aggregate(json!({}), 1)], End::Open));
+    let mut watch = client.aggregate("stock-1").select("a").select("b").top(2).watch();
+    watch.next().await.unwrap().unwrap();
+    node.script.lock().aggregates.queries.push_back(v1::QueryResponse::default());
+    client.query("stock").select("c").top(1).page().await.unwrap();
+
+    let script = &node.script.lock().aggregates;
+    let asked = script.got.iter().chain(&script.watched).map(|get| (&get.select, get.top));
+    let asked = asked.chain(script.queried.iter().map(|query| (&query.select, query.top)));
+    let asked = Vec::from_iter(asked.map(|(select, top)| format!("{} {top}", select.join(","))));
+    assert_eq!(asked, ["points[ada] 0", "points 3", "a,b 2", "c 1"]);
+}
+
+#[tokio::test]
+async fn elements_of_a_list_are_named_by_index_or_by_id() {
+    let node = Node::start().await;
+    let list = client(&[&node]).list("stock-1", "l");
+    list.insert_after("a", 1).await.unwrap();
+    list.insert_before("a", 1).await.unwrap();
+    list.move_element(3, Destination::Index(0)).await.unwrap();
+    list.update("a", 1).await.unwrap();
+    list.update_member(0, "done", true).await.unwrap();
+    let prepared = node.script.lock().aggregates.prepared.clone();
+    let sent = Vec::from_iter(prepared.into_iter().flat_map(|request| request.operations));
+    let wanted = [
+        r#"{"after":"a","do":"insert","field":"l","value":1}"#,
+        r#"{"before":"a","do":"insert","field":"l","value":1}"#,
+        r#"{"at":3,"do":"move","field":"l","to":0}"#,
+        r#"{"do":"update","element":"a","field":"l","value":1}"#,
+        r#"{"at":0,"do":"update","field":"l","member":"done","value":true}"#,
+    ];
+    assert_eq!(sent, wanted);
+}
+
+#[tokio::test]
 async fn ordered_fields_have_a_settled_and_a_tentative_value() {
     let node = Node::start().await;
     let client = client(&[&node]);
@@ -298,6 +343,11 @@ async fn a_definition_is_declared_again_until_it_is_answered_and_counts_once() {
     assert_eq!((&*status.category, status.version, status.serving), ("stock", 2, false));
     assert_eq!((status.position, status.of, status.bad_events), (5, 9, 1));
     assert_eq!(status.last_bad_event.as_deref(), Some("us/1: no"));
+    assert_eq!(client.definition_reports("stock").await.unwrap()[0].skipped_operations, 3);
+
+    client.define_forced("{}").await.unwrap();
+    let sent = node.script.lock().aggregates.defined.clone();
+    assert_eq!(Vec::from_iter(sent.iter().map(|sent| sent.force)), [false, false, false, true]);
 }
 
 #[tokio::test]

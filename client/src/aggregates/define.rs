@@ -70,6 +70,16 @@ pub struct DefinitionStatus {
     pub settled: Option<Settled>,
 }
 
+/// Status of a definition, with further counts.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct DefinitionReport {
+    /// Definition and its progress.
+    pub status: DefinitionStatus,
+    /// Number of operations that were skipped, because this version lacks their fields.
+    pub skipped_operations: u64,
+}
+
 /// Progress of ordered fields on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settled {
@@ -92,14 +102,34 @@ impl Client {
     /// it is safe.
     ///
     /// # Errors
-    /// [`DefineError::Refused`] with [`ReadError::Invalid`] if the definition has a mistake, or if there
-    /// is a different definition with this version or a higher one.
+    /// [`DefineError::Refused`] with [`ReadError::Invalid`] if the definition has a mistake, if there
+    /// is a different definition with this version or a higher one, or if stored operations or events
+    /// would stop counting.
     pub async fn define(&self, definition: impl Into<String>) -> Result<Defined, DefineError> {
-        let request = v1::DefineRequest {
-            definition: definition.into().into(),
+        self.declare_definition(self.define_request(definition.into())).await
+    }
+    /// Does the same as [`define`](Self::define), even if stored operations or events stop counting.
+    ///
+    /// # Errors
+    /// As [`define`](Self::define), for its other reasons.
+    pub async fn define_forced(
+        &self,
+        definition: impl Into<String>,
+    ) -> Result<Defined, DefineError> {
+        let request = self.define_request(definition.into());
+        self.declare_definition(v1::DefineRequest { force: true, ..request }).await
+    }
+
+    fn define_request(&self, definition: String) -> v1::DefineRequest {
+        v1::DefineRequest {
+            definition: definition.into(),
             session_token: self.session().to_send(),
             deadline_ms: self.session_wait_ms(),
-        };
+            force: false,
+        }
+    }
+
+    async fn declare_definition(&self, request: v1::DefineRequest) -> Result<Defined, DefineError> {
         let ask = |channel| {
             let request = request.clone();
             async move { service(channel).define(request).await }
@@ -123,14 +153,29 @@ impl Client {
         &self,
         category: impl Into<String>,
     ) -> Result<Vec<DefinitionStatus>, ReadError> {
+        let reports = self.definition_reports(category).await?;
+        Ok(reports.into_iter().map(|report| report.status).collect())
+    }
+    /// Does the same as [`definitions`](Self::definitions), and also counts the skipped operations.
+    ///
+    /// # Errors
+    /// As [`definitions`](Self::definitions).
+    pub async fn definition_reports(
+        &self,
+        category: impl Into<String>,
+    ) -> Result<Vec<DefinitionReport>, ReadError> {
         let request = v1::DefinitionsRequest { category: category.into() };
         let ask = |channel| {
             let request = request.clone();
             async move { service(channel).definitions(request).await }
         };
         let wire = self.ask(self.asking(false), ask).await?;
-        let status = |status| DefinitionStatus::from_wire(status, wire.position);
-        wire.definitions.into_iter().map(status).collect()
+        let report = |status: v1::DefinitionStatus| {
+            let skipped_operations = status.skipped_operations;
+            let status = DefinitionStatus::from_wire(status, wire.position)?;
+            Ok(DefinitionReport { status, skipped_operations })
+        };
+        wire.definitions.into_iter().map(report).collect()
     }
 }
 

@@ -6,6 +6,7 @@ pub use anabranch_core::json::{BadNumber, Json as ExactJson, Number};
 use serde_json::{Map as JsonMap, Value as Json};
 
 pub use super::exact::ExactAggregate;
+pub use super::list::{Destination, ElementRef};
 use super::{AggregateRef, Operate, Operation};
 use crate::error::ReadError;
 
@@ -48,7 +49,7 @@ pub struct Field<K> {
 pub struct Element {
     /// Id of the element, for [`Field::delete_element`]. It does not change when the element moves.
     pub id: String,
-    /// Value that was inserted.
+    /// Present value.
     pub value: Json,
 }
 
@@ -56,7 +57,8 @@ impl<K> Field<K> {
     pub(super) fn new(of: AggregateRef, name: &str) -> Self {
         Self { of, name: name.to_owned(), key: None, kind: PhantomData }
     }
-    /// Returns a handle to the value under `key`, if the field is a map with values of this type.
+    /// Returns a handle to the value under `key`, if the field is a map with values of this type. Reads
+    /// fetch only this key.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
         self
@@ -79,7 +81,11 @@ impl<K> Field<K> {
         Ok(self.read_exact().await?.map(|value| value.rounded()))
     }
     async fn read_exact(&self) -> Result<Option<ExactJson>, ReadError> {
-        let mut aggregate = self.of.get_exact().await?;
+        let of = match &self.key {
+            None => self.of.clone(),
+            Some(key) => self.of.clone().select(format!("{}[{key}]", self.name)),
+        };
+        let mut aggregate = of.get_exact().await?;
         aggregate.rounded.field(&self.name)?;
         let value = aggregate.value.remove(&self.name);
         match &self.key {
@@ -222,6 +228,31 @@ impl Field<List> {
     pub fn insert(&self, at: u64, value: impl Into<Json>) -> Operate {
         self.operate(Operation::insert(&self.name, at, value))
     }
+    /// Inserts `value` directly after the element with this id.
+    pub fn insert_after(&self, id: impl Into<String>, value: impl Into<Json>) -> Operate {
+        self.operate(Operation::insert_after(&self.name, id, value))
+    }
+    /// Inserts `value` directly before the element with this id.
+    pub fn insert_before(&self, id: impl Into<String>, value: impl Into<Json>) -> Operate {
+        self.operate(Operation::insert_before(&self.name, id, value))
+    }
+    /// Moves an element, which keeps its id.
+    pub fn move_element(&self, element: impl Into<ElementRef>, to: Destination) -> Operate {
+        self.operate(Operation::move_element(&self.name, element, to))
+    }
+    /// Replaces the value of an element.
+    pub fn update(&self, element: impl Into<ElementRef>, value: impl Into<Json>) -> Operate {
+        self.operate(Operation::update(&self.name, element, value))
+    }
+    /// Sets one member of an element that is an object.
+    pub fn update_member(
+        &self,
+        element: impl Into<ElementRef>,
+        member: impl Into<String>,
+        value: impl Into<Json>,
+    ) -> Operate {
+        self.operate(Operation::update_member(&self.name, element, member, value))
+    }
     /// Deletes the element that has the index `at` now. The first index is 0.
     pub fn delete(&self, at: u64) -> Operate {
         self.operate(Operation::delete(&self.name, at))
@@ -255,7 +286,8 @@ impl Field<List> {
 }
 
 impl Field<Map> {
-    /// Removes `key` with its value. A value that another region writes there at the same time is kept.
+    /// Removes `key` with its value. A value that another region writes there at the same time is kept,
+    /// unless the map is `remove-wins`.
     pub fn remove_key(&self, key: impl Into<String>) -> Operate {
         self.operate(Operation::remove_key(&self.name, key))
     }
@@ -269,5 +301,20 @@ impl Field<Map> {
             Json::Object(entries) => Ok(entries),
             other => Err(self.is_no("map", &other)),
         }
+    }
+    /// Returns the `count` keys with the highest values, or with the lowest in a map of `min`. The best
+    /// comes first. Only these entries are fetched, 1 to 1000 of them.
+    ///
+    /// # Errors
+    /// As [`AggregateRef::get`], and [`ReadError::Invalid`] if there is no such field, or it is not a
+    /// map of counters, `max`, `min` or `lww-register`.
+    pub async fn top(&self, count: u32) -> Result<Vec<(String, Json)>, ReadError> {
+        const KIND: &str = "map with ranked values";
+        let of = self.of.clone().select(&self.name).top(count);
+        let entry = |json: Json| match (json["key"].as_str(), json.get("value")) {
+            (Some(key), Some(value)) => Ok((key.to_owned(), value.clone())),
+            _ => Err(self.is_no(KIND, &json)),
+        };
+        Self { of, ..self.clone() }.array(KIND).await?.into_iter().map(entry).collect()
     }
 }

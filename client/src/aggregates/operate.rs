@@ -59,8 +59,8 @@ impl Operate {
 
     /// Limits the operations to what was seen with this token, which belongs to an
     /// [`Aggregate`](super::Aggregate) or a session. This matters for removing from sets, replacing
-    /// values in registers and lowering flags. Without a token, they affect everything that the region
-    /// holds.
+    /// values in registers, lowering flags, and indexes into lists. Without a token, they refer to
+    /// everything that the region holds.
     pub fn observed(mut self, session_token: impl Into<Bytes>) -> Self {
         self.observed = session_token.into();
         self

@@ -5,6 +5,8 @@ use std::fmt;
 use anabranch_core::json::{self, Number};
 use serde_json::{Map, Value as Json};
 
+use super::list::{Destination, ElementRef};
+
 /// Operation on a field of an aggregate. The nodes check that the field supports it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Operation(json::Map);
@@ -31,6 +33,10 @@ impl Operation {
     /// Bounded counters: transfers `amount` of this region's rights to the region `to`.
     pub fn pass(field: impl Into<String>, amount: u64, to: impl Into<String>) -> Self {
         Self::new(field, "pass").with("by", amount).with("to", to.into())
+    }
+    /// Bounded counters: adds `amount`, and divides these rights evenly among the regions.
+    pub fn spread(field: impl Into<String>, amount: u64) -> Self {
+        Self::new(field, "spread").with("by", amount)
     }
     /// Registers: replaces all values that the writer has seen with `value`.
     pub fn set(field: impl Into<String>, value: impl Into<Json>) -> Self {
@@ -67,6 +73,52 @@ impl Operation {
     pub fn insert(field: impl Into<String>, at: u64, value: impl Into<Json>) -> Self {
         Self::new(field, "insert").with("value", value).with("at", at)
     }
+    /// Lists: inserts `value` directly after the element with this id.
+    pub fn insert_after(
+        field: impl Into<String>,
+        id: impl Into<String>,
+        value: impl Into<Json>,
+    ) -> Self {
+        Self::new(field, "insert").with("value", value).with("after", id.into())
+    }
+    /// Lists: inserts `value` directly before the element with this id.
+    pub fn insert_before(
+        field: impl Into<String>,
+        id: impl Into<String>,
+        value: impl Into<Json>,
+    ) -> Self {
+        Self::new(field, "insert").with("value", value).with("before", id.into())
+    }
+    /// Lists: moves an element, which keeps its id. Of concurrent moves, the later one counts.
+    pub fn move_element(
+        field: impl Into<String>,
+        element: impl Into<ElementRef>,
+        to: Destination,
+    ) -> Self {
+        let operation = Self::new(field, "move").of(element.into());
+        match to {
+            Destination::Index(index) => operation.with("to", index),
+            Destination::After(id) => operation.with("after", id),
+            Destination::Before(id) => operation.with("before", id),
+        }
+    }
+    /// Lists: replaces the value of an element. Of concurrent updates, the later one counts.
+    pub fn update(
+        field: impl Into<String>,
+        element: impl Into<ElementRef>,
+        value: impl Into<Json>,
+    ) -> Self {
+        Self::new(field, "update").of(element.into()).with("value", value)
+    }
+    /// Lists: sets one member of an element that is an object. Concurrent updates of other members are kept.
+    pub fn update_member(
+        field: impl Into<String>,
+        element: impl Into<ElementRef>,
+        member: impl Into<String>,
+        value: impl Into<Json>,
+    ) -> Self {
+        Self::update(field, element, value).with("member", member.into())
+    }
     /// Lists: deletes the element that has the index `at` now. The first index is 0; see
     /// [`insert`](Self::insert).
     pub fn delete(field: impl Into<String>, at: u64) -> Self {
@@ -97,6 +149,12 @@ impl Operation {
 
     fn new(field: impl Into<String>, does: &str) -> Self {
         Self(json::Map::new()).with("field", field.into()).with("do", does)
+    }
+    fn of(self, element: ElementRef) -> Self {
+        match element {
+            ElementRef::Index(index) => self.with("at", index),
+            ElementRef::Id(id) => self.with("element", id),
+        }
     }
     fn with(self, name: &str, value: impl Into<Json>) -> Self {
         let value: Json = value.into();

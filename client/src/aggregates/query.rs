@@ -66,7 +66,7 @@ impl Query {
     }
 
     /// Selects only aggregates that meet this condition. With several conditions, all must hold. At most
-    /// 16 are allowed.
+    /// 16 are allowed. `field` may also be one key of a map, such as `points[ada]`.
     pub fn where_(
         self,
         field: impl Into<String>,
@@ -88,6 +88,17 @@ impl Query {
             comparison: Wire::from(comparison).into(),
             value: value.to_string().into(),
         });
+        self
+    }
+    /// Shows only this part of each aggregate, like [`AggregateRef::select`](super::AggregateRef::select).
+    /// Conditions still see all fields.
+    pub fn select(mut self, part: impl Into<String>) -> Self {
+        self.request.select.push(part.into());
+        self
+    }
+    /// Shows only the best entries of maps, like [`AggregateRef::top`](super::AggregateRef::top).
+    pub fn top(mut self, count: u32) -> Self {
+        self.request.top = count;
         self
     }
     /// Selects only streams whose names come after this one. The stream need not exist.

@@ -12,7 +12,6 @@ use tonic::{Status, Streaming};
 
 use super::{Aggregate, AggregateRef, ExactAggregate, of_category, service};
 use crate::call::Route;
-use crate::client::Client;
 use crate::error::ReadError;
 use crate::failure::ReadFailure;
 use crate::feed::LASTING;
@@ -47,14 +46,8 @@ impl Stream for Aggregates {
     }
 }
 
-pub(super) fn watch(client: Client, stream: String) -> Aggregates {
-    let watch = Watch {
-        of: AggregateRef { client, stream },
-        open: None,
-        route: None,
-        told: None,
-        progressed: false,
-    };
+pub(super) fn watch(of: AggregateRef) -> Aggregates {
+    let watch = Watch { of, open: None, route: None, told: None, progressed: false };
     Aggregates::new(unfold(Some(watch), |watch| async {
         let mut watch = watch?;
         match watch.next().await {

@@ -71,6 +71,7 @@ impl Aggregates for Node {
             definition: definition.to_string().into(),
             position: 5,
             bad_events: 1,
+            skipped_operations: 3,
             last_bad_event: "us/1: no".into(),
             ..Default::default()
         };

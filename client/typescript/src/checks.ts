@@ -115,7 +115,11 @@ export const groupOptions = selecting(
 );
 const atOnce = is("a whole number from 1 to 500", (n) => Number.isInteger(n) && Number(n) >= 1 && Number(n) <= 500);
 export const consumeOptions = shape<ConsumeOptions>({ upcast: flag, atOnce });
-export const aggregateOptions = shape({ final: flag });
+const top = is("a whole number from 0 to 1000", (n) => Number.isInteger(n) && Number(n) >= 0 && Number(n) <= 1000);
+const parts = { select: texts, top };
+export const aggregateParts = shape(parts);
+export const aggregateOptions = shape({ ...parts, final: flag });
+export const defineOptions = shape({ force: flag });
 const conflicts = { stream: text, category: text, order: selection.order, openOnly: flag };
 export const conflictOptions = selecting(shape(conflicts));
 export const feedOptions = selecting(shape({ ...conflicts, cursor: bytes }));

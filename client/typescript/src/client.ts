@@ -19,9 +19,9 @@ import { Aggregates, Events, Groups, refusalOf, Residency, Retention, Transactio
 import { connect } from "./regions.js";
 import { Session } from "./session.js";
 import type {
-  Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide, Delivery,
-  Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions, NewEvent,
-  ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
+  AggregateParts, Appended, AppendOptions, Batch, ClientOptions, Comparison, ConsumeOptions, CursorReadOptions, Decide,
+  Delivery, Erasure, Event, EventQuery, ExactAggregate, Expected, FollowOptions, GivenUp, GiveUpOptions, GroupOptions,
+  NewEvent, ReadOptions, ResidencyRule, RetentionRule, RetryKey, Selection, Transaction, UpdateOptions,
 } from "./types.js";
 import { update } from "./update.js";
 
@@ -262,14 +262,19 @@ export class Client {
     await member.run(({ event, attempt, receipt }) => handler({ event: toEvent(event!), attempt, group, receipt }));
   }
 
-  /** Declares the aggregates of a category, for all regions. Repeating it has no effect. */
-  async define(definition: object): Promise<void> {
-    await this.calls.writeHere(Aggregates.Define, { definition: toJson(definition) });
+  /**
+   * Declares the aggregates of a category, for all regions. Repeating it has no effect.
+   * A version under which stored operations or events would stop counting throws `Invalid`, unless `force` is set.
+   */
+  async define(definition: object, options: { force?: boolean } = {}): Promise<void> {
+    check.defineOptions("options", options);
+    await this.calls.writeHere(Aggregates.Define, { definition: toJson(definition), force: options.force });
   }
 
   /**
    * Checks operations on an aggregate, and returns their event. Append the event to apply them.
-   * With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
+   * With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes,
+   * and indexes refer to its lists.
    */
   async prepare(stream: string, operations: object[], observed?: Uint8Array): Promise<NewEvent> {
     if (observed != null) check.bytes("observed", observed);
@@ -289,20 +294,22 @@ export class Client {
   }
 
   /** Returns the aggregate of a stream. With `final`, it includes only the final part of the global order. */
-  async aggregate(stream: string, options: { final?: boolean } = {}): Promise<ExactAggregate> {
+  async aggregate(stream: string, options: AggregateParts & { final?: boolean } = {}): Promise<ExactAggregate> {
     check.aggregateOptions("options", options);
-    const { final = false } = options;
-    const { answer, tokens } = await this.calls.ask(Aggregates.Get, { stream, final });
+    const { final = false, select, top } = options;
+    const { answer, tokens } = await this.calls.ask(Aggregates.Get, { stream, final, select, top });
     // The token of a final aggregate does not cover the session.
     this.calls.session.add(answer.sessionToken, final ? [] : tokens);
     return toAggregate(answer, answer.sessionToken);
   }
 
   /** Yields the aggregate now, and again after changes. Reconnects without a time limit. */
-  async *watch(stream: string): AsyncGenerator<ExactAggregate, void> {
+  async *watch(stream: string, options: AggregateParts = {}): AsyncGenerator<ExactAggregate, void> {
+    check.aggregateParts("options", options);
+    const request = { stream, ...options };
     let last;
     const attempts = this.calls.attempts({ timeoutMs: Infinity });
-    for await (const answer of this.calls.stream(Aggregates.Watch, () => ({ stream }), attempts, { endless: true })) {
+    for await (const answer of this.calls.stream(Aggregates.Watch, () => request, attempts, { endless: true })) {
       // A new connection begins with the present aggregate, which may have been delivered already.
       const state = `${answer.version} ${answer.events} ${answer.value}`;
       if (state !== last) yield toAggregate(answer, answer.sessionToken);
@@ -311,10 +318,13 @@ export class Client {
   }
 
   /** Yields the aggregates of a category that meet all conditions, ordered by stream name. */
-  async *query(category: string, where: [string, Comparison, unknown][] = []): AsyncGenerator<ExactAggregate, void> {
+  async *query(
+    category: string, where: [string, Comparison, unknown][] = [], options: AggregateParts = {},
+  ): AsyncGenerator<ExactAggregate, void> {
+    check.aggregateParts("options", options);
     for (const [, comparison] of where) check.comparison("comparison", comparison);
     const conditions = where.map(([field, comparison, value]) => ({ field, comparison, value: toJson(value) }));
-    const request = { category, conditions, after: "" };
+    const request = { category, conditions, after: "", ...options };
     do {
       const answer = await this.calls.call(Aggregates.Query, request);
       yield* answer.aggregates.map((each) => toAggregate(each, answer.sessionToken));

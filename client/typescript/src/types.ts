@@ -309,6 +309,14 @@ export interface Aggregate {
   token: Uint8Array;
 }
 
+/** Parts of an aggregate to return. */
+export interface AggregateParts {
+  /** Fields, or keys of maps, such as `["title", "points[ada]"]`. The default is all fields. */
+  select?: string[];
+  /** Makes each whole map of counters, max, min or lww-register an array of this many best `{ key, value }`. */
+  top?: number;
+}
+
 /** Aggregate as the store returns it. */
 export interface ExactAggregate extends Aggregate {
   /** The value, with each number as a string that has every digit. */

@@ -391,16 +391,20 @@ class Client:
         member.run(lambda wire: handler(Delivery(_event(wire.event), wire.attempt, group, wire.receipt)))
 
     @blocking
-    async def define(self, definition: Mapping[str, Any]) -> None:
-        """Declares the aggregates of a category, for all regions. Repeating it has no effect."""
-        request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode())
+    async def define(self, definition: Mapping[str, Any], *, force: bool = False) -> None:
+        """Declares the aggregates of a category, for all regions. Repeating it has no effect.
+
+        A version under which stored operations or events would stop counting raises `Invalid`, unless `force` is set.
+        """
+        request = aggregates_pb2.DefineRequest(definition=json.dumps(definition).encode(), force=force)
         await self._calls.write_here(lambda node: node.aggregates.Define, request)
 
     @blocking
     async def prepare(self, stream: str, operations: Iterable[Mapping[str, Any]], *, observed: bytes = b"") -> NewEvent:
         """Checks operations on an aggregate, and returns their event. Append the event to apply them.
 
-        With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes.
+        With the token of an aggregate as `observed`, they remove or replace only what that aggregate includes,
+        and indexes refer to its lists.
         """
         texts = [json.dumps(each) for each in operations]
         request = aggregates_pb2.PrepareRequest(stream=stream, operations=texts, observed=observed)
@@ -416,17 +420,26 @@ class Client:
         return await nested(self.append, [prepared], **options)
 
     @blocking
-    async def aggregate(self, stream: str, *, final: bool = False) -> Aggregate:
-        """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order."""
-        request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final)
+    async def aggregate(
+        self, stream: str, *, final: bool = False, select: Iterable[str] = (), top: int = 0
+    ) -> Aggregate:
+        """Returns the aggregate of a stream. With `final`, it includes only the final part of the global order.
+
+        `select` names the fields or keys to return, such as `["title", "points[ada]"]`. With `top`, each whole map
+        of counters, max, min or lww-register is a list of that many best entries.
+        """
+        request = aggregates_pb2.GetAggregateRequest(stream=stream, final=final, select=texts("select", select), top=top)
         answer, tokens = await self._calls.ask(lambda node: node.aggregates.Get, request)
         # The token of a final aggregate does not cover the session.
         self._calls.session.add(answer.session_token, [] if final else tokens)
         return _aggregate(answer, answer.session_token)
 
-    def watch(self, stream: str) -> Generator[Aggregate, None, None]:
-        """Yields the aggregate now, and again after changes. Reconnects without a time limit."""
-        request = aggregates_pb2.GetAggregateRequest(stream=stream)
+    def watch(self, stream: str, *, select: Iterable[str] = (), top: int = 0) -> Generator[Aggregate, None, None]:
+        """Yields the aggregate now, and again after changes. Reconnects without a time limit.
+
+        `select` and `top` are those of `aggregate`.
+        """
+        request = aggregates_pb2.GetAggregateRequest(stream=stream, select=texts("select", select), top=top)
         last = None
         attempts = self._calls.attempts(timeout=math.inf)
         for answer in self._calls.stream(lambda node: node.aggregates.Watch, request, attempts, endless=True):
@@ -437,10 +450,14 @@ class Client:
             last = state
 
     def query(
-        self, category: str, where: Iterable[tuple[str, Comparison, Any]] = ()
+        self, category: str, where: Iterable[tuple[str, Comparison, Any]] = (), *, select: Iterable[str] = (),
+        top: int = 0,
     ) -> Generator[Aggregate, None, None]:
-        """Yields the aggregates of a category that meet all conditions, ordered by stream name."""
-        request = aggregates_pb2.QueryRequest(category=category)
+        """Yields the aggregates of a category that meet all conditions, ordered by stream name.
+
+        A condition names a field, or a key such as `points[ada]`. `select` and `top` are those of `aggregate`.
+        """
+        request = aggregates_pb2.QueryRequest(category=category, select=texts("select", select), top=top)
         for field, comparison, value in where:
             text = str(value) if isinstance(value, Decimal) else json.dumps(value)
             request.conditions.add(field=field, comparison=comparison, value=text.encode())

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anabranch_client::Login;
 use anabranch_client::{
-    Aggregates, Append, AppendError, Client, Comparison, Cursor, Delivery, EventId, Expect, Filter,
-    From as Start, NewEvent, Operation, Order, Outcome, ReadError, Refusal, Regions, RetryKey,
-    Subscription, event,
+    AggregateRef, Aggregates, Append, AppendError, Client, Comparison, Cursor, DefineError,
+    Delivery, EventId, Expect, Filter, From as Start, NewEvent, Operation, Order, Outcome, Query,
+    ReadError, Refusal, Regions, RetryKey, Subscription, event,
 };
 use anabranch_server::config::Config;
 use parking_lot::Mutex;
@@ -94,9 +94,18 @@ impl Case {
                 }
                 self.feed = Some(feed.upcast(step["upcast"] == true).start());
             }
-            "watch" => self.watch = Some(self.client.aggregate(text(&step["stream"])).watch()),
+            "watch" => self.watch = Some(aggregate(&self.client, step).watch()),
             "define" => {
-                self.client.define(step["definition"].to_string()).await.unwrap();
+                let definition = step["definition"].to_string();
+                let defined = if step["force"] == true {
+                    self.client.define_forced(definition).await
+                } else {
+                    self.client.define(definition).await
+                };
+                defined.map_err(|error| match error {
+                    DefineError::Refused(error) => error,
+                    DefineError::Unknown(error) => panic!("{error}"),
+                })?;
             }
             "prepare" => {
                 let events = events(step).into_iter().map(|event| (text(&step["stream"]), event));
@@ -170,17 +179,20 @@ impl Case {
                 let result = client.aggregate(stream).operate([operation]).await;
                 result.err().map_or(Json::Null, append_error)
             }
-            "aggregate" => json!({ "value": client.aggregate(stream).get().await?.value }),
+            "aggregate" => json!({ "value": aggregate(&client, step).get().await?.value }),
             "next" => json!({ "value": self.watch.as_mut().unwrap().next().await.unwrap()?.value }),
             "query" => {
-                let query = client.query(text(&step["category"]));
+                let query = client.query(text(&step["category"])).top(top(step));
+                let query = selected(step).fold(query, Query::select);
                 let above = step["above"].clone();
                 let mut all = query.where_(text(&step["field"]), Comparison::Greater, above).all();
                 let mut streams = Vec::new();
-                while let Some(aggregate) = all.next().await {
-                    streams.push(aggregate?.stream);
+                let mut values = Vec::new();
+                while let Some(aggregate) = all.next().await.transpose()? {
+                    streams.push(aggregate.stream);
+                    values.push(aggregate.value);
                 }
-                json!({ "streams": streams })
+                json!({ "streams": streams, "values": values })
             }
             other => panic!("there is no step {other}"),
         })
@@ -204,6 +216,19 @@ fn text(value: &Json) -> &str {
 
 fn seconds(value: &Json, default: f64) -> Duration {
     Duration::from_secs_f64(value.as_f64().unwrap_or(default))
+}
+
+fn aggregate(client: &Client, step: &Json) -> AggregateRef {
+    let whole = client.aggregate(text(&step["stream"]));
+    selected(step).fold(whole, AggregateRef::select).top(top(step))
+}
+
+fn selected(step: &Json) -> impl Iterator<Item = &str> {
+    step["select"].as_array().into_iter().flatten().map(text)
+}
+
+fn top(step: &Json) -> u32 {
+    step["top"].as_u64().map_or(0, |top| top.try_into().unwrap())
 }
 
 fn events(step: &Json) -> Vec<NewEvent> {
