@@ -2,14 +2,16 @@
 
 mod condition;
 mod definition;
+pub mod losers;
 mod operation;
 mod show;
 
 use std::io::{self, Write};
 
 use anabranch_client::field::ExactAggregate;
-use anabranch_client::{Operation, ReadError};
-use anyhow::{Context, Result, anyhow};
+use anabranch_client::{AggregateRef, Operation, ReadError, Session};
+use anabranch_core::event::category;
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::Exit;
 use super::append;
@@ -31,6 +33,24 @@ pub enum Command {
     Do(Do),
 }
 
+/// Parts of an aggregate to show
+#[derive(Debug, clap::Args)]
+struct Parts {
+    /// Show only this field, or this key of a map, for example `title` or `points[ada]`. Can be repeated
+    #[arg(long, value_name = "PART")]
+    select: Vec<String>,
+    /// Show only the N highest values of each map of counters, max or lww-register, and the N lowest of a
+    /// map of min
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    top: Option<u32>,
+}
+
+impl Parts {
+    fn of(self, aggregate: AggregateRef) -> AggregateRef {
+        self.select.into_iter().fold(aggregate, AggregateRef::select).top(self.top.unwrap_or(0))
+    }
+}
+
 /// Show the aggregate of a stream
 #[derive(Debug, clap::Args)]
 pub struct Get {
@@ -40,6 +60,8 @@ pub struct Get {
     /// come that far
     #[arg(long = "final")]
     is_final: bool,
+    #[command(flatten)]
+    parts: Parts,
     /// Print the aggregate as JSON, with the ids of list elements
     #[arg(long)]
     json: bool,
@@ -57,6 +79,8 @@ pub struct Watch {
     /// Stop after showing the aggregate this many times; 0 means no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     limit: u64,
+    #[command(flatten)]
+    parts: Parts,
     /// Print aggregates as JSON, one per line
     #[arg(long)]
     json: bool,
@@ -69,9 +93,9 @@ pub struct Watch {
 pub struct Query {
     /// Category: `stock` has the streams `stock-42` and `stock-7`
     category: String,
-    /// Only aggregates that meet this condition, for example `lines > 100` or `tags == "x"`. Values are
-    /// JSON. A set or list meets a condition if one of its members does. Can be repeated; then all
-    /// conditions must hold
+    /// Only aggregates that meet this condition, for example `lines > 100`, `tags == "x"` or
+    /// `points[ada] > 5`. Values are JSON. A set, list or map meets a condition if one of its values does.
+    /// Can be repeated; then all conditions must hold
     #[arg(long = "where", value_name = "CONDITION")]
     conditions: Vec<Condition>,
     /// Stop after this many aggregates; 0 means no limit
@@ -80,6 +104,8 @@ pub struct Query {
     /// Only streams whose names come after this one
     #[arg(long, value_name = "NAME")]
     after: Option<String>,
+    #[command(flatten)]
+    parts: Parts,
     /// Print aggregates as JSON, one per line
     #[arg(long)]
     json: bool,
@@ -90,12 +116,16 @@ pub struct Query {
 /// Examples of operations, shown below the help.
 const OPERATIONS: &str = r#"Operations. Each is one argument, and values are JSON:
   'on_hand += 5'  'on_hand -= 2'             counters
+  'left pass 3 to us'  'left spread 90'      bounded counters
   'name = "x"'                               registers
   'highest offer 7'                          max, min
   'tags add "x"'  'tags remove "x"'          sets
   'open enable'  'open disable'              flags
   'todo insert "milk" at 0'                  lists; without `at`, at the end
-  'todo delete at 0'
+  'todo insert "milk" after "ID"'            or `before`; `get --json` shows the ids
+  'todo delete at 0'  'todo delete "ID"'
+  'todo move at 3 to 0'  'todo move "ID" before "ID"'
+  'todo update "tea" at 0'  'todo update done = true "ID"'
   'by[alice] += 1'  'by[alice] remove-key'   maps: any of these, under a key
   'tags clear'
   '{"field": "on_hand", "do": "increment", "by": 5}'"#;
@@ -113,6 +143,10 @@ pub struct Do {
     /// more
     #[arg(long)]
     own_rights: bool,
+    /// Refer to the aggregate as the session has seen it. Indexes then mean the list that it has read, and
+    /// `remove` takes away only members that it has seen
+    #[arg(long, requires = "session_file")]
+    observed: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -133,16 +167,18 @@ pub async fn run(command: Command) -> Result<Exit> {
 }
 
 async fn get(args: Get) -> Result<Exit> {
-    let aggregate = args.connect.client().await?.aggregate(args.stream);
+    let client = args.connect.client().await?;
+    let aggregate = args.parts.of(client.aggregate(&args.stream));
     let asked =
         if args.is_final { aggregate.get_final_exact().await } else { aggregate.get_exact().await };
     print(&asked.map_err(why)?, args.json)?;
+    losers::warn(&client, category(&args.stream)).await;
     Ok(Exit::Done)
 }
 
 async fn watch(args: Watch) -> Result<Exit> {
     let mut stop = Stop::listen()?;
-    let mut watch = args.connect.client().await?.aggregate(args.stream).watch();
+    let mut watch = args.parts.of(args.connect.client().await?.aggregate(args.stream)).watch();
     let mut shown = 0;
     loop {
         let next = tokio::select! {
@@ -163,6 +199,10 @@ async fn query(args: Query) -> Result<Exit> {
     for Condition { field, comparison, value } in args.conditions {
         query = query.where_exact(field, comparison, &value);
     }
+    for part in args.parts.select {
+        query = query.select(part);
+    }
+    query = query.top(args.parts.top.unwrap_or(0));
     if let Some(after) = args.after {
         query = query.after(after);
     }
@@ -191,7 +231,15 @@ const PAGE_MAX: usize = 1000;
 
 async fn operate(args: Do) -> Result<Exit> {
     let client = args.connect.client().await?;
-    let operate = client.aggregate(&args.stream).operate(args.operations);
+    let mut operate = client.aggregate(&args.stream).operate(args.operations);
+    if args.observed {
+        let seen = client.session().token();
+        ensure!(
+            seen != Session::new().token(),
+            "nothing was written: the session has seen nothing; run `aggregate get` with it first"
+        );
+        operate = operate.observed(seen);
+    }
     let outcome = operate.own_rights_only(args.own_rights).await;
     append::tell(&args.stream, outcome, args.json)
 }

@@ -1,5 +1,6 @@
 //! Tests of `anabranch aggregate`.
 
+mod meaning;
 mod numbers;
 
 use std::io::{BufRead, BufReader, Write};
@@ -35,7 +36,11 @@ impl Aggregates<'_> {
     }
     /// Declares a definition through standard input.
     fn define(&self, definition: &Value) -> Output {
+        self.define_with(definition, &[])
+    }
+    fn define_with(&self, definition: &Value, flags: &[&str]) -> Output {
         let mut command = anabranch(["aggregate", "define", "-", "--endpoint", self.at]);
+        command.args(flags);
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = piped.spawn().unwrap();
         process.stdin.take().unwrap().write_all(definition.to_string().as_bytes()).unwrap();

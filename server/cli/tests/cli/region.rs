@@ -175,14 +175,20 @@ pub fn two_regions_down() -> (TempDir, [Region; 2]) {
 
 /// Returns two regions, and the link that connects them.
 pub fn two_linked_regions() -> (TempDir, [Region; 2], Link) {
+    let (dir, mut regions, link) = two_linked_regions_down();
+    start_linked(&mut regions);
+    (dir, regions, link)
+}
+
+/// Does the same as [`two_linked_regions`], and does not start them.
+pub fn two_linked_regions_down() -> (TempDir, [Region; 2], Link) {
     let (dir, mut configs) = planned(["eu", "us"]);
     let link =
         Link::between(configs.each_ref().map(|config| config.nodes[0].gossip.parse().unwrap()));
     for (config, end) in configs.iter_mut().zip(link.ends) {
         config.regions[0].gossip = vec![end.to_string()];
     }
-    let mut regions = configs.map(|config| Region::single(dir.path(), config));
-    start_linked(&mut regions);
+    let regions = configs.map(|config| Region::single(dir.path(), config));
     (dir, regions, link)
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn definitions(data: Data) -> Answer {
             "behind": position.saturating_sub(known.position),
             "bad_events": known.bad_events,
             "last_bad_event": known.last_bad_event,
+            "skipped_operations": known.skipped_operations,
         }))
     });
     Ok(Json(json!({ "definitions": definitions.collect::<Vec<_>>() })))

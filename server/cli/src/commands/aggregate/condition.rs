@@ -5,7 +5,7 @@ use std::str::FromStr;
 use anabranch_client::Comparison;
 use anabranch_core::json::Json;
 
-use super::operation::field_of;
+use super::operation::{field_of, key_of};
 
 /// Condition on a field.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,11 +30,12 @@ impl FromStr for Condition {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (name, mut rest) = field_of(text)?;
-        let mut field = name.to_owned();
-        // An ordered field has several values; the part after the dot chooses one.
+        let (name, rest) = field_of(text)?;
+        let (key, mut rest) = key_of(rest)?;
+        let mut field = key.map_or_else(|| name.to_owned(), |key| format!("{name}[{key}]"));
+        // Ordered fields and bounded counters have several values; the part after the dot chooses one.
         if let Some((part, after)) = rest.strip_prefix('.').and_then(|part| field_of(part).ok()) {
-            field = format!("{name}.{part}");
+            field = format!("{field}.{part}");
             rest = after;
         }
         let sign = SIGNS.into_iter().find_map(|(sign, comparison)| {
@@ -71,6 +72,8 @@ mod tests {
             ("n <= 5", "n", Comparison::LessOrEqual, json!(5)),
             ("n < 5", "n", Comparison::Less, json!(5)),
             ("sum.settled<5", "sum.settled", Comparison::Less, json!(5)),
+            ("points[ada] > 5", "points[ada]", Comparison::Greater, json!(5)),
+            (r#"points["a] > b"]>5"#, "points[a] > b]", Comparison::Greater, json!(5)),
         ] {
             let field = field.to_owned();
             let value = value.into();
@@ -85,6 +88,7 @@ mod tests {
             ("> 100", "begin with the name of a field"),
             ("lines", "after lines, one of ==, !="),
             ("lines is 5", "after lines, one of ==, !="),
+            ("points[ada > 5", "']' is needed after the key"),
             ("lines >", "a value is needed at the end"),
             ("tags == x", r#"text needs quotes: "x""#),
             ("lines > 1 and 2", "1 and 2 is not valid JSON"),

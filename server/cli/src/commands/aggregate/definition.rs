@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use anabranch_client::{DefineError, DefinitionStatus};
+use anabranch_client::{DefineError, DefinitionReport, DefinitionStatus};
 use anyhow::{Context, Result, anyhow};
 use indicatif::HumanCount;
 use serde_json::{Value, json};
 
+use super::losers;
 use super::show::events;
 use crate::commands::connect::{Connect, explain};
 use crate::commands::print::{clean, harmless};
@@ -16,11 +17,15 @@ use crate::commands::{Exit, WrongUsage};
 ///
 /// To change a definition, raise its version. The nodes then compute the new aggregates from all events,
 /// in the background, and show those of the previous version until they are ready. Declaring the same
-/// definition again has no effect.
+/// definition again has no effect. A version under which stored operations or events would stop counting
+/// is refused, with a list of them.
 #[derive(Debug, clap::Args)]
 pub struct Define {
     /// File with the definition, in TOML or JSON; `-` reads standard input
     file: PathBuf,
+    /// Declare the version even if stored operations or events stop counting
+    #[arg(long)]
+    force: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -43,7 +48,12 @@ pub struct List {
 pub async fn define(args: Define) -> Result<Exit> {
     let definition = read(&args.file)?;
     let client = args.connect.client().await?;
-    let defined = match client.define(definition).await {
+    let answer = if args.force {
+        client.define_forced(&definition).await
+    } else {
+        client.define(&definition).await
+    };
+    let defined = match answer {
         Ok(defined) => defined,
         Err(DefineError::Refused(error)) => {
             return Err(explain(error).context("nothing was declared"));
@@ -71,6 +81,12 @@ pub async fn define(args: Define) -> Result<Exit> {
         false if defined.repeated => println!("{category} version {version} is declared already"),
         false => println!("{category} version {version} is declared"),
     }
+    losers::warn_of_definition(
+        &client,
+        category,
+        &serde_json::from_str(&definition).unwrap_or_default(),
+    )
+    .await;
     Ok(Exit::Done)
 }
 
@@ -102,21 +118,23 @@ fn of_toml(text: &str) -> Result<String> {
 pub async fn list(args: List) -> Result<Exit> {
     let client = args.connect.client().await?;
     let category = args.category.unwrap_or_default();
-    let statuses = client.definitions(&category).await.map_err(explain)?;
+    let reports = client.definition_reports(&category).await.map_err(explain)?;
     if args.json {
-        let all = Value::from_iter(statuses.iter().map(as_json));
+        let all = Value::from_iter(reports.iter().map(as_json));
         println!("{}", harmless(&all.to_string()));
-        return Ok(Exit::Done);
-    }
-    if statuses.is_empty() {
+    } else if reports.is_empty() {
         let of = if category.is_empty() { "".into() } else { format!(" of {}", clean(&category)) };
         eprintln!("there is no definition{of}; {}", super::DEFINE_ONE);
+    } else {
+        for report in &reports {
+            println!("{}", as_text(&report.status, report.skipped_operations));
+        }
     }
-    statuses.iter().for_each(|status| println!("{}", as_text(status)));
+    losers::warn(&client, &category).await;
     Ok(Exit::Done)
 }
 
-fn as_json(status: &DefinitionStatus) -> Value {
+fn as_json(DefinitionReport { status, skipped_operations, .. }: &DefinitionReport) -> Value {
     json!({
         "category": status.category,
         "version": status.version,
@@ -127,6 +145,7 @@ fn as_json(status: &DefinitionStatus) -> Value {
         "events": status.events,
         "bad_events": status.bad_events,
         "last_bad_event": status.last_bad_event,
+        "skipped_operations": skipped_operations,
         "settled": status.settled.as_ref().map(|settled| json!({
             "position": settled.position,
             "events": settled.events,
@@ -136,7 +155,7 @@ fn as_json(status: &DefinitionStatus) -> Value {
     })
 }
 
-fn as_text(status: &DefinitionStatus) -> String {
+fn as_text(status: &DefinitionStatus, skipped_operations: u64) -> String {
     let DefinitionStatus { category, version, .. } = status;
     let events = events(status.events, status.bad_events);
     let state = if status.serving {
@@ -151,6 +170,10 @@ fn as_text(status: &DefinitionStatus) -> String {
     let mut text = clean(&format!("{category} version {version}: {state}; {events}"));
     if let Some(bad) = &status.last_bad_event {
         text += &format!("\n  the last bad one: {}", clean(bad));
+    }
+    if skipped_operations > 0 {
+        let skipped = HumanCount(skipped_operations);
+        text += &format!("\n  skipped operations on fields that this version lacks: {skipped}");
     }
     if let Some(settled) = &status.settled {
         let events = self::events(settled.events, settled.bad_events);
@@ -199,7 +222,7 @@ mod tests {
             settled: None,
         };
         assert_eq!(
-            as_text(&status),
+            as_text(&status, 0),
             "stock version 2: being computed, 1,500 of 4,000 events of the log read; 20 events, \
              1 of them bad and left out\n  the last bad one: eu/7: there is no $.n \
              in the payload"

@@ -3,17 +3,23 @@
 //! ```text
 //! operation := '{' … '}'  |  field [ '[' key ']' ] what
 //! what      := ( '+=' | '-=' ) number | '=' value | ( 'offer' | 'add' | 'remove' ) value
-//!            | 'insert' value [ 'at' number ] | 'delete' ( 'at' number | "id" )
-//!            | 'pass' number 'to' region | 'enable' | 'disable' | 'clear' | 'remove-key'
+//!            | 'insert' value [ 'at' number | beside ] | 'delete' element
+//!            | 'move' element ( 'to' number | beside ) | 'update' [ member '=' ] value element
+//!            | 'pass' number 'to' region | 'spread' number
+//!            | 'enable' | 'disable' | 'clear' | 'remove-key'
+//! element   := 'at' number | "id"
+//! beside    := ( 'after' | 'before' ) "id"
+//! member    := name | "text"
 //! key       := "text" | what comes before the next ']'
 //! ```
 //! Values are JSON. The nodes check whether the field supports the operation.
 
 use anabranch_client::Operation;
+use anabranch_client::field::{Destination, ElementRef};
 use anabranch_core::json::Json;
 
-const WHAT: &str =
-    "+=, -=, =, pass, offer, add, remove, insert, delete, enable, disable, clear or remove-key";
+const WHAT: &str = "+=, -=, =, pass, spread, offer, add, remove, insert, delete, move, update, \
+                    enable, disable, clear or remove-key";
 
 /// Parses one operation.
 pub fn parse(text: &str) -> Result<Operation, String> {
@@ -48,7 +54,8 @@ pub fn field_of(text: &str) -> Result<(&str, &str), String> {
     }
 }
 
-fn key_of(text: &str) -> Result<(Option<String>, &str), String> {
+/// Returns the key in brackets at the beginning, if there is one, and the rest.
+pub fn key_of(text: &str) -> Result<(Option<String>, &str), String> {
     let Some(rest) = text.strip_prefix('[') else { return Ok((None, text)) };
     let rest = rest.trim_start();
     let (key, rest) = if rest.starts_with('"') {
@@ -86,7 +93,10 @@ fn what_of<'a>(
         }
         "delete" => delete(field, rest),
         "pass" => pass(field, rest),
+        "spread" => spread(field, rest),
         "insert" => insert(field, rest),
+        "move" => move_element(field, rest),
+        "update" => update(field, rest),
         "+=" | "-=" => {
             let (by, rest) = value_of(rest)?;
             let by = by.as_number().ok_or_else(|| format!("{by} is not a number to add"))?;
@@ -124,35 +134,94 @@ fn pass<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> 
     }
 }
 
+fn spread<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
+    let (amount, rest) = number_of(text)?;
+    let amount = u64::try_from(amount).map_err(|_| "the amount to spread must be 0 or more")?;
+    Ok((Operation::spread(field, amount), rest))
+}
+
 fn insert<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
-    let (value, rest) = value_of(text)?;
-    match at_of(rest)? {
-        Some((at, rest)) => Ok((Operation::insert(field, at, ()).exact_value(value), rest)),
-        None => Ok((Operation::push(field, ()).exact_value(value), rest)),
-    }
+    let (value, text) = value_of(text)?;
+    let (operation, rest) = match place_of("at", text)? {
+        Some((Destination::Index(at), rest)) => (Operation::insert(field, at, ()), rest),
+        Some((Destination::After(id), rest)) => (Operation::insert_after(field, id, ()), rest),
+        Some((Destination::Before(id), rest)) => (Operation::insert_before(field, id, ()), rest),
+        None => (Operation::push(field, ()), text),
+    };
+    Ok((operation.exact_value(value), rest))
 }
 
 fn delete<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
-    if let Some((at, rest)) = at_of(text)? {
-        return Ok((Operation::delete(field, at), rest));
+    Ok(match element_of("delete", text)? {
+        (ElementRef::Index(at), rest) => (Operation::delete(field, at), rest),
+        (ElementRef::Id(id), rest) => (Operation::delete_element(field, id), rest),
+    })
+}
+
+fn move_element<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
+    let (element, rest) = element_of("move", text)?;
+    let (to, rest) = place_of("to", rest)?
+        .ok_or("name the new place: `to 0`, `after \"ID\"` or `before \"ID\"`")?;
+    Ok((Operation::move_element(field, element, to), rest))
+}
+
+fn update<'a>(field: &str, text: &'a str) -> Result<(Operation, &'a str), String> {
+    let member = member_of(text);
+    let (value, rest) = value_of(member.as_ref().map_or(text, |(_, rest)| rest))?;
+    let (element, rest) = element_of("update VALUE", rest)?;
+    let operation = match member {
+        Some((member, _)) => Operation::update_member(field, element, member, ()),
+        None => Operation::update(field, element, ()),
+    };
+    Ok((operation.exact_value(value), rest))
+}
+
+/// Returns the name before a `=` at the beginning, and the rest after it.
+fn member_of(text: &str) -> Option<(String, &str)> {
+    let (member, rest) = match value_of(text) {
+        Ok((Json::Text(member), rest)) => (member, rest),
+        _ => field_of(text).ok().map(|(member, rest)| (member.to_owned(), rest))?,
+    };
+    Some((member, rest.strip_prefix('=')?.trim_start()))
+}
+
+/// Returns the element at the beginning, and the rest. `what` is the operation, for the error.
+fn element_of<'a>(what: &str, text: &'a str) -> Result<(ElementRef, &'a str), String> {
+    if let Some((at, rest)) = index_of("at", text)? {
+        return Ok((ElementRef::Index(at), rest));
     }
     match value_of(text) {
-        Ok((Json::Text(id), rest)) => Ok((Operation::delete_element(field, id), rest)),
-        _ => {
-            Err("name the element: `delete at 0`, or `delete \"ID\"` with an id from `get --json`"
-                .to_owned())
-        }
+        Ok((Json::Text(id), rest)) => Ok((ElementRef::Id(id), rest)),
+        _ => Err(format!(
+            "name the element: `{what} at 0`, or `{what} \"ID\"` with an id from `get --json`"
+        )),
     }
 }
 
-fn at_of(text: &str) -> Result<Option<(u64, &str)>, String> {
-    let Some(rest) = text.strip_prefix("at").filter(|rest| rest.starts_with(char::is_whitespace))
-    else {
-        return Ok(None);
+/// Returns the place at the beginning: `word` with an index, or `after` or `before` with an id.
+fn place_of<'a>(word: &str, text: &'a str) -> Result<Option<(Destination, &'a str)>, String> {
+    let beside = |side: fn(String) -> Destination, text| match value_of(text) {
+        Ok((Json::Text(id), rest)) => Ok(Some((side(id), rest))),
+        _ => Err(format!("at {text:?}: an id from `get --json` is needed, in quotes")),
     };
-    let (at, rest) = number_of(rest.trim_start())?;
-    let at = u64::try_from(at).map_err(|_| format!("at {at}: positions are counted from 0"))?;
+    if let Some(rest) = after_word("after", text) {
+        beside(Destination::After, rest)
+    } else if let Some(rest) = after_word("before", text) {
+        beside(Destination::Before, rest)
+    } else {
+        Ok(index_of(word, text)?.map(|(index, rest)| (Destination::Index(index), rest)))
+    }
+}
+
+fn index_of<'a>(word: &str, text: &'a str) -> Result<Option<(u64, &'a str)>, String> {
+    let Some(rest) = after_word(word, text) else { return Ok(None) };
+    let (at, rest) = number_of(rest)?;
+    let at = u64::try_from(at).map_err(|_| format!("{word} {at}: positions are counted from 0"))?;
     Ok(Some((at, rest)))
+}
+
+fn after_word<'a>(word: &str, text: &'a str) -> Option<&'a str> {
+    Some(text.strip_prefix(word)?.strip_prefix(char::is_whitespace)?.trim_start())
 }
 
 fn number_of(text: &str) -> Result<(i64, &str), String> {
@@ -203,6 +272,19 @@ mod tests {
             ("by[alice] remove-key", r#"{"do":"remove-key","field":"by","key":"alice"}"#),
             (r#"todo insert "m" at 0"#, r#"{"at":0,"do":"insert","field":"todo","value":"m"}"#),
             (r#"todo insert "m""#, r#"{"do":"insert","field":"todo","value":"m"}"#),
+            ("left spread 90", r#"{"by":90,"do":"spread","field":"left"}"#),
+            (r#"l insert 1 after "a""#, r#"{"after":"a","do":"insert","field":"l","value":1}"#),
+            (r#"l insert 1 before "a""#, r#"{"before":"a","do":"insert","field":"l","value":1}"#),
+            ("l move at 3 to 0", r#"{"at":3,"do":"move","field":"l","to":0}"#),
+            (r#"l move "a" after "b""#, r#"{"after":"b","do":"move","element":"a","field":"l"}"#),
+            (r#"l move at 1 before "b""#, r#"{"at":1,"before":"b","do":"move","field":"l"}"#),
+            (r#"l update "x" "a""#, r#"{"do":"update","element":"a","field":"l","value":"x"}"#),
+            ("l update true at 0", r#"{"at":0,"do":"update","field":"l","value":true}"#),
+            ("l update m=1 at 0", r#"{"at":0,"do":"update","field":"l","member":"m","value":1}"#),
+            (
+                r#"l update "m n" = 1 at 0"#,
+                r#"{"at":0,"do":"update","field":"l","member":"m n","value":1}"#,
+            ),
             ("todo delete at 3", r#"{"at":3,"do":"delete","field":"todo"}"#),
             (r#"todo delete "1@a.0""#, r#"{"do":"delete","element":"1@a.0","field":"todo"}"#),
             (r#"{"field": "n", "do": "clear"}"#, r#"{"do":"clear","field":"n"}"#),
@@ -236,6 +318,13 @@ mod tests {
             ("flag enable 1", r#"the operation is complete before "1""#),
             ("by[alice += 1", "']' is needed after the key"),
             ("todo delete", "name the element: `delete at 0`"),
+            ("left spread -1", "the amount to spread must be 0 or more"),
+            ("l move 3 to 0", "name the element: `move at 0`"),
+            ("l move at 3", "name the new place: `to 0`"),
+            ("l move at 3 to -1", "to -1: positions are counted from 0"),
+            ("l insert 1 after 2", "an id from `get --json` is needed"),
+            ("l update done = true", "name the element: `update VALUE at 0`"),
+            ("l update x at 0", r#"text needs quotes: "x""#),
             ("todo delete 0", "name the element: `delete at 0`"),
             ("todo insert 1 at -1", "positions are counted from 0"),
             ("todo insert 1 at", r#"the operation is complete before "at""#),
