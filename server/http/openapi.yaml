@@ -145,6 +145,7 @@ paths:
       operationId: define
       summary: Define the aggregates of a category
       parameters:
+        - $ref: "#/components/parameters/force"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Definition"}}}}
@@ -160,6 +161,8 @@ paths:
       summary: Get an aggregate
       parameters:
         - $ref: "#/components/parameters/final"
+        - $ref: "#/components/parameters/select"
+        - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
       responses:
@@ -189,6 +192,8 @@ paths:
         - $ref: "#/components/parameters/Last-Event-ID"
         - $ref: "#/components/parameters/access_token"
         - $ref: "#/components/parameters/final"
+        - $ref: "#/components/parameters/select"
+        - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/session_token"
         - $ref: "#/components/parameters/wait_ms"
       responses:
@@ -202,6 +207,8 @@ paths:
       operationId: listAggregates
       summary: List aggregates by stream
       parameters:
+        - $ref: "#/components/parameters/select"
+        - $ref: "#/components/parameters/top"
         - $ref: "#/components/parameters/after"
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/session_token"
@@ -478,6 +485,21 @@ components:
       in: query
       description: Count only events whose place in the global order is final.
       schema: {type: boolean, default: false}
+    select:
+      name: select
+      in: query
+      description: Only these fields, or keys of maps, such as `points[ada]`.
+      schema: {type: array, items: {type: string, minLength: 1}}
+    top:
+      name: top
+      in: query
+      description: Show each whole map of counters, max, min or lww-register as an array of this many best entries.
+      schema: {type: integer, minimum: 1, maximum: 1000}
+    force:
+      name: force
+      in: query
+      description: Declare the version even if stored operations or events stop counting.
+      schema: {type: boolean, default: false}
     prefix:
       name: prefix
       in: query
@@ -599,6 +621,7 @@ components:
         version: {type: integer, minimum: 1, maximum: 4294967295}
         fields: {type: object}
         "on": {type: object}
+        losers: {type: string, enum: [count, ignore], description: "Treatment of events that lose a conflict."}
       examples: [{category: cart, version: 1, fields: {items: pn-counter}}]
     Changed:
       type: object

@@ -11,6 +11,7 @@ mod last_region;
 mod methods;
 mod quotas;
 mod readers;
+mod recipes;
 mod tricks;
 
 use std::path::{Path, PathBuf};
