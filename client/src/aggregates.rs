@@ -24,6 +24,7 @@ use tonic::Code;
 
 pub use define::{DefineError, Defined, DefinitionReport, DefinitionStatus, Settled};
 pub use operate::Operate;
+pub(crate) use operate::operate_at;
 pub use operation::Operation;
 pub use ordered::{OrderedField, OrderedValue};
 pub use query::{Comparison, Page, Query};

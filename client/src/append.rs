@@ -18,6 +18,7 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Request, Status};
 
+use crate::aggregates;
 use crate::client::{Client, MESSAGE_BYTES_MAX};
 use crate::error::AppendError;
 use crate::event::{IntoEvents, NewEvent};
@@ -133,6 +134,7 @@ pub struct Append {
     own_rights_only: bool,
     fail_fast: bool,
     done: Option<v1::append_request::Done>,
+    operations: Option<v1::PrepareRequest>,
 }
 
 impl Append {
@@ -156,11 +158,16 @@ impl Append {
             own_rights_only: false,
             fail_fast: false,
             done: None,
+            operations: None,
         }
     }
     pub(crate) fn of_line(mut self, line: Arc<Line>) -> Self {
         self.line = Some(line);
         self
+    }
+    /// Lets the node make the event from these operations. Of the append's own event, only the id is sent.
+    pub(crate) fn of_operations(self, operations: v1::PrepareRequest) -> Self {
+        Self { operations: Some(operations), ..self }
     }
 
     /// Adds events for this stream or another one. All streams must belong to the same shard, as those with
@@ -329,6 +336,7 @@ impl IntoFuture for Append {
 struct Sending {
     client: Client,
     message: v1::AppendRequest,
+    operations: Option<v1::PrepareRequest>,
     within: Duration,
     deadline: Instant,
     retry_key: RetryKey,
@@ -400,6 +408,7 @@ impl Sending {
         Ok(Self {
             client,
             message,
+            operations: append.operations,
             within,
             deadline,
             retry_key,
@@ -597,6 +606,9 @@ impl Sending {
         // Time limit for the server, slightly longer than the client's own. The client must notice first:
         // it then also opens a new connection, because the node may be unreachable.
         let within = limit + limit / 8;
+        if let Some(operations) = &self.operations {
+            return aggregates::operate_at(node, operations, &self.message, within).await;
+        }
         let by_grpc = |channel| async move {
             let mut request = Request::new(self.message.clone());
             request.set_timeout(within);

@@ -3,22 +3,25 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use anabranch_core::EventId;
+use anabranch_core::aggregate::EVENT_TYPE;
 use anabranch_core::event::category;
+use anabranch_core::format::{Feature, Format};
 use anabranch_core::refusal::Withheld;
+use anabranch_core::{EventId, Refusal};
 use anabranch_proto::convert::required;
 use anabranch_proto::v1;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use tonic::Code;
+use tonic::{Code, Request, Status};
 
 use super::{Operation, of_category, service};
-use crate::append::{Appended, Regions, RetryKey};
+use crate::append::{Append, Appended, Regions, RetryKey};
 use crate::call::Asking;
 use crate::client::Client;
 use crate::error::{AppendError, Doubt, ReadError};
-use crate::event::NewEvent;
+use crate::event::{NewEvent, event};
+use crate::nodes::Node;
 
 /// Operations on one aggregate that are being prepared. `.await` applies all of them, or none.
 ///
@@ -84,8 +87,8 @@ impl Operate {
     }
     /// Repeats operations whose outcome is unknown, like [`Append::retry_of`](crate::Append::retry_of).
     ///
-    /// An index in a list is looked up again, so the retry may be a different operation, and its outcome
-    /// stays unknown. To repeat such operations safely, keep the [`event`](Self::event) and append it.
+    /// The retry gets the first result, even if a list has changed since. Until the upgrade to 0.4.0 is
+    /// finalized, the outcome of such a retry stays unknown.
     pub fn retry_of(mut self, retry_key: RetryKey) -> Self {
         self.retry_of = Some(retry_key);
         self
@@ -110,13 +113,7 @@ impl Operate {
     /// # Errors
     /// [`ReadError::Invalid`], which names the wrong operation, or [`ReadError::NoDefinition`].
     pub async fn event(&self) -> Result<NewEvent, ReadError> {
-        let request = v1::PrepareRequest {
-            stream: self.stream.clone(),
-            operations: self.operations.iter().map(Operation::to_string).collect(),
-            observed: self.observed.clone(),
-            session_token: self.client.session().to_send(),
-            deadline_ms: self.client.session_wait_ms(),
-        };
+        let request = self.request();
         let ask = |channel| {
             let request = request.clone();
             async move { service(channel).prepare(request).await }
@@ -124,38 +121,83 @@ impl Operate {
         let asking = Asking { patience: self.timeout, ..self.client.asking(true) };
         let answer = self.client.ask(asking, ask).await;
         let answer = answer.map_err(|error| of_category(category(&self.stream), error))?;
-        let event = NewEvent::from_wire(required("event", answer.event)?)?;
-        Ok(match self.id {
-            Some(id) => event.id(id),
-            None => event,
-        })
+        Ok(self.named(NewEvent::from_wire(required("event", answer.event)?)?))
+    }
+
+    fn request(&self) -> v1::PrepareRequest {
+        v1::PrepareRequest {
+            stream: self.stream.clone(),
+            operations: self.operations.iter().map(Operation::to_string).collect(),
+            observed: self.observed.clone(),
+            session_token: self.client.session().to_send(),
+            deadline_ms: self.client.session_wait_ms(),
+        }
     }
 
     async fn send(self) -> Result<Appended, AppendError> {
         let started = Instant::now();
-        let event = match self.event().await {
-            Ok(event) => event,
-            Err(error) => return Err(self.not_prepared(error, started.elapsed())),
+        let outcome = match self.event().await {
+            Ok(event) => self.append(event, started).await,
+            Err(error) => Err(self.not_prepared(error, started.elapsed())),
         };
-        let left = self.timeout.saturating_sub(started.elapsed());
-        let mut append = self
+        match outcome {
+            // The first attempt has changed the list, so the retry made another event, or none. Only
+            // `Operate` lets the node recognise the request.
+            Err(error) if self.may_be_misplaced(&error) && self.nodes_know_retries().await => {
+                let named = self.named(event(EVENT_TYPE));
+                self.append(named, started).of_operations(self.request()).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn named(&self, event: NewEvent) -> NewEvent {
+        match self.id {
+            Some(id) => event.id(id),
+            None => event,
+        }
+    }
+
+    fn append(&self, event: NewEvent, started: Instant) -> Append {
+        let append = self
             .client
-            .append(self.stream, event)
+            .append(&self.stream, event)
             .acknowledge(self.regions, self.within)
-            .timeout(left)
+            .timeout(self.timeout.saturating_sub(started.elapsed()))
             .retry_elsewhere(self.retry_elsewhere)
             .own_rights_only(self.own_rights_only);
-        if let Some(retry_key) = self.retry_of {
-            append = append.retry_of(retry_key);
-        }
-        append.await
+        self.retry_of.clone().into_iter().fold(append, Append::retry_of)
+    }
+
+    /// Returns true if this may be a retry that was refused only because a list has changed since.
+    fn may_be_misplaced(&self, error: &AppendError) -> bool {
+        let refusal = match error {
+            AppendError::Unknown { doubt: Doubt::RefusedLater { refusal }, .. } => {
+                refusal.refusal()
+            }
+            error => error.refusal(),
+        };
+        let is_of_the_event = matches!(
+            refusal,
+            Some(Refusal::Invalid(_) | Refusal::IdReused { .. } | Refusal::SequenceReused { .. })
+        );
+        is_of_the_event
+            && (self.id.is_some() || self.retry_of.is_some())
+            && self.operations.iter().any(Operation::is_of_a_list)
+    }
+
+    /// Returns false if a node may be of an earlier release. That would ignore the producer of `Operate`,
+    /// and write again.
+    async fn nodes_know_retries(&self) -> bool {
+        let format = self.client.status().await.map_or(0, |status| status.format);
+        Format(format.try_into().unwrap_or(u8::MAX)).allows(Feature::AGGREGATES)
     }
 
     /// Returns the error for operations that were not prepared. Nothing was written now. If this repeats
     /// an earlier attempt, the outcome of that attempt is still unknown.
-    fn not_prepared(self, error: ReadError, waited: Duration) -> AppendError {
+    fn not_prepared(&self, error: ReadError, waited: Duration) -> AppendError {
         let refusal = refusal(error);
-        match self.retry_of {
+        match self.retry_of.clone() {
             None => refusal,
             Some(retry_key) => {
                 let doubt = Doubt::RefusedLater { refusal: Box::new(refusal) };
@@ -172,6 +214,27 @@ impl IntoFuture for Operate {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.send())
     }
+}
+
+/// Sends operations to a node, with the id, the producer and the options of an append.
+pub(crate) async fn operate_at(
+    node: &Node,
+    operations: &v1::PrepareRequest,
+    append: &v1::AppendRequest,
+    within: Duration,
+) -> Result<v1::AppendResponse, Status> {
+    let mut request = Request::new(v1::OperateRequest {
+        operations: Some(operations.clone()),
+        id: append.events[0].id.clone(),
+        regions: append.regions,
+        regions_deadline_ms: append.regions_deadline_ms,
+        own_rights_only: append.own_rights_only,
+        producer: append.producer.clone(),
+        first_sent_ms_ago: append.first_sent_ms_ago,
+        done: append.done.clone(),
+    });
+    request.set_timeout(within);
+    Ok(service(node.channel()).operate(request).await?.into_inner())
 }
 
 fn refusal(error: ReadError) -> AppendError {

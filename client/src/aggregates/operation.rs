@@ -147,6 +147,12 @@ impl Operation {
         self.with_exact("value", value)
     }
 
+    /// Returns true if its event may depend on the list that the node holds when it prepares it.
+    pub(super) fn is_of_a_list(&self) -> bool {
+        let does = self.0.get("do").and_then(json::Json::as_str);
+        matches!(does, Some("insert" | "delete" | "move" | "update"))
+    }
+
     fn new(field: impl Into<String>, does: &str) -> Self {
         Self(json::Map::new()).with("field", field.into()).with("do", does)
     }

@@ -2,6 +2,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use anabranch_client::{Client, EventId, Operation};
+
 use super::*;
 use crate::done;
 use crate::http::{self, Http};
@@ -82,6 +84,7 @@ fn values_stay_right_in_one_region() {
             a_statement_that_old_events_fail_needs_force,
             an_index_means_the_list_that_was_seen,
             a_retry_of_a_list_operation_gets_its_first_result,
+            a_retry_by_the_rust_client_gets_its_first_result,
             a_deletion_ends_a_bounded_counter,
         ],
     );
@@ -165,6 +168,25 @@ fn a_retry_of_a_list_operation_gets_its_first_result(eu: &Side) {
     let other = json!({ "operations": [{ "field": "l", "do": "insert", "value": "y" }] });
     let reused = eu.http.with("Idempotency-Key: insert");
     reused.post("aggregates/bag-1", &other.to_string()).refuses(422, "key_reused");
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn a_retry_by_the_rust_client_gets_its_first_result(eu: &Side) {
+    eu.define(&definition("box", 1, json!({ "l": "list" })));
+    let client = Client::builder().region("eu", [eu.commands.at]).build().unwrap();
+    let steps = [(Operation::push("l", "x"), "x"), (Operation::delete("l", 0), "")];
+    for (nth, (operation, list)) in (1..).zip(steps) {
+        let operate = |stream| client.aggregate(stream).operate([operation.clone()]);
+        let first = operate("box-1").await.unwrap();
+        let retry = operate("box-1").retry_of(first.retry_key).await.unwrap();
+        assert_eq!((retry.first, retry.repeated), (first.first, true));
+        let first = operate("box-2").id(EventId([nth; 16])).await.unwrap();
+        let retry = operate("box-2").id(EventId([nth; 16])).await.unwrap();
+        assert_eq!((retry.first, retry.repeated), (first.first, true));
+        assert_eq!([eu.list("box-1", " "), eu.list("box-2", " ")], [list; 2]);
+    }
+    let other = client.list("box-2", "l").push("y").id(EventId([1; 16])).await;
+    assert!(other.unwrap_err().is_refused());
 }
 
 fn a_deletion_ends_a_bounded_counter(eu: &Side) {
