@@ -183,7 +183,7 @@ impl Operate {
         );
         is_of_the_event
             && (self.id.is_some() || self.retry_of.is_some())
-            && self.operations.iter().any(Operation::is_of_a_list)
+            && self.operations.iter().any(Operation::depends_on_state)
     }
 
     /// Returns false if a node may be of an earlier release. That would ignore the producer of `Operate`,

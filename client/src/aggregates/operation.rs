@@ -147,10 +147,10 @@ impl Operation {
         self.with_exact("value", value)
     }
 
-    /// Returns true if its event may depend on the list that the node holds when it prepares it.
-    pub(super) fn is_of_a_list(&self) -> bool {
+    /// Returns true if its event may depend on the lists or the regions that the node knows.
+    pub(super) fn depends_on_state(&self) -> bool {
         let does = self.0.get("do").and_then(json::Json::as_str);
-        matches!(does, Some("insert" | "delete" | "move" | "update"))
+        matches!(does, Some("insert" | "delete" | "move" | "update" | "spread"))
     }
 
     fn new(field: impl Into<String>, does: &str) -> Self {
